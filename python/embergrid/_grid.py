@@ -273,7 +273,8 @@ class Grid:
             sample: Rows as they will be written. Their columns are added to `columns`, with the types that they have
                 here; all but the affinity and the event time are nullable. The rows are not stored.
             labels: The columns whose values become known after a row was scored. Only windows with `on` read them.
-                A `bool` label gets the column `LABEL_at`, the time at which it became true.
+                A `bool` label gets the columns `LABEL_at`, the time of its latest change, and `LABEL_changes`, the
+                times of all changes once it has been taken back.
             timezone: The zone of times that have none, in all writes through the returned map.
             force: Accepts a change after which a binding cannot be rolled back, which is otherwise a `ConflictError`.
             schema: Among others `computed`, a list of `{"name": .., "expr": ..}`; and `context`, with `windows` of

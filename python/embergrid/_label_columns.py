@@ -20,10 +20,15 @@ def declare(columns: Sequence[Mapping[str, Any]], labels: Sequence[str]) -> list
     return [{"nullable": True, **each, "label": True} if each.get("name") in labels else each for each in columns]
 
 
+def times(labels: Sequence[str]) -> dict[str, str]:
+    """The types of the columns in which the grid records the changes of these `bool` labels."""
+    return {label + suffix: kind for label in labels for suffix, kind in [("_at", "timestamp"), ("_changes", "str")]}
+
+
 def types(columns: Sequence[Mapping[str, Any]]) -> dict[str, str]:
     """The types of the labels among the columns of a spec, and of the time columns that the grid adds for them."""
     labels = {column["name"]: column.get("type", "") for column in columns if column.get("label")}
-    return labels | {f"{name}_at": "timestamp" for name, kind in labels.items() if kind == "bool"}
+    return labels | times([name for name, kind in labels.items() if kind == "bool"])
 
 
 def refuse_as_inputs(features: Collection[str], maps: Sequence[Resource]) -> None:

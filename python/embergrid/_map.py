@@ -186,9 +186,9 @@ class Map:
         lack the map's affinity column: then the map's keys are scanned, once for each GiB of packed updates. Where
         the affinity is no column, only absent keys are looked up so. The arguments are those of `put_all`.
 
-        A label that turns true counts from now on, or from its time in the column `LABEL_at`. That time never
-        changes, not by a duplicate key either. Changing a column that windows read gives a warning: they do
-        not count the new value.
+        A label that turns true counts from now on, or from its time in the column `LABEL_at`. False or `None`
+        takes it back in the same way. A repeat, or a time before the label's latest change, leaves the label as it
+        is. Changing a column that windows read gives a warning: they do not count the new value.
 
         Returns:
             The number of applied updates, and the keys that no row or several rows have. These also give a warning.

@@ -38,7 +38,7 @@ def define(schema: dict[str, Any], sample: Frame | None, labels: Sequence[str]) 
         inferred = [name for name in sample.data_names if name not in declared]
         required = {key.get("affinity"), rolling.get("time")}
         # A column of label times may have no value yet, and so no type.
-        times = {f"{label}_at" for label in labels} | {*_label_columns.types(columns)}
+        times = _label_columns.times(labels) | _label_columns.types(columns)
         columns += [
             _data_column(name, sample, {}) | {"nullable": name not in required}
             for name in inferred

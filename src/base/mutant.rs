@@ -354,6 +354,10 @@ mutants! {
     IgnoresTurns,
     /// Rule 66: every write of a row with a true label counts that label.
     CountsLabelsTwice,
+    /// Rule 66: a write that takes a label back sends no reversal.
+    KeepsReversedLabels,
+    /// Rule 94: a row does not remember the values that its label was counted with.
+    ForgetsCountedValues,
     /// Rule 67: the seed does not mark a row, so a repeated step sends its events again.
     SeedsTwice,
     /// Rule 67: a replay orders a label among the rows of its time, by its key.

@@ -8,7 +8,7 @@ use super::WhenFull;
 use embergrid_base::{
     row::{
         Expiry, Kind, Schema,
-        enrichment::{Enrichment, Lookup, Windows, label_time},
+        enrichment::{Enrichment, Lookup, Windows},
         rolling_file::{Feature, Rolling},
     },
     types::{Digest, Error, KeyKind, MapId, Result, SchemaId, Timestamp},
@@ -64,13 +64,6 @@ impl Map {
     pub fn features(&self) -> impl Iterator<Item = &Feature> {
         let others = self.enrichment.windows().flat_map(Windows::active);
         self.rolling.iter().flat_map(Rolling::active).chain(others)
-    }
-
-    /// The features of its own entity, and those of each section of windows that is not retired.
-    pub fn all_rolling(&self) -> impl Iterator<Item = Rolling> + '_ {
-        self.rolling.iter().flat_map(|own| {
-            std::iter::once(own.clone()).chain(self.enrichment.windows().map(|windows| windows.rolling(own)))
-        })
     }
 
     /// The names of the derived columns that are neither hidden nor retired.
@@ -154,9 +147,7 @@ impl Map {
         if let Some(rolling) = &self.rolling {
             return schema.column(&rolling.time);
         }
-        let is_of_label = |name: &str| {
-            self.enrichment.labels.iter().any(|label| label == name || label_time(label) == name)
-        };
+        let is_of_label = |name: &str| self.enrichment.label_of(schema, name).is_some();
         let mut times = schema.columns().iter().filter(|column| {
             column.kind == Kind::Timestamp && !column.is_generated() && !is_of_label(&column.name)
         });

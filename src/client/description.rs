@@ -5,7 +5,7 @@ use std::{sync::Arc, time::Duration};
 use super::score::Binding;
 use crate::wire::{key_kind, present_schema, v1};
 use embergrid_base::{
-    row::{Schema, enrichment::label_time},
+    row::{Schema, label::time_columns},
     types::{Error, KeyKind, MapId, Result, SchemaId},
 };
 
@@ -59,7 +59,11 @@ impl Description {
         let schema = present_schema(&wire.schemas)?;
         let former = wire.bindings.iter().flat_map(|binding| &binding.former);
         let former = former.map(|former| Arc::new(Binding::new(former.clone()))).collect();
-        let label_names = wire.labels.iter().flat_map(|label| [label.clone(), label_time(label)]);
+        let label_names = wire
+            .labels
+            .iter()
+            .flat_map(|label| time_columns(label).map(|(name, _)| name))
+            .chain(wire.labels.iter().cloned());
         let label_columns = label_names.filter_map(|name| schema.as_ref()?.column(&name)).collect();
         Ok(Description {
             former,

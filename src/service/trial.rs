@@ -21,7 +21,7 @@ use embergrid_base::{
 };
 use embergrid_core::{
     catalog::{Action, Catalog, Map},
-    enrich::{self, Enricher, MapShape},
+    enrich::{Enricher, MapShape},
     expr::{Source, StepBudget},
     rolling::Plan,
     store::Record,
@@ -63,8 +63,12 @@ pub(super) async fn check(
     map: &Map,
 ) -> Result<()> {
     let Some(schema) = map.schema() else { return Ok(()) };
-    for rolling in map.all_rolling() {
-        Plan::compile(schema, map.key_kind, &rolling)?.check_window_state_bytes()?;
+    if let Some(own) = &map.rolling {
+        Plan::compile(schema, map.key_kind, own)?.check_window_state_bytes()?;
+        for windows in map.enrichment.windows() {
+            let plan = Plan::compile(schema, map.key_kind, &windows.rolling(own))?;
+            if windows.on.is_some() { plan.over_labels() } else { plan }.check_window_state_bytes()?;
+        }
     }
     let Some(before) = before else { return Ok(()) };
     let added = map.features_added(Some(before));
@@ -169,7 +173,7 @@ impl Trial {
 impl Probe {
     fn try_row(&self, record: &Record, steps: &StepBudget) -> Result<()> {
         let (key, row) = (Key::from_packed(record.key())?, RowRef::trusted(&self.schema, record.value())?);
-        self.evaluate(row, &Source::row(row, key.payload(), steps)).map_err(|error| {
+        self.evaluate(&key, row, steps).map_err(|error| {
             Error::invalid(format!("nothing was changed, as a stored row fails: {}", error.message)).hint(
                 "writes of such rows would be refused: correct the feature, or skip them with its `where`",
             )
@@ -177,7 +181,8 @@ impl Probe {
     }
 
     /// Evaluates the expressions that a write of the row would evaluate.
-    fn evaluate(&self, row: RowRef<'_>, source: &Source<'_>) -> Result<()> {
+    fn evaluate(&self, key: &Key, row: RowRef<'_>, steps: &StepBudget) -> Result<()> {
+        let source = &Source::row(row, key.payload(), steps);
         if let Some(plan) = &self.plan {
             plan.event(source, Timestamp(0), false, &mut drop)?;
         }
@@ -185,8 +190,8 @@ impl Probe {
         for section in enricher.active() {
             section.key(source)?;
         }
-        let time_of =
-            |windows: &enrich::Windows| windows.on.map_or(Some(0), |time| row.i64(time)).map(Timestamp);
-        enricher.events(source, SchemaId(0)..enricher.progress.sent, time_of, &mut drop).map(drop)
+        let all = SchemaId(0)..enricher.progress.sent;
+        enricher.events(source, all.clone(), Timestamp(0), &mut drop)?;
+        enricher.label_events((key, row), all, steps, &mut drop).map(drop)
     }
 }

@@ -319,6 +319,66 @@ fn history_and_labels_before_replayed_rows_give_a_warning() {
 }
 
 #[test]
+fn labels_that_were_taken_back_replay_as_they_were_served() {
+    let labels = "columns = [
+        { name = 'loss', type = 'f64', nullable = true, label = true },
+        { name = 'is_repaid', type = 'bool', nullable = true, label = true },";
+    let with_sum = |schema: &str, name: &str| {
+        let sum =
+            format!("{{ name = '{name}', agg = 'sum', of = 'loss', where = 'not is_repaid', over = '30d' }}");
+        schema.replace(r#"{ name = "frauds""#, &format!(r#"{sum}, {{ name = "frauds""#))
+    };
+    let schema = with_sum(&PAYMENTS.replacen("columns = [", labels, 1), "lost");
+    let grid = Grid::with_schema(Node::start(&[]), &schema);
+    let pay = |day: u32| {
+        let row = ROW.replace("01-11", &format!("01-0{day}"));
+        grid.node.run(&["map", "put", "payments", &day.to_string(), &row]).json()
+    };
+    pay(1);
+    let changes = [
+        ("is_fraud", "true,0.1,4"),
+        ("is_repaid", "true,0.2,5"),
+        ("is_fraud", "false,0,5"),
+        ("is_repaid", "false,0,5"),
+        ("is_fraud", "true,0.7,4"),
+        ("is_fraud", ",,4"),
+    ];
+    for (day, (label, values)) in (2..).zip(changes) {
+        let file = format!("id,{label}_at,{label},loss,merchant\n1,2024-01-0{day}T00:00:00Z,{values}\n");
+        assert!(grid.send("update", &file, &[]).json()["warnings"].to_string().contains("dated back"));
+        pay(day);
+    }
+    let served = json!([0.0, 0.1, 0.1, 0.0, 0.0, 0.7, 0.0]);
+    assert_eq!(grid.column("lost"), served);
+
+    for format in ["csv", "jsonl"] {
+        let (copy, export) = (
+            Grid::with_schema(Node::start(&[]), &schema),
+            grid.dir.path().join("all").with_extension(format),
+        );
+        grid.node.run(&["map", "export", "payments", export.to_str().unwrap()]).json();
+        copy.node.run(&["map", "load", "payments", export.to_str().unwrap(), "--history"]).json();
+        for column in ["lost", "frauds", "is_fraud", "is_fraud_at", "is_fraud_changes", "__as_labelled"] {
+            assert_eq!(copy.column(column), grid.column(column), "{column} from {format}");
+        }
+    }
+    grid.node.run(&["job", "backfill", "payments", "--recompute", "--yes"]).json();
+    assert_eq!(grid.column("lost"), served);
+    grid.node
+        .run(&[
+            "map",
+            "create",
+            "payments",
+            "--schema",
+            &grid.file("schema.toml", &with_sum(&schema, "added")),
+        ])
+        .json();
+    eventually(|| grid.column("added") == served);
+    pay(8);
+    assert_eq!(grid.column("added"), grid.column("lost"));
+}
+
+#[test]
 fn a_window_on_a_label_reads_what_was_known_at_its_event() {
     let labels = "columns = [
         { name = 'loss', type = 'i64', nullable = true, label = true },

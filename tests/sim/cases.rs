@@ -147,6 +147,7 @@ fn jobs_update_each_row_once() -> Verdict {
 fn context_counts_each_event_once() -> Verdict {
     let common = [
         "labels",
+        "reversals",
         "lookups",
         "missed_reads",
         "promised",

@@ -88,6 +88,7 @@ const CONTEXT: [(&str, u64); 17] = [
     ("missed_reads", 4_000),
     ("promised", 1_500_000),
     ("promised_added", 300_000),
+    ("reversals", 2_000),
     ("seeded", 25_000),
     ("early_replies", 6_000),
     ("events_after_reset", 2_000),

@@ -45,7 +45,12 @@ impl Series {
     fn features(&self) -> String {
         let Series { name, entity, is_added, .. } = self;
         // A condition, though always true, keeps it from sharing the events of an older series.
-        let window = if *is_added { "over = '1h', where = 'amount >= 0'" } else { "over = '1h'" };
+        let window = match (self.is_of_labels, is_added) {
+            // A reversal changes `loss`, so it has to use the value that was counted.
+            (true, _) => "over = '1h', where = 'loss > 0'",
+            (false, true) => "over = '1h', where = 'amount >= 0'",
+            (false, false) => "over = '1h'",
+        };
         format!(
             "{{ name = '{name}_count', agg = 'count', of = '{entity}_weight', {window} }},
             {{ name = '{name}_sum', agg = 'sum', of = '{entity}_weight', {window} }},
@@ -65,7 +70,7 @@ pub(crate) struct Purchase {
     pub(crate) device: Option<(i64, u32)>,
     pub(crate) customer: Option<i64>,
     pub(crate) is_fraud: bool,
-    /// The time of the label, which only history states.
+    /// The time of the label, which only history states. Unless the label is true, it was taken back a minute later.
     pub(crate) fraud_at: Option<Timestamp>,
 }
 
@@ -89,7 +94,15 @@ impl Purchase {
         }
         row.set_named("time", Scalar::Timestamp(self.time)).unwrap();
         row.set_named("is_fraud", if self.is_fraud { Scalar::Bool(true) } else { Scalar::Null }).unwrap();
-        row.set_named("is_fraud_at", self.fraud_at.map_or(Scalar::Null, Scalar::Timestamp)).unwrap();
+        match self.fraud_at {
+            Some(from) if self.is_fraud => row.set_named("is_fraud_at", Scalar::Timestamp(from)).unwrap(),
+            Some(from) => row
+                .set_named("is_fraud_changes", Scalar::Str(&format!("{from} {}", Timestamp(from.0 + 60_000))))
+                .unwrap(),
+            None => {}
+        }
+        let was_fraud = self.is_fraud || self.fraud_at.is_some();
+        row.set_named("loss", if was_fraud { Scalar::I64(1) } else { Scalar::Null }).unwrap();
         row.finish().unwrap()
     }
 }
@@ -155,6 +168,7 @@ pub(crate) fn define(deadline_ms: u32, has_added: bool) -> Command {
             {{ name = 'device_weight', type = 'i64', nullable = true }},
             {{ name = 'customer_id', type = 'i64', nullable = true }},
             {{ name = 'is_fraud', type = 'bool', nullable = true, label = true }},
+            {{ name = 'loss', type = 'i64', nullable = true, label = true }},
         ]
         scores = [{{ name = 'risk', type = 'f32' }}, {{ name = 'decision', type = 'str' }}]
         computed = [
@@ -191,6 +205,14 @@ pub(crate) fn is_pending(row: RowRef<'_>) -> bool {
 /// The value of a column; null if it is yet to be added.
 pub(crate) fn value<'a>(row: RowRef<'a>, column: &str) -> Scalar<'a> {
     row.schema().column(column).map_or(Scalar::Null, |column| row.value(column))
+}
+
+/// The times at which the label of a purchase has turned true and was taken back, in turn.
+pub(crate) fn label_changes(row: RowRef<'_>) -> Vec<i64> {
+    match value(row, "is_fraud_changes").as_str() {
+        Some(text) => text.split(' ').map(|time| Timestamp::from_rfc3339(time).unwrap().0).collect(),
+        None => Vec::from_iter(integer(row, "is_fraud_at")),
+    }
 }
 
 /// The value of a column of whole numbers or of times; none if it is null.

@@ -14,7 +14,8 @@ use super::{
 use embergrid_base::{
     row::{
         Column, Expiry, Kind, MAX_COLUMNS, Schema, duration,
-        enrichment::{Enrichment, label_time},
+        enrichment::Enrichment,
+        label::time_columns,
         schema_file::{MapFile, WhenFull, check_column, check_letters},
     },
     types::{Error, KeyKind, Result, SchemaId, shown_name},
@@ -119,7 +120,8 @@ pub struct ColumnSpec {
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub nullable: bool,
     /// Whether its value becomes known after the row was scored. A label is nullable, and only windows with `on` may
-    /// read it. One of the type `bool` adds the column `NAME_at`: the time at which it became true.
+    /// read it. One of the type `bool` adds the columns `NAME_at`, the time of its latest change, and `NAME_changes`,
+    /// the times of all changes once it has been taken back.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub label: bool,
     /// The least number that clients may write.
@@ -271,9 +273,9 @@ impl MapSpec {
         for (at, spec) in self.columns.iter().enumerate().take(MAX_COLUMNS + 1) {
             let (path, column) =
                 (format!("columns.{at}"), Column::new(&spec.name, spec.kind).range(spec.min, spec.max));
-            let time = self.label_time(spec, key).map_err(SpecError::at(&path))?;
+            let times = self.label_times(spec, key).map_err(SpecError::at(&path))?;
             data.push((path.clone(), if spec.nullable { column.nullable() } else { column }));
-            data.extend(time.map(|time| (path, time)));
+            data.extend(times.into_iter().map(|time| (path.clone(), time)));
         }
         let scores = self.scores.iter().enumerate();
         let scores = scores.map(|(at, spec)| (format!("scores.{at}"), Column::score(&spec.name, spec.kind)));
@@ -285,25 +287,36 @@ impl MapSpec {
         Ok(Schema::new(SchemaId(0), checked)?)
     }
 
-    /// Checks a label, and returns the column of its time, unless it has none or the spec lists it.
-    fn label_time(&self, column: &ColumnSpec, key: &str) -> Result<Option<Column>> {
+    /// Checks a label, and returns the columns of its times, except those that the spec lists.
+    fn label_times(&self, column: &ColumnSpec, key: &str) -> Result<Vec<Column>> {
         if column.label && !column.nullable {
             return Err(Error::invalid(format!("the label `{}` is not nullable", shown_name(&column.name)))
                 .hint("it is null until it becomes known: declare it with `nullable = true`"));
         }
         if !column.label || column.kind != Kind::Bool {
-            return Ok(None);
+            return Ok(Vec::new());
         }
-        let name = label_time(&column.name);
+        time_columns(&column.name)
+            .into_iter()
+            .filter_map(|time| self.label_time(column, time, key).transpose())
+            .collect()
+    }
+
+    fn label_time(
+        &self,
+        column: &ColumnSpec,
+        (name, kind): (String, Kind),
+        key: &str,
+    ) -> Result<Option<Column>> {
         match self.columns.iter().take(MAX_COLUMNS).find(|other| other.name == name) {
-            None if name != key => Ok(Some(Column::new(name, Kind::Timestamp).nullable())),
-            Some(listed) if listed.kind == Kind::Timestamp && listed.nullable && !listed.label => Ok(None),
+            None if name != key => Ok(Some(Column::new(name, kind).nullable())),
+            Some(listed) if listed.kind == kind && listed.nullable && !listed.label => Ok(None),
             _ => Err(Error::invalid(format!(
                 "the label `{}` needs the name `{}` for its time",
                 shown_name(&column.name),
                 shown_name(&name)
             ))
-            .hint("leave that column out, declare it as a nullable timestamp, or rename the label")),
+            .hint(format!("leave that column out, declare it as a nullable {kind}, or rename the label"))),
         }
     }
 }

@@ -66,7 +66,11 @@ impl PastEvents {
         };
         let Ok(row) = RowRef::trusted(schema, row) else { return };
         let times = self.columns.iter().filter_map(|column| {
-            let time = Timestamp(row.i64(*column)?);
+            // The first of the listed changes of a label is its earliest.
+            let time = match row.value(*column).as_str() {
+                Some(changes) => Timestamp::from_rfc3339(changes.split_ascii_whitespace().next()?)?,
+                None => Timestamp(row.i64(*column)?),
+            };
             let is_past_label = column != event_time && time < self.until;
             (is_past_label || self.is_history && is_created).then_some(time)
         });

@@ -4,10 +4,8 @@ use std::{sync::Arc, time::Duration};
 
 use super::past_events::PastEvents;
 use crate::row::{
-    EventOrder, Kind, RowRef, Scalar, Schema, duration,
-    enrichment::{
-        check_label_after_row, check_label_not_ahead, label_time, label_without_time, time_without_label,
-    },
+    AsLabelled, EventOrder, RowRef, Scalar, Schema, duration,
+    label::{BoolLabel, check_stated},
     rolling_file::MAX_DAYS,
     with_scores,
 };
@@ -83,8 +81,8 @@ pub struct LoadPlan {
     time: Option<usize>,
     /// The greatest age of the load's rows, in milliseconds; none if any age is accepted.
     max_age_ms: Option<i64>,
-    /// The labels of type `bool`, each with the column of that time.
-    labels: Vec<(usize, usize)>,
+    /// The labels of type `bool`.
+    labels: Vec<BoolLabel>,
     delay_ms: Option<i64>,
     writable: Vec<usize>,
 }
@@ -161,21 +159,28 @@ impl LoadPlan {
     ///
     /// # Errors
     /// `invalid` if the row is so old that the load must say whether it is history, or if the time of a label is not after the
-    /// row's own, is in the future, or belongs to a label of history that is not true.
+    /// row's own, is in the future, or belongs to a label of history that was never true; and if the changes of a label
+    /// or its former values are malformed.
     pub(super) fn check_times(&self, row: &[u8]) -> Result<()> {
         self.check_age(row)?;
         let Some(schema) = self.schema.as_ref().filter(|_| !self.labels.is_empty()) else { return Ok(()) };
         let row = RowRef::trusted(schema, row)?;
-        for &(label, time) in &self.labels {
-            let Some(at) = row.i64(time).map(Timestamp) else { continue };
-            if self.mode == LoadMode::History && row.value(label) != Scalar::Bool(true) {
-                return Err(time_without_label(&schema.columns()[label].name));
+        let check = |column: usize, at| {
+            check_stated(&schema.columns()[column].name, at, self.time_of(row).map(Timestamp), self.started)
+        };
+        for label in &self.labels {
+            let (stated, listed) = (row.i64(label.time).map(Timestamp), label.listed(row)?);
+            // A live row may change a stored label, which only its partition knows.
+            match &listed {
+                _ if self.mode != LoadMode::History => {}
+                Some(listed) => label.check_listed(row, listed, stated)?,
+                None if stated.is_some() && !label.is_true(row) => return Err(label.time_without_label(row)),
+                None => {}
             }
-            let name = &schema.columns()[time].name;
-            check_label_not_ahead(name, at, self.started)?;
-            check_label_after_row(name, at, self.time_of(row).map(Timestamp))?;
+            stated.map_or(Ok(()), |at| check(label.time, at))?;
+            listed.iter().flat_map(|listed| &listed.0).try_for_each(|at| check(label.changes, *at))?;
         }
-        Ok(())
+        AsLabelled::of(row).map(drop)
     }
 
     /// Checks only the age, for the first row of a stream, whose labels may be later than the start of the load.
@@ -209,16 +214,16 @@ impl LoadPlan {
         };
         let values = RowRef::trusted(schema, row)?;
         let mut times = Vec::new();
-        for &(label, time) in &self.labels {
-            if values.value(label) != Scalar::Bool(true) || !values.is_null(time) {
+        for label in &self.labels {
+            if !label.is_true(values) || label.stored(values)?.last().is_some() {
                 continue;
             }
             let Some((event, delay_ms)) = self.time_of(values).zip(self.delay_ms) else {
-                return Err(undated(&schema.columns()[label].name));
+                return Err(undated(*label, values));
             };
             // The row's own time may be a little ahead of the clock.
             let at = event.saturating_add(delay_ms).min(self.started.0).max(event.saturating_add(1));
-            times.push((time, Scalar::Timestamp(Timestamp(at))));
+            times.push((label.time, Scalar::Timestamp(Timestamp(at))));
         }
         (!times.is_empty()).then(|| with_scores(schema, row, &times)).transpose()
     }
@@ -229,14 +234,8 @@ impl LoadPlan {
 }
 
 impl LoadTarget<'_> {
-    /// The labels of type `bool`, each with the column of its time.
-    fn bool_labels(&self) -> Vec<(usize, usize)> {
-        let columns = |name: &String| {
-            let schema = self.schema?;
-            let label = schema.column(name).filter(|at| schema.columns()[*at].kind == Kind::Bool)?;
-            Some((label, schema.column(&label_time(name))?))
-        };
-        self.labels.iter().filter_map(columns).collect()
+    fn bool_labels(&self) -> Vec<BoolLabel> {
+        self.labels.iter().filter_map(|name| BoolLabel::of(self.schema?, name)).collect()
     }
 }
 
@@ -259,8 +258,8 @@ fn check_delay(delay_ms: i64, has_events: bool, has_labels: bool) -> Result<()> 
     }
 }
 
-fn undated(label: &str) -> Error {
-    label_without_time(label).hint(
+fn undated(label: BoolLabel, row: RowRef<'_>) -> Error {
+    label.change_without_time(row).hint(
         "history needs the time at which a label became known: add it, or give `--label-delay 7d`, over HTTP, in Rust and in Python \
          `label_delay`",
     )
@@ -270,19 +269,20 @@ fn undated(label: &str) -> Error {
 mod tests {
     use super::*;
     use crate::{
-        row::{Builder, Column, Writer, check, check_history},
+        row::{Builder, Column, Kind, Writer, check, check_history},
         types::SchemaId,
     };
 
     const NOW: i64 = 1_700_000_000_000;
     const LATENESS: i64 = 60_000;
-    const AGE: usize = 3;
+    const AGE: usize = 4;
 
     fn schema() -> Arc<Schema> {
         let columns = vec![
             Column::new("time", Kind::Timestamp),
             Column::new("is_fraud", Kind::Bool).nullable(),
             Column::new("is_fraud_at", Kind::Timestamp).nullable(),
+            Column::new("is_fraud_changes", Kind::Str).nullable(),
             Column::derived("customer_age", Kind::I64),
             Column::derived("n", Kind::I64),
         ];

@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::{BACKFILL, COUNTED, Kind};
+use super::{BACKFILL, COUNTED, Kind, LABELS_SENT};
 use crate::types::SchemaId;
 
 /// A named, typed column.
@@ -63,7 +63,7 @@ impl Column {
     /// Whether it is the grid's bookkeeping, which exports, tables and JSON rows leave out.
     #[inline]
     pub fn is_internal(&self) -> bool {
-        self.is_derived && (self.name == BACKFILL || self.name == COUNTED)
+        self.is_derived && (self.name == BACKFILL || self.name == COUNTED || self.name == LABELS_SENT)
     }
 
     /// Lets it be null.

@@ -5,7 +5,8 @@ use std::fmt;
 use serde::{Deserialize, Serialize};
 
 use super::{
-    Kind, Schema,
+    AS_LABELLED, Kind, LABELS_SENT, Schema,
+    label::time_columns,
     rolling_file::{Feature, Rolling},
 };
 use crate::types::{Error, Result, SchemaId, Timestamp, shown_name};
@@ -160,17 +161,19 @@ impl Enrichment {
         self.windows().flat_map(Windows::active).any(|feature| feature.level(schema) > Some(self.ready))
     }
 
-    /// The label whose value or time a column holds.
+    /// The label whose value or times a column holds.
     pub fn label_of(&self, schema: &Schema, column: &str) -> Option<&str> {
-        let is_bool = |label: &&str| schema.named(label).is_some_and(|label| label.kind == Kind::Bool);
-        let timed = column.strip_suffix(LABEL_TIME_SUFFIX).filter(is_bool);
-        self.labels.iter().map(String::as_str).find(|label| *label == column || Some(*label) == timed)
+        let is_bool = |label: &str| schema.named(label).is_some_and(|label| label.kind == Kind::Bool);
+        let is_time =
+            |label: &str| is_bool(label) && time_columns(label).iter().any(|(name, _)| name == column);
+        self.labels.iter().map(String::as_str).find(|label| *label == column || is_time(label))
     }
 
     /// Refuses to read the column `at` of `schema` if it is a label or the time of one (protocol rule 66).
     pub fn check_not_label(&self, schema: &Schema, at: usize) -> Result<()> {
         let name = &schema.columns()[at].name;
         let what = match self.label_of(schema, name) {
+            None if name == AS_LABELLED || name == LABELS_SENT => "a record of the row's labels".to_owned(),
             None => return Ok(()),
             Some(label) if label == name => "a label".to_owned(),
             Some(label) => format!("the time of the label `{label}`"),
@@ -259,43 +262,9 @@ impl Lookup {
     }
 }
 
-const LABEL_TIME_SUFFIX: &str = "_at";
-
-/// The name of the column that holds the time at which a label of type `bool` became true.
-pub fn label_time(label: &str) -> String {
-    format!("{label}{LABEL_TIME_SUFFIX}")
-}
-
-/// The refusal of a time for a label that is not true.
-pub fn time_without_label(label: &str) -> Error {
-    Error::invalid(format!("`{}` is set, but the label `{label}` is not true", label_time(label)))
-        .hint("only a label that is true has a time: write null there")
-}
-
-/// The refusal of a true label that lacks its time. It has no hint, because the remedy depends on the caller.
-pub fn label_without_time(label: &str) -> Error {
-    Error::invalid(format!("the label `{label}` is true, but `{}` is missing", label_time(label)))
-}
-
-/// Refuses the time `at` in a label's `column` unless it is after its row's `time`: the row's own windows would count the label.
-pub fn check_label_after_row(column: &str, at: Timestamp, time: Option<Timestamp>) -> Result<()> {
-    let Some(time) = time.filter(|time| at <= *time) else { return Ok(()) };
-    Err(Error::invalid(format!("`{column}` is {at}, not after the row's own time, {time}"))
-        .hint("a label becomes known after its event: check the unit and the time zone of both"))
-}
-
 /// Whether `time` is more than [`MAX_AHEAD_MS`] ahead of `now`, which clock skew does not explain.
 pub fn is_future(time: Timestamp, now: Timestamp) -> bool {
     time.0.saturating_sub(now.0) > MAX_AHEAD_MS
-}
-
-/// Refuses the time `at` in a label's `column` if it [is in the future](is_future).
-pub fn check_label_not_ahead(column: &str, at: Timestamp, now: Timestamp) -> Result<()> {
-    if !is_future(at, now) {
-        return Ok(());
-    }
-    Err(Error::invalid(format!("`{column}` is {at}, in the future: the time is {now}"))
-        .hint("state when the label became known; check the writer's clock and time zone"))
 }
 
 /// The value of the column [`CONTEXT`](super::CONTEXT): where the context of a row came from. It is null in a row that is older

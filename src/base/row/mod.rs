@@ -6,6 +6,7 @@
 
 mod admission;
 mod affinity;
+mod as_labelled;
 mod builder;
 mod bulk;
 mod cells;
@@ -22,6 +23,7 @@ mod json;
 mod json_reader;
 mod json_text;
 mod kind;
+pub mod label;
 mod layout;
 mod lookup;
 mod packed;
@@ -42,6 +44,7 @@ pub mod tuple;
 
 pub use admission::{Writer, added_since, check, check_history, outdated_row};
 pub use affinity::{check_affinity, check_entity, require_affinity, with_affinity};
+pub use as_labelled::AsLabelled;
 pub use builder::Builder;
 pub use bulk::{EmptyKeys, require_inputs};
 pub use cells::Cells;
@@ -75,6 +78,10 @@ pub const CONTEXT: &str = "__context";
 pub const BACKFILL: &str = "__backfill";
 /// The column of a map with context windows that remembers the entities which have counted a row, once it has others.
 pub const COUNTED: &str = "__counted";
+/// The column of a map with windows over labels that holds the [former values](AsLabelled) which those have counted.
+pub const AS_LABELLED: &str = "__as_labelled";
+/// The column of such a map that tells a reversal whether a window state is old enough to have its label.
+pub const LABELS_SENT: &str = "__labels_sent";
 /// The longest packed row, in bytes.
 pub const MAX_ROW_BYTES: usize = 1 << 20;
 /// The most columns of a schema, scores included.

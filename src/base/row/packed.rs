@@ -5,7 +5,7 @@
 use std::{fmt, ops::Range};
 
 use super::{
-    CREATED, Cells, Kind, MAX_ROW_BYTES, Scalar, Schema, VectorRef,
+    CONTEXT, Cells, Kind, MAX_ROW_BYTES, Scalar, Schema, VectorRef,
     layout::{HEADER_BYTES, Layout, Slot, Span, next_bit, set_bits, slot_bit},
 };
 use crate::types::{Error, Result, SchemaId};
@@ -153,7 +153,7 @@ impl<'a> RowRef<'a> {
     pub fn features(&self) -> impl Iterator<Item = (&'a str, Scalar<'a>)> + use<'a> {
         let columns = self.schema.columns().iter().zip(self.values());
         columns
-            .filter(|(column, _)| column.is_derived && column.name != CREATED && !column.is_internal())
+            .filter(|(column, _)| column.is_derived && (!column.is_hidden() || column.name == CONTEXT))
             .map(|(column, value)| (column.name.as_str(), value))
     }
 

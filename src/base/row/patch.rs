@@ -82,8 +82,8 @@ fn check_assignment(column: &Column, is_null: bool) -> Result<()> {
 /// The warning for a write that changes a column after a window has read it.
 pub fn uncounted_warning(column: &str) -> String {
     format!(
-        "windows read the column `{column}`, and do not count a change after their event, but a backfill or a load of an export does, \
-         and so knows the future; keep what becomes known later in a column of its own with `label = true`, and write it no later \
+        "windows read the column `{column}`, and do not count a change after their event, but a backfill or a load of an export may, \
+         and then knows the future; keep what becomes known later in a column of its own with `label = true`, and write it no later \
          than the label in a window's `on`"
     )
 }

@@ -6,7 +6,8 @@ use std::collections::BTreeSet;
 use embergrid_base::{
     row::{
         Kind, Schema,
-        enrichment::{Computed, Enrichment, Lookup, Section, Windows, label_time},
+        enrichment::{Computed, Enrichment, Lookup, Section, Windows},
+        label::time_columns,
         rolling_file::Rolling,
     },
     types::{Error, Result, SchemaId},
@@ -109,11 +110,11 @@ pub(super) fn check_owners(rolling: Option<&Rolling>, enrichment: &Enrichment) -
 /// Refuses a new label whose time column exists already. Nobody has checked its stored values, and each would count as an event.
 pub(super) fn check_new_labels(schema: &Schema, present: &Enrichment, asked: &Enrichment) -> Result<()> {
     let is_bool = |label: &&String| schema.named(label).is_none_or(|column| column.kind == Kind::Bool);
-    let mut new = asked.labels.iter().filter(|label| !present.labels.contains(label)).filter(is_bool);
-    match new.find(|label| schema.column(&label_time(label)).is_some()) {
-        Some(label) => Err(Error::conflict(format!(
-            "`{label}` cannot become a label, because the map already has the column `{}`",
-            label_time(label)
+    let new = asked.labels.iter().filter(|label| !present.labels.contains(label)).filter(is_bool);
+    let mut times = new.flat_map(|label| time_columns(label).map(|(time, _)| (label, time)));
+    match times.find(|(_, time)| schema.column(time).is_some()) {
+        Some((label, time)) => Err(Error::conflict(format!(
+            "`{label}` cannot become a label, because the map already has the column `{time}`"
         ))
         .hint(
             "export the rows, and load them into a new map that declares the label: that checks their times",

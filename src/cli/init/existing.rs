@@ -12,9 +12,8 @@ use crate::command_env::{CommandEnv, read_text};
 use embergrid_api::resource::{binding::BindingSpec, map::MapSpec, model::OutputStatus};
 use embergrid_base::{
     row::{
-        BACKFILL, CONTEXT, COUNTED, CREATED, Column, Kind, Schema,
-        enrichment::{Section, label_time},
-        schema_file::MapFile,
+        AS_LABELLED, BACKFILL, CONTEXT, COUNTED, CREATED, Column, Kind, Schema, enrichment::Section,
+        label::time_columns, schema_file::MapFile,
     },
     types::{Error, Result, SchemaId, is_same_class},
 };
@@ -156,8 +155,10 @@ impl Existing {
     /// The map's labels, and the columns of their times. No model may read them.
     pub(super) fn labels(&self) -> Vec<String> {
         let labels = self.spec.iter().flat_map(|spec| &spec.columns).filter(|column| column.label);
-        let times =
-            labels.clone().filter(|label| label.kind == Kind::Bool).map(|label| label_time(&label.name));
+        let times = labels
+            .clone()
+            .filter(|label| label.kind == Kind::Bool)
+            .flat_map(|label| time_columns(&label.name).map(|(name, _)| name));
         labels.map(|label| label.name.clone()).chain(times).collect()
     }
 
@@ -198,7 +199,7 @@ impl Existing {
 
 /// Whether a section of a context adds this column to its map.
 fn adds_column(section: &Section, name: &str) -> bool {
-    [CONTEXT, BACKFILL, COUNTED].contains(&name)
+    [CONTEXT, BACKFILL, COUNTED, AS_LABELLED].contains(&name)
         || match section {
             Section::Windows(windows) => windows.features.iter().any(|feature| feature.name == name),
             Section::Lookup(lookup) => {

@@ -378,7 +378,7 @@ lookups = [{ name = "owner", map = "owners", key = "card", columns = ["age"] }]"
     let rows = format!("{header}\n1,true,2024-01-01T00:00:00Z,7,served,1,30,true,2,0.5\n");
     let table = Table::parse(std::io::Cursor::new(rows), "things", None, Dialect::default()).unwrap();
     let labels = existing.labels();
-    assert_eq!(labels, ["bad", "bad_at"]);
+    assert_eq!(labels, ["bad", "bad_at", "bad_changes"]);
     let trained = Trained { expected: &labels, ..Trained::default() };
     let features = Features::find(&table, &[port("X", DType::F32, 2)], trained).unwrap();
     assert_eq!(features.columns(), ["shop_n", "owner_age"]);

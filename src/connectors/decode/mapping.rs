@@ -101,7 +101,8 @@ impl Mapping {
         });
         let columns: Vec<_> = columns.collect();
         let expected = written.iter().zip(&columns).map(|(Column { name, .. }, origin)| {
-            let is_expected = if is_put { !map.enrichment.labels.contains(name) } else { is_listed(name) };
+            let is_label = map.schema().is_some_and(|schema| map.enrichment.label_of(schema, name).is_some());
+            let is_expected = if is_put { !is_label } else { is_listed(name) };
             origin
                 .and(spec.columns.get(name).or(is_expected.then_some(name)))
                 .map(|field| field.as_str().into())

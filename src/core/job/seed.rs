@@ -4,14 +4,14 @@
 use embergrid_base::{
     mutant::Mutant,
     row::{RowRef, with_scores},
-    types::{KeyRef, Result, Timestamp},
+    types::{Key, Result, Timestamp},
 };
 
 use super::{backfill::backfill, pace::next_batch, pass::Target, replay::events::section_events};
 use crate::{
     catalog::{JobPart, JobTask},
     enrich::{Enricher, Incident, Progress},
-    expr::{Source, StepBudget},
+    expr::StepBudget,
     partition::{Amendment, Barrier, MapView, Rebase, ReplayMode, with_features},
     store::Record,
 };
@@ -97,9 +97,9 @@ fn amend(view: &MapView, record: &Record, now: Timestamp) -> Result<Option<Amend
     if let Some(context) = enricher.context.filter(|_| is_unsent(enricher, row)) {
         let (progress, sent, steps) =
             (enricher.progress_of(row), enricher.progress.sent, StepBudget::for_row());
-        let source = Source::row(row, KeyRef::from_packed(record.key())?, &steps);
+        let key = Key::from_packed(record.key())?;
         let failed = &mut |column| incidents.push(Incident::window_error(&enricher.schema, column));
-        events = section_events(view, row, &source, progress.sent..sent, now, failed)?;
+        events = section_events(view, (&key, row), &steps, progress.sent..sent, now, failed)?;
         if !Mutant::SeedsTwice.is_on() {
             let mark = (context.progress, Progress { sent, ..progress }.scalar());
             marked = Some(with_scores(&enricher.schema, record.value(), &[mark])?);

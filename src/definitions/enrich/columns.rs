@@ -2,7 +2,7 @@
 
 use embergrid_base::{
     row::{
-        BACKFILL, CONTEXT, COUNTED, Column, Kind, Schema,
+        AS_LABELLED, BACKFILL, CONTEXT, COUNTED, Column, Kind, LABELS_SENT, Schema,
         enrichment::{Computed, Enrichment, Lookup, Section},
         rolling_file::Feature,
     },
@@ -48,6 +48,9 @@ pub fn with_columns(
         columns.extend([Column::derived(CONTEXT, Kind::Str), Column::derived(BACKFILL, Kind::I64)]);
     }
     columns.extend(enrichment.windows().next().map(|_| Column::derived(COUNTED, Kind::Bytes)));
+    if enrichment.windows().any(|windows| windows.on.is_some()) {
+        columns.extend([Column::derived(AS_LABELLED, Kind::Str), Column::derived(LABELS_SENT, Kind::Bytes)]);
+    }
     let (schema, failure) = with_computed(extended(schema, columns)?, key, &computed)?;
     failure.map_or(Ok(schema), Err)
 }

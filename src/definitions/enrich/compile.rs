@@ -4,8 +4,9 @@ use std::sync::Arc;
 
 use embergrid_base::{
     row::{
-        BACKFILL, CONTEXT, Kind, Schema,
-        enrichment::{self as definition, Computed, Enrichment, label_time},
+        AS_LABELLED, BACKFILL, CONTEXT, Kind, Schema,
+        enrichment::{self as definition, Computed, Enrichment},
+        label::BoolLabel,
         rolling_file::{Aggregate, Feature, Rolling},
     },
     types::{Error, KeyKind, MapId, Result, shown_name, topological::depths},
@@ -62,6 +63,7 @@ impl Enricher {
                 .column(CONTEXT)
                 .zip(schema.column(BACKFILL))
                 .map(|(status, progress)| ContextColumns { status, progress }),
+            as_labelled: schema.column(AS_LABELLED),
             deadline_us: u64::from(enrichment.deadline_ms) * 1000,
             progress: Progress { sent: enrichment.level(schema), filled: enrichment.ready },
             partitions,
@@ -79,8 +81,7 @@ impl Compiler<'_> {
     fn labels(&self) -> Result<Labels> {
         let label = |name: &String| {
             let column = self.schema.require(name)?;
-            let has_time = self.schema.columns()[column].kind == Kind::Bool;
-            Ok(Label { column, time: has_time.then(|| self.schema.require(&label_time(name))).transpose()? })
+            Ok(Label { column, dated: BoolLabel::of(self.schema, name) })
         };
         self.map.enrichment.labels.iter().map(label).collect::<Result<_>>().map(Labels)
     }
@@ -134,13 +135,19 @@ impl Compiler<'_> {
                 "both name the same kind of entity: cast one of them, for example `cast(sender as varchar)`",
             ));
         }
-        let plan = Arc::new(Plan::compile(self.schema, self.map.key, &windows.rolling(rolling))?);
+        let label = |name| {
+            BoolLabel::of(self.schema, name)
+                .ok_or_else(|| Error::invalid(format!("`{name}` is not a label of type bool")))
+        };
+        let on = windows.on.as_deref().map(label).transpose()?;
+        let plan = Plan::compile(self.schema, self.map.key, &windows.rolling(rolling))?;
+        let plan = Arc::new(if on.is_some() { plan.over_labels() } else { plan });
         let kind = SectionKind::Windows(Windows {
             id: self.map.id.section(number),
             entity,
             computed: self.computed.needed_for(self.schema, plan.inputs()),
             plan,
-            on: windows.on.as_deref().map(|label| self.schema.require(&label_time(label))).transpose()?,
+            on,
         });
         Ok(Section { number, name: windows.entity.clone(), key, kind })
     }
@@ -220,7 +227,7 @@ impl Compiler<'_> {
         for text in feature.of.iter().chain(&feature.condition) {
             let expression = self.parse(text)?;
             if let Some(label) =
-                labels.iter().find(|label| label.time.is_some() && expression.tests_for_null(label.column))
+                labels.iter().find(|label| label.dated.is_some() && expression.tests_for_null(label.column))
             {
                 let name = &self.schema.columns()[label.column].name;
                 return Err(Error::invalid(format!(

@@ -26,6 +26,8 @@ pub struct Enricher {
     pub computed: ComputedColumns,
     /// The hidden columns; none if the map has never had a section.
     pub context: Option<ContextColumns>,
+    /// The column of the former values that labels have counted; none if no section has ever had `on`.
+    pub as_labelled: Option<usize>,
     /// The longest wait of a write for its reads, and again for the delivery of its events, in microseconds.
     pub deadline_us: u64,
     /// The progress of a row that is written now.
@@ -138,9 +140,8 @@ impl Enricher {
         Progress { sent: SchemaId((packed >> 32) as u32), filled: SchemaId(packed as u32) }
     }
 
-    /// The events of a row, with the series that were added after `added.start` and up to `added.end`. `time_of` gives the time
-    /// of the row's event in a section, or none if it has none there. An event that no series takes is left out.
-    /// `failed` gets the column of each feature whose `where` fails.
+    /// The events of the creation of a row at `time`, with the series that were added after `added.start` and up to `added.end`.
+    /// An event that no series takes is left out. `failed` gets the column of each feature whose `where` fails.
     ///
     /// # Errors
     /// `invalid` if an expression fails on the row.
@@ -148,41 +149,13 @@ impl Enricher {
         &self,
         row: &Source<'_>,
         added: Range<SchemaId>,
-        time_of: impl Fn(&Windows) -> Option<Timestamp>,
+        time: Timestamp,
         failed: &mut dyn FnMut(usize),
     ) -> Result<Vec<SectionEvent>> {
         let mut events = Vec::new();
-        for (section, windows) in self.windows() {
-            let Some(time) = time_of(windows) else { continue };
-            let plan = &windows.plan;
-            let series = plan.series_upto(added.start)..plan.series_upto(added.end);
-            if let Some(entity) = section.entity(row)?
-                && let Some(event) = self.event(windows, row, time, series, failed)?
-            {
-                events.push(SectionEvent { section: section.number, entity, event });
-            }
+        for (section, _) in self.windows().filter(|(_, windows)| windows.on.is_none()) {
+            events.extend(section.event(row, time, &added, failed)?);
         }
         Ok(events)
-    }
-
-    /// The packed event of a row, which reads the labels as of its own time.
-    fn event(
-        &self,
-        Windows { plan, computed, .. }: &Windows,
-        source: &Source<'_>,
-        time: Timestamp,
-        series: Range<usize>,
-        failed: &mut dyn FnMut(usize),
-    ) -> Result<Option<Vec<u8>>> {
-        let needs_copy = !computed.is_empty() || plan.inputs().any(|at| self.labels.is_dated(at));
-        let Some(row) = source.as_row().filter(|_| needs_copy) else {
-            return plan.partial_event(source, time, series, failed);
-        };
-        let mut known = self.labels.as_of(row, time)?;
-        if !computed.is_empty() {
-            // A write finds its events before it computes its columns, and counts their errors then.
-            known = computed.apply(&self.schema, source.key(), &known, drop)?;
-        }
-        plan.partial_event(&source.with_row(RowRef::trusted(&self.schema, &known)?), time, series, failed)
     }
 }

@@ -1,25 +1,20 @@
 //! Labels: columns whose values become known after the row was scored (protocol rule 66).
 
 use embergrid_base::{
-    mutant::Mutant,
     row::{
-        RowRef, Scalar,
-        enrichment::{check_label_after_row, check_label_not_ahead, label_without_time, time_without_label},
-        with_scores,
+        Editor, RowRef, Scalar,
+        label::{BoolLabel, Changes, check_after_row, check_stated},
     },
     types::{Error, Result, Timestamp},
 };
-use smallvec::SmallVec;
-
-use crate::rolling::Features;
 
 /// A label column.
 #[derive(Clone, Copy, Debug)]
 pub struct Label {
     /// The column of its value.
     pub column: usize,
-    /// The column of the time at which it became true; none unless it is a `bool`.
-    pub time: Option<usize>,
+    /// That column with those of its times; none unless it is a `bool`.
+    pub dated: Option<BoolLabel>,
 }
 
 /// The labels of a map.
@@ -39,19 +34,12 @@ pub struct Rewrite<'a> {
     pub is_history: bool,
     /// Whether the row that it replaces awaits its replay.
     pub is_pending: bool,
+    /// Whether an update job writes the row.
+    pub is_job: bool,
     /// The event time of the row; none in a map without rolling features.
     pub time: Option<Timestamp>,
     /// Partition time.
     pub now: Timestamp,
-}
-
-/// The effect of a write on the labels of its row.
-#[derive(Debug, Default)]
-pub struct Labelled<'a> {
-    /// The labels and times that the row gets in place of those that were written.
-    pub values: Features<'a>,
-    /// The time columns of the labels that turn true for the first time.
-    pub turned_true: SmallVec<[usize; 2]>,
 }
 
 impl Labels {
@@ -60,81 +48,62 @@ impl Labels {
         self.0.iter().copied()
     }
 
-    /// Whether a column is a label, or the time of one.
+    /// Whether a column is a label, or holds the times of one.
     pub fn contains(&self, column: usize) -> bool {
-        self.iter().any(|label| label.column == column || label.time == Some(column))
+        self.iter().any(|label| label.column == column) || self.dated(column).is_some()
     }
 
-    /// Whether a column is a `bool` label, or the time of one.
-    pub(super) fn is_dated(&self, column: usize) -> bool {
-        self.time_of(column).is_some()
+    /// The `bool` label that has this column among its three.
+    pub(super) fn dated(&self, column: usize) -> Option<BoolLabel> {
+        self.bools().find(|label| label.columns().contains(&column))
     }
 
-    /// The column of the time of a `bool` label, given either of the two.
-    pub(super) fn time_of(&self, column: usize) -> Option<usize> {
-        self.iter().find_map(|label| label.time.filter(|time| [label.column, *time].contains(&column)))
+    fn bools(&self) -> impl Iterator<Item = BoolLabel> + '_ {
+        self.iter().filter_map(|label| label.dated)
     }
 
-    /// Point-in-time view of a row: each `bool` label says whether it had become true by `at`, and has no later time. So a replay
-    /// reads what the live event has read, whatever became known since.
-    pub(super) fn as_of(&self, row: RowRef<'_>, at: Timestamp) -> Result<Vec<u8>> {
-        let mut values = Features::new();
-        for Label { column, time } in self.iter() {
-            let Some(time) = time else { continue };
-            let since = row.i64(time).map(Timestamp).filter(|since| *since <= at);
-            values.push((column, Scalar::Bool(since.is_some())));
-            values.push((time, since.map_or(Scalar::Null, Scalar::Timestamp)));
-        }
-        with_scores(row.schema(), row.bytes(), &values)
+    /// Point-in-time view of a row: each `bool` label in `editor` says whether it was true at `at`, and has no later time. So a
+    /// replay reads what the live event has read, whatever became known since.
+    pub(super) fn rewind(&self, row: RowRef<'_>, at: Timestamp, editor: &mut Editor<'_>) -> Result<()> {
+        self.bools().try_for_each(|label| {
+            let changes = label.stored(row)?.upto(at);
+            editor.set(label.value, Scalar::Bool(changes.is_true()))?;
+            set_times(editor, label, &changes)
+        })
     }
 
-    /// Keeps the labels that a put omits and the times that are set, and dates the labels that turn true.
+    /// Settles the labels of the written row in `editor`: keeps those that a put omits, dates their changes, and ignores outdated
+    /// reports.
     ///
     /// # Errors
-    /// `invalid` if a time is not after the row's own, is in the future, belongs to a label that is not true, or is missing in a
-    /// row of history or a pending one.
-    pub fn apply<'a>(&self, write: &Rewrite<'a>) -> Result<Labelled<'a>> {
-        let mut labelled = Labelled::default();
-        for Label { column, time } in self.iter() {
-            let mut value = write.new.value(column);
-            if let Some(old) = write.old.filter(|_| write.is_put && value.is_null()) {
-                value = old.value(column);
-                labelled.values.push((column, value));
-            }
-            let Some(time) = time else { continue };
-            let known = write.old.and_then(|old| old.i64(time)).map(Timestamp);
-            let is_true = value == Scalar::Bool(true);
-            let at = match known {
-                Some(known) => write.check_restated(time, known).map(|()| Some(known))?,
-                None => write.first_time(column, time, is_true)?,
-            };
-            let Some(at) = at else { continue };
-            check_label_after_row(write.name(time), at, write.time)?;
-            labelled.values.push((time, Scalar::Timestamp(at)));
-            if known.is_none() || Mutant::CountsLabelsTwice.is_on() {
-                labelled.turned_true.push(time);
+    /// `invalid` if a time is not after the row's own, is in the future, belongs to a label that was not true, contradicts the
+    /// stored ones, or is missing in a row of history or a pending one; and if a label changes too often.
+    pub fn apply(&self, write: &Rewrite<'_>, editor: &mut Editor<'_>) -> Result<()> {
+        for Label { column, dated } in self.iter() {
+            let kept = write.old.filter(|_| write.is_put && write.new.is_null(column));
+            kept.map_or(Ok(()), |old| editor.set(column, old.value(column)))?;
+            let Some(label) = dated.filter(|label| write.concerns(*label)) else { continue };
+            let is_true = label.is_true(kept.unwrap_or(write.new));
+            let changes = write.changes(label, is_true)?;
+            set_times(editor, label, &changes)?;
+            let Some(first) = changes.first() else { continue };
+            check_after_row(write.name(label.time), first, write.time)?;
+            if changes.is_true() != is_true {
+                // The report is outdated, or it is a put that lists the reversal of a null label.
+                let row = write.old.filter(|old| label.is_true(*old) == changes.is_true());
+                editor.set(column, row.unwrap_or(write.new).value(column))?;
             }
         }
-        Ok(labelled)
+        Ok(())
     }
 
-    /// Refuses a write that sets another time for a label without reporting the label again: it would correct nothing.
+    /// Refuses a write that sets other times for a label without reporting the label again: it would correct nothing.
     pub fn check_corrections(&self, write: &Rewrite<'_>, assigns: impl Fn(usize) -> bool) -> Result<()> {
-        let is_corrected = |time: &usize| {
-            let known = write.old.and_then(|old| old.i64(*time));
-            known.is_some() && known != write.new.i64(*time)
-        };
-        match self
-            .iter()
-            .filter(|label| !assigns(label.column))
-            .filter_map(|label| label.time)
-            .find(is_corrected)
-        {
-            Some(time) => Err(Error::invalid(format!(
-                "`{}` already has another time, which never changes",
-                write.name(time)
-            ))
-            .hint("to correct the times of labels, load the rows into a new map")),
+        let Some(old) = write.old else { return Ok(()) };
+        let mut times =
+            self.bools().filter(|label| !assigns(label.value)).flat_map(|label| [label.time, label.changes]);
+        match times.find(|at| !old.is_null(*at) && old.differs(&write.new, *at)) {
+            Some(time) => Err(write.other_time(time)),
             None => Ok(()),
         }
     }
@@ -148,45 +117,95 @@ impl Labels {
     }
 }
 
+fn set_times(editor: &mut Editor<'_>, label: BoolLabel, changes: &Changes) -> Result<()> {
+    editor.set(label.time, changes.last().map_or(Scalar::Null, Scalar::Timestamp))?;
+    editor.set(label.changes, changes.text().as_deref().map_or(Scalar::Null, Scalar::Str))
+}
+
 impl Rewrite<'_> {
     fn name(&self, column: usize) -> &str {
         &self.new.schema().columns()[column].name
     }
 
-    /// Validates the time in a repeated report of a label, which keeps its `known` time.
-    fn check_restated(&self, time: usize, known: Timestamp) -> Result<()> {
-        let Some(stated) = self.new.i64(time).map(Timestamp).filter(|stated| *stated != known) else {
-            return Ok(());
-        };
-        check_label_not_ahead(self.name(time), stated, self.now.known()?)?;
-        check_label_after_row(self.name(time), stated, self.time)
+    /// Whether the label is true or has a time, in either row.
+    fn concerns(&self, label: BoolLabel) -> bool {
+        label.is_true(self.new)
+            || !self.new.is_null(label.time)
+            || !self.new.is_null(label.changes)
+            || self.old.is_some_and(|old| !old.is_null(label.time))
     }
 
-    /// The time of a label that has none so far; none unless this write dates it.
-    fn first_time(&self, label: usize, time: usize, is_true: bool) -> Result<Option<Timestamp>> {
-        let (label_name, time_name) = (self.name(label), self.name(time));
-        // The column became a label after it was set, so nobody knows when that was.
-        let was_true = self.old.is_some_and(|old| old.value(label) == Scalar::Bool(true));
-        match self.new.i64(time).map(Timestamp) {
-            Some(_) if !is_true => Err(time_without_label(label_name)),
-            Some(stated) => {
-                check_label_not_ahead(time_name, stated, self.now.known()?).map(|()| Some(stated))
+    fn other_time(&self, column: usize) -> Error {
+        Error::invalid(format!("`{}` already has another time, which never changes", self.name(column)))
+            .hint("to take the label back, set it to false; to correct the times of labels, load the rows into a new map")
+    }
+
+    fn check_stated(&self, column: usize, time: Timestamp) -> Result<()> {
+        check_stated(self.name(column), time, self.time, self.now.known()?)
+    }
+
+    /// The changes of a label after this write. A time that equals the stored one is not stated: an update leaves it in the row,
+    /// and so does a client that writes back what it has read.
+    fn changes(&self, label: BoolLabel, is_true: bool) -> Result<Changes> {
+        let mut stored = self.old.map_or(Ok(Changes::default()), |old| label.stored(old))?;
+        let stated = self.new.i64(label.time).map(Timestamp).filter(|time| Some(*time) != stored.last());
+        stated.map_or(Ok(()), |time| self.check_stated(label.time, time))?;
+        if let Some(listed) = label.listed(self.new)?.filter(|listed| *listed != stored) {
+            label.check_listed(self.new, &listed, stated)?;
+            listed.0.iter().try_for_each(|time| self.check_stated(label.changes, *time))?;
+            if listed.0.iter().zip(&stored.0).any(|(listed, stored)| listed != stored) {
+                return Err(self.other_time(label.changes));
             }
-            None if !is_true || was_true => Ok(None),
-            None if self.is_history => Err(label_without_time(label_name).hint(
-                "history needs the time at which a label became known: add the column, or give a label delay",
-            )),
-            None if self.is_pending => Err(Error::invalid(format!(
-                "{}, and the row awaits its replay",
-                label_without_time(label_name).message
-            ))
-            .hint(format!("state `{time_name}`: dated now, the label would count nowhere in the replay"))),
-            // The row's own time may be a little ahead of the clock.
-            None => {
-                let after_row = self.time.map(|time| Timestamp(time.0.saturating_add(1)));
-                Ok(after_row.max(Some(self.now.known()?)))
-            }
+            return Ok(if listed.0.len() > stored.0.len() { listed } else { stored });
         }
+        if let Some(time) = self.next_change(label, is_true, &stored, stated)? {
+            stored.push(self.name(label.value), time)?;
+        }
+        Ok(stored)
+    }
+
+    /// The time at which a report changes a label; none if the report is a repeat, or outdated.
+    fn next_change(
+        &self,
+        label: BoolLabel,
+        is_true: bool,
+        stored: &Changes,
+        stated: Option<Timestamp>,
+    ) -> Result<Option<Timestamp>> {
+        match (stated, stored.first()) {
+            (Some(_), None) if !is_true => Err(label.time_without_label(self.new)),
+            _ if is_true == stored.is_true() => Ok(None),
+            (Some(stated), Some(first)) if !is_true && stated < first => Err(Error::invalid(format!(
+                "the label `{}` is taken back at {stated}, before it turned true",
+                self.name(label.value)
+            ))
+            .hint(format!(
+                "state a later `{}`, or leave it out to take the label back now",
+                self.name(label.time)
+            ))),
+            (Some(_), _) => Ok(stated.filter(|_| stated > stored.last())),
+            // The column became a label after it was set, so nobody knows when that was.
+            (None, None) if self.old.is_some_and(|old| label.is_true(old)) => Ok(None),
+            (None, _) => self.present(label, stored).map(Some),
+        }
+    }
+
+    /// The time of a change that states none.
+    fn present(&self, label: BoolLabel, stored: &Changes) -> Result<Timestamp> {
+        if self.is_history {
+            return Err(label.change_without_time(self.new).hint(match stored.last() {
+                None => "history needs the time at which a label became known: add the column, or give a label delay",
+                Some(_) => "history needs a time after the label's last change: state it, or write null to keep the stored label",
+            }));
+        }
+        if self.is_pending {
+            let (missing, time) = (label.change_without_time(self.new).message, self.name(label.time));
+            return Err(Error::invalid(format!("{missing}, and the row awaits its replay"))
+                .hint(format!("state `{time}`: dated now, the change would count nowhere in the replay")));
+        }
+        // The row's own time and the last change may be a little ahead of the clock.
+        let now = self.now.known()?;
+        Ok(self.time.max(stored.last()).map_or(now, |last| now.max(Timestamp(last.0.saturating_add(1)))))
     }
 }
 
@@ -210,7 +229,7 @@ mod tests {
             row.finish().unwrap()
         });
         let (old, new) = (RowRef::new(&schema, &old).unwrap(), RowRef::new(&schema, &new).unwrap());
-        Labels(vec![Label { column: 1, time: None }]).is_labelling(old, new, is_put)
+        Labels(vec![Label { column: 1, dated: None }]).is_labelling(old, new, is_put)
     }
 
     #[test]

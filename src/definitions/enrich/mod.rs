@@ -5,8 +5,8 @@
 //!
 //! A write passes it in this order:
 //!
-//! 1. [`Labels::apply`] keeps the labels of the row that is replaced, and dates those that turn true;
-//! 2. [`Enricher::events`] and [`Section::key`] say which window states count the row, and which records it reads;
+//! 1. [`Labels::apply`] keeps the labels of the row that is replaced, and dates their changes;
+//! 2. [`Enricher::events`], [`Enricher::relabel`] and [`Section::key`] say which window states count the row, and which records it reads;
 //! 3. [`Section::read`], at the partition of each record, turns it into values;
 //! 4. [`ComputedColumns::apply`] evaluates the computed columns over all of that.
 
@@ -14,6 +14,7 @@ mod columns;
 mod compile;
 mod computed;
 mod enricher;
+mod label_events;
 mod labels;
 mod section;
 mod window_inputs;
@@ -22,6 +23,6 @@ pub use columns::with_columns;
 pub use compile::{MapShape, OtherMaps};
 pub use computed::ComputedColumns;
 pub use enricher::{ContextColumns, Enricher, Incident, Progress};
-pub use labels::{Label, Labelled, Labels, Rewrite};
+pub use labels::{Label, Labels, Rewrite};
 pub use section::{Lookup, Section, SectionEvent, SectionKind, Windows};
 pub use window_inputs::WindowInputs;

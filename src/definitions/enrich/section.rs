@@ -1,9 +1,9 @@
 //! The sections of a context: each reads one record of another partition.
 
-use std::sync::Arc;
+use std::{ops::Range, sync::Arc};
 
 use embergrid_base::{
-    row::{Kind, RowRef, Scalar, Schema},
+    row::{Kind, RowRef, Scalar, Schema, label::BoolLabel},
     types::{Error, Key, KeyRef, MapId, Result, SchemaId, Timestamp},
 };
 
@@ -44,8 +44,8 @@ pub struct Windows {
     pub(super) entity: Expr,
     /// The features.
     pub plan: Arc<Plan>,
-    /// The time column of the label whose turning true is the event; none if the event is the creation of the row.
-    pub on: Option<usize>,
+    /// The label whose changes are the events; none if the event is the creation of the row.
+    pub on: Option<BoolLabel>,
     /// The computed columns that its events read.
     pub(super) computed: ComputedColumns,
 }
@@ -154,6 +154,25 @@ impl Section {
     /// The columns that are its [key](Self::key) and its [entity](Self::entity); none for any other expression.
     pub fn plain_columns(&self) -> [Option<usize>; 2] {
         [self.key.as_column(), self.windows().and_then(|windows| windows.entity.as_column())]
+    }
+
+    /// The event of a row for the series in `added`; none if it has no entity, or no series takes it.
+    #[inline]
+    pub(super) fn event(
+        &self,
+        row: &Source<'_>,
+        time: Timestamp,
+        added: &Range<SchemaId>,
+        failed: &mut dyn FnMut(usize),
+    ) -> Result<Option<SectionEvent>> {
+        let Some(Windows { plan, .. }) = self.windows() else { return Ok(None) };
+        let series = plan.series_upto(added.start)..plan.series_upto(added.end);
+        if series.is_empty() {
+            return Ok(None);
+        }
+        let Some(entity) = self.entity(row)? else { return Ok(None) };
+        let event = plan.partial_event(row, time, series, failed)?;
+        Ok(event.map(|event| SectionEvent { section: self.number, entity, event }))
     }
 
     /// The columns that its key is computed from.

@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use embergrid_base::row::RowRef;
+use embergrid_base::row::{RowRef, label::BoolLabel};
 
 use super::Enricher;
 use crate::rolling::Plan;
@@ -15,7 +15,7 @@ pub struct WindowInputs(BTreeMap<usize, Input>);
 #[derive(Clone, Debug, Default)]
 struct Input {
     /// The events that read the column, as in [`Windows::on`](super::Windows::on).
-    events: BTreeSet<Option<usize>>,
+    events: BTreeSet<Option<BoolLabel>>,
     /// Whether it is the time of a label, which stands for the label too. An event reads it only up to its own time.
     is_label_time: bool,
 }
@@ -25,11 +25,11 @@ impl WindowInputs {
     pub fn of(rolling: Option<&Plan>, enricher: Option<&Enricher>) -> Self {
         let mut inputs = WindowInputs::default();
         let Some(own) = rolling else { return inputs };
-        let mut add = |column: usize, on: Option<usize>| {
-            let time = enricher.and_then(|enricher| enricher.labels.time_of(column));
+        let mut add = |column: usize, on: Option<BoolLabel>| {
+            let time = enricher.and_then(|enricher| enricher.labels.dated(column)).map(|label| label.time);
             let column = time.unwrap_or(column);
-            // The affinity and the time of the event's own label never change.
-            if ![own.schema.affinity(), on].contains(&Some(column)) {
+            // The affinity never changes, and a change of the event's own label is an event.
+            if ![own.schema.affinity(), on.map(|label| label.time)].contains(&Some(column)) {
                 let input = inputs.0.entry(column).or_default();
                 input.events.insert(on);
                 input.is_label_time = time.is_some();
@@ -55,7 +55,11 @@ impl WindowInputs {
         changed.filter_map(move |(at, input)| {
             let is_visible =
                 |event: i64| !input.is_label_time || new.i64(*at).is_some_and(|time| time <= event);
-            let has_read = |on: &Option<usize>| on.is_none_or(|time| old.i64(time).is_some_and(is_visible));
+            // A label that is taken back, or returns, may bring other values.
+            let stays_true = |label: BoolLabel| label.is_true(old) && !old.differs(&new, label.time);
+            let has_read = |on: &Option<BoolLabel>| {
+                on.is_none_or(|label| stays_true(label) && old.i64(label.time).is_some_and(is_visible))
+            };
             input.events.iter().any(has_read).then_some(*at)
         })
     }

@@ -9,6 +9,7 @@ use super::{
     Plan,
     event::MAX_SAMPLE_BYTES,
     layout::{Series, SeriesKind},
+    ledger,
     numbers::{Summary, TILED_TOGETHER},
     plan::SeriesPlan,
     set::{EXACT_VALUES, HASH_BYTES, MAX_OCCURRENCES},
@@ -52,6 +53,7 @@ fn max_bytes(series: &Series, plan: &SeriesPlan, lateness_ms: i64) -> usize {
         if matches!(feature.kind, Kind::Str | Kind::Bytes) { MAX_SAMPLE_BYTES } else { size_of::<f64>() };
     let values = |reach_ms| (timeline.max_exact() + max_tiles(&timeline, reach_ms)) * (time + 1 + value);
     match series.kind {
+        _ if series.is_of_labels => ledger::max_bytes(series, max_tiles(&timeline, reach_ms), value),
         SeriesKind::Times | SeriesKind::Numbers => {
             let events = (timeline.max_exact() + TILED_TOGETHER) * (time + size_of::<f64>());
             events + max_tiles(&timeline, reach_ms) * (2 * time + size_of::<Summary>())

@@ -129,6 +129,13 @@ fn group<'a>(schema: &Schema, rolling: &'a Rolling) -> Result<Vec<Vec<Located<'a
 }
 
 impl Plan {
+    /// The plan for events that are labels.
+    #[must_use]
+    pub fn over_labels(mut self) -> Plan {
+        Arc::make_mut(&mut self.layout).series.iter_mut().for_each(|series| series.is_of_labels = true);
+        self
+    }
+
     /// Compiles the features of a map whose schema has their columns: see [`with_features`].
     pub fn compile(schema: &Arc<Schema>, key: Option<KeyKind>, rolling: &Rolling) -> Result<Plan> {
         let (mut layout, mut series) = (Vec::new(), Vec::new());
@@ -147,7 +154,7 @@ impl Plan {
             let of = of.filter(|_| group.iter().any(|located| located.feature.of.is_some()));
             // The last value does not depend on a window's old edge, and texts would use up a window state's bytes.
             let keep = if kind == SeriesKind::Last { DEFAULT_KEEP } else { rolling.keep } as usize;
-            layout.push(Series { kind, windows_ms, keep });
+            layout.push(Series { kind, windows_ms, keep, is_of_labels: false });
             let features = group.iter().map(|&Located { feature, column, .. }| FeaturePlan {
                 column,
                 kind: schema.columns()[column].kind,

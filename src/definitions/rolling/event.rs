@@ -2,7 +2,9 @@
 //!
 //! ```text
 //! time (8)          milliseconds since the Unix epoch
-//! replaced (1)      1 if the row stated a time in the future, and this is the present instead; else 0
+//! kind (1)          1 if the row stated a time in the future, and this is the present instead; 2 for a label, 3 for its
+//!                   reversal; else 0
+//! label (24)        only for the kinds 2 and 3: `row`, `sent` and `from` of a `LabelChange`
 //! for each series   0 if it skips the event; else 1 + the length of the sample, and the sample
 //! ```
 
@@ -11,8 +13,24 @@ use super::timeline::{push_section, take_section};
 /// The longest sample, in bytes.
 pub(super) const MAX_SAMPLE_BYTES: usize = u8::MAX as usize - 1;
 
-/// The offset of the byte `replaced`.
-const REPLACED: usize = size_of::<i64>();
+/// The offset of the byte `kind`, and its values for labels.
+const KIND: usize = size_of::<i64>();
+const LABEL: u8 = 2;
+const REVERSAL: u8 = 3;
+const LABEL_BYTES: usize = 3 * size_of::<i64>();
+
+/// A label that turns true, or is taken back.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct LabelChange {
+    /// The hash of the key of its row.
+    pub(crate) row: u64,
+    /// The partition time at which a write sent the label to this section; 0 if none did.
+    pub(crate) sent: i64,
+    /// The time at which the label turned true.
+    pub(crate) from: i64,
+    /// The time of the reversal, if this is one.
+    pub(crate) until: Option<i64>,
+}
 
 /// A packed event.
 #[derive(Clone, Copy, Debug)]
@@ -25,12 +43,37 @@ impl<'a> Event<'a> {
     }
 
     pub(super) fn is_replaced(self) -> bool {
-        self.0.get(REPLACED) == Some(&1)
+        self.0.get(KIND) == Some(&1)
+    }
+
+    /// The change of a label that it stands for; none for the creation of a row.
+    #[inline]
+    pub(super) fn label(self) -> Option<LabelChange> {
+        let (&kind, rest) = self.0.get(KIND..)?.split_first().filter(|(kind, _)| **kind >= LABEL)?;
+        let [row, sent, from] = rest.as_chunks().0.first_chunk()?.map(i64::from_le_bytes);
+        Some(LabelChange {
+            row: row.cast_unsigned(),
+            sent,
+            from,
+            until: (kind == REVERSAL).then(|| self.time()),
+        })
+    }
+
+    /// Packs a change of a label with the samples of this event.
+    pub(crate) fn with_label(self, LabelChange { row, sent, from, until }: LabelChange) -> Vec<u8> {
+        let (time, kind) = until.map_or((from, LABEL), |until| (until, REVERSAL));
+        let label = [row.cast_signed(), sent, from].map(i64::to_le_bytes);
+        [&time.to_le_bytes()[..], &[kind], label.as_flattened(), self.packed_samples()].concat()
+    }
+
+    fn packed_samples(self) -> &'a [u8] {
+        let label_bytes = if self.0.get(KIND) >= Some(&LABEL) { LABEL_BYTES } else { 0 };
+        self.0.get(KIND + 1 + label_bytes..).unwrap_or_default()
     }
 
     /// The sample of each series, without end: a series that was added after the event skips it.
     pub(super) fn samples(self) -> impl Iterator<Item = Option<&'a [u8]>> {
-        let mut rest = self.0.get(REPLACED + 1..).unwrap_or_default();
+        let mut rest = self.packed_samples();
         std::iter::repeat_with(move || {
             let length = rest.split_off_first()?.checked_sub(1)?;
             rest.split_off(..usize::from(length))

@@ -24,6 +24,8 @@ pub(super) struct Series {
     pub(super) windows_ms: Vec<i64>,
     /// So many of the newest events are kept one by one.
     pub(super) keep: usize,
+    /// Whether its events are labels, which can be taken back: it is a [ledger](super::ledger) then.
+    pub(super) is_of_labels: bool,
 }
 
 /// The data that a series keeps of an event, besides its time.

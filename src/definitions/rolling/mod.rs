@@ -12,6 +12,7 @@
 //! | `numbers` | count, sum, mean, min, max, stddev | the newest events, and tiles of older ones |
 //! | `set` | distinct, unseen | the last occurrences of each value's hash; a sample of a large set |
 //! | `values` | first, last | the values that a window can begin or end with |
+//! | `ledger` | all, over labels | the newest labels with their rows, and tiles from which a label can be taken back |
 //!
 //! Events and window states are packed bytes, read in place. Bytes that are cut short read as if they ended earlier.
 
@@ -19,6 +20,7 @@ mod bound;
 mod compile;
 mod event;
 mod layout;
+mod ledger;
 mod numbers;
 mod plan;
 mod set;
@@ -31,6 +33,7 @@ mod window_state;
 pub use bound::MAX_WINDOW_STATE_BYTES;
 pub use compile::with_features;
 pub(crate) use compile::{feature_column, feature_inputs};
+pub(crate) use event::LabelChange;
 pub use event::{Event, Events};
 pub use layout::{Layout, MAX_AHEAD_MS};
 pub use plan::{Features, Plan, Untimely};

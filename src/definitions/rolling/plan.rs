@@ -16,6 +16,7 @@ use super::{
     Event, Layout, WindowState,
     event::{MAX_SAMPLE_BYTES, push_sample},
     layout::SeriesKind,
+    ledger,
     numbers::{Scan, Summary},
     set,
     timeline::{Timeline, Window},
@@ -363,6 +364,7 @@ impl SeriesPlan {
         let windows =
             self.features.iter().map(|feature| (feature, Window { after: until - feature.window_ms, until }));
         match self.kind {
+            _ if timeline.series.is_of_labels => ledger::read(self, timeline, until, row, out),
             SeriesKind::Times | SeriesKind::Numbers => {
                 let mut scan = Scan::new(timeline, until);
                 for (feature, window) in windows {
@@ -382,7 +384,9 @@ impl SeriesPlan {
             SeriesKind::Set => {
                 for (feature, window) in windows {
                     let known = match feature.aggregate {
-                        Some(Aggregate::Unseen) => row.and_then(|row| self.is_unseen(timeline, window, row)),
+                        Some(Aggregate::Unseen) => row.and_then(|row| {
+                            self.is_unseen(row, |sample| set::is_unseen(timeline, window, sample))
+                        }),
                         _ => set::distinct(timeline, window).map(Scalar::I64),
                     };
                     if let Some(value) = known {
@@ -393,32 +397,38 @@ impl SeriesPlan {
         }
     }
 
-    fn is_unseen(
+    /// The value of `unseen` for a row, given whether the window `lacks` a sample.
+    pub(super) fn is_unseen(
         &self,
-        timeline: &Timeline<'_>,
-        window: Window,
         row: &Source<'_>,
+        lacks: impl FnOnce(&[u8]) -> Option<bool>,
     ) -> Option<Scalar<'static>> {
         match self
             .of
             .as_ref()?
             .with_known_scalar(row, |value| values::pack(value, |packed| packed.map(set::sample)))?
         {
-            Some(sample) => set::is_unseen(timeline, window, &sample).map(Scalar::Bool),
+            Some(sample) => lacks(&sample).map(Scalar::Bool),
             None => Some(Scalar::Null),
         }
     }
 }
 
 impl FeaturePlan {
+    /// The value of a minimum or a maximum.
+    #[inline(always)]
+    pub(super) fn extreme(&self, number: f64) -> Scalar<'static> {
+        if self.kind == Kind::Timestamp {
+            Scalar::Timestamp(Timestamp(number as i64))
+        } else {
+            Scalar::F64(number)
+        }
+    }
+
     /// The feature's value for the numbers of its window; `None` for null.
     #[inline(always)]
     fn of_summary(&self, summary: &Summary) -> Option<Scalar<'static>> {
-        let extreme = |number: f64| match self.kind {
-            _ if summary.count == 0.0 => None,
-            Kind::Timestamp => Some(Scalar::Timestamp(Timestamp(number as i64))),
-            _ => Some(Scalar::F64(number)),
-        };
+        let extreme = |number: f64| (summary.count > 0.0).then(|| self.extreme(number));
         match self.aggregate {
             None => Some(Scalar::I64(summary.events as i64)),
             Some(Aggregate::Count) => Some(Scalar::I64(summary.count as i64)),

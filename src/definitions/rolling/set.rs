@@ -27,7 +27,7 @@ pub(super) const HASH_BYTES: usize = 5;
 /// A sentinel hash: the series was cut off here, and a window that reaches this far is unknown.
 const CUT_OFF: u64 = 0;
 /// A bound above all hashes.
-const ALL: u64 = 1 << (8 * HASH_BYTES);
+pub(super) const ALL: u64 = 1 << (8 * HASH_BYTES);
 
 /// The sample of a packed value.
 pub(super) fn sample(value: &[u8]) -> [u8; HASH_BYTES] {
@@ -37,7 +37,7 @@ pub(super) fn sample(value: &[u8]) -> [u8; HASH_BYTES] {
 
 /// The hash that a sample or a packed occurrence ends with.
 #[inline]
-fn hash_of(bytes: &[u8]) -> u64 {
+pub(super) fn hash_of(bytes: &[u8]) -> u64 {
     bytes.last_chunk().map_or(CUT_OFF, |&[a, b, c, d, e]| u64::from_le_bytes([a, b, c, d, e, 0, 0, 0]))
 }
 
@@ -285,18 +285,18 @@ fn distinct_below<const N: usize>(set: Occurrences<'_, N>, until: i64, bound: u6
 }
 
 /// A set of hashes, with open addressing. That of most entities needs no allocation.
-struct Seen(SmallVec<[u64; 64]>);
+pub(super) struct Seen(SmallVec<[u64; 64]>);
 
 impl Seen {
     /// A set for at most `capacity` hashes.
     #[inline]
-    fn with_capacity(capacity: usize) -> Self {
+    pub(super) fn with_capacity(capacity: usize) -> Self {
         Seen(smallvec![ALL; (2 * capacity).next_power_of_two()])
     }
 
     /// Returns whether the hash is new.
     #[inline]
-    fn insert(&mut self, hash: u64) -> bool {
+    pub(super) fn insert(&mut self, hash: u64) -> bool {
         let slots = self.0.as_mut_slice();
         let mask = slots.len() - 1;
         let mut at = hash as usize & mask;

@@ -12,8 +12,8 @@ use proptest::prelude::*;
 use super::{Event, Plan, WindowState, set, with_features};
 use crate::expr::{Source, StepBudget};
 
-const HOUR: i64 = 3_600_000;
-const AGGREGATES: [&str; 10] =
+pub(super) const HOUR: i64 = 3_600_000;
+pub(super) const AGGREGATES: [&str; 10] =
     ["count", "sum", "mean", "min", "max", "stddev", "distinct", "first", "last", "unseen"];
 
 const HEAD: &str = r#"format = 1
@@ -34,7 +34,7 @@ fn compile(text: &str) -> Result<Plan> {
 }
 
 /// One entity, with these aggregates of `x` over these windows in hours.
-struct Entity {
+pub(super) struct Entity {
     plan: Plan,
     state: Vec<u8>,
     /// By time, then in the order of admission.
@@ -50,7 +50,7 @@ impl Entity {
         }
     }
 
-    fn plan(aggregates: &[&str], hours: &[i64], settings: &str) -> Plan {
+    pub(super) fn plan(aggregates: &[&str], hours: &[i64], settings: &str) -> Plan {
         let over: Vec<_> = hours.iter().map(|hours| format!("{hours}h")).collect();
         let features: String = aggregates
             .iter()

@@ -16,9 +16,9 @@
 //! lateness grows no faster than its newest time: the earliest time that gets features never moves back (protocol rule 34).
 
 use super::{
-    Event, Events, Layout,
+    Event, Events, LabelChange, Layout,
     layout::SeriesKind,
-    numbers, set,
+    ledger, numbers, set,
     timeline::{Sample, Timeline, push_section, take_section},
     values,
 };
@@ -144,7 +144,24 @@ impl<'a> WindowState<'a> {
 
     /// The window state with one more event. The same events in the same order give the same bytes on every machine.
     pub fn fold(self, layout: &Layout, event: Event<'_>) -> Vec<u8> {
-        self.visit_and_fold(layout, event, &mut |_| ())
+        match event.label() {
+            Some(LabelChange { until: Some(_), .. }) => self.with_reversal(layout, event),
+            _ => self.visit_and_fold(layout, event, &mut |_| ()),
+        }
+    }
+
+    /// A reversal neither moves the newest time nor confirms it, so it makes no row late. It begins no window state.
+    #[cold]
+    fn with_reversal(self, layout: &Layout, event: Event<'_>) -> Vec<u8> {
+        let Some(newest) = self.newest() else { return Vec::new() };
+        let packed =
+            self.fallback().map(|fallback| fallback.state.with_reversal(layout, event)).unwrap_or_default();
+        let fallback = self.fallback().map(|fallback| Fallback { state: WindowState(&packed), ..fallback });
+        let mut packer = Packer::new(newest, self.lateness_ms(layout), fallback, self.0.len());
+        for (timeline, sample) in self.timelines(layout).zip(event.samples()) {
+            packer.push(&timeline, sample.map(|sample| (event, sample)));
+        }
+        packer.out
     }
 
     /// [Folds](Self::fold) an event, and in the same pass shows each series of the window state that the event [reads](Self::at).
@@ -202,7 +219,7 @@ impl<'a> WindowState<'a> {
         let mut packer = Packer::new(newest, self.lateness_ms_at(layout, newest), fallback, capacity);
         for timeline in self.timelines(layout) {
             visit(&timeline);
-            packer.push(&timeline, samples.next().flatten().map(|value| Sample { time, value }));
+            packer.push(&timeline, samples.next().flatten().map(|sample| (event, sample)));
         }
         packer.out
     }
@@ -259,11 +276,17 @@ impl Packer {
         Packer { newest, lateness_ms, out }
     }
 
-    /// Appends the next series, with its sample added.
+    /// Appends the next series, with its sample of an event added.
     #[inline(always)]
-    fn push(&mut self, timeline: &Timeline<'_>, sample: Option<Sample<'_>>) {
+    fn push(&mut self, timeline: &Timeline<'_>, sample: Option<(Event<'_>, &[u8])>) {
         let next = Timeline::new(timeline.series, &[], self.newest, self.lateness_ms);
-        let sample = sample.filter(|sample| sample.time > next.floor());
+        if timeline.series.is_of_labels {
+            let change = sample.and_then(|(event, sample)| Some((event.label()?, sample)));
+            return push_section(&mut self.out, |out| ledger::fold(timeline, &next, change, out));
+        }
+        let sample = sample
+            .map(|(event, value)| Sample { time: event.time(), value })
+            .filter(|sample| sample.time > next.floor());
         push_section(&mut self.out, |out| match timeline.series.kind {
             SeriesKind::Times | SeriesKind::Numbers => numbers::fold(timeline, &next, sample, out),
             SeriesKind::Set => set::fold(timeline, &next, sample, out),

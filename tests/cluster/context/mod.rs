@@ -250,12 +250,13 @@ async fn a_label_counts_once_from_the_time_at_which_it_became_known() {
         assert_eq!(number(&payments.get(id).await, "frauds"), Some(frauds), "{id}");
     }
 
-    // A repeat of the payment keeps the label. One that is taken back and set again keeps its time.
+    // A repeat of the payment keeps the label. One that is taken back returns only with a later time.
     payments.pay([0]).await;
     assert_eq!(number(&payments.get(0).await, "is_fraud"), Some(1));
     payments.map.execute_on_key(key(0), "SET is_fraud = false").await.unwrap();
-    assert_eq!(number(&payments.label(0, payments.time(99)).await.unwrap(), "is_fraud_at"), Some(known.0));
-    assert_eq!(payments.feature(0, "frauds").await, Some(1));
+    assert_eq!(number(&payments.label(0, payments.time(99)).await.unwrap(), "is_fraud"), Some(0));
+    payments.check_count(0, "frauds", 0).await;
+    payments.map.execute_on_key(key(0), "SET is_fraud = true").await.unwrap();
 
     let dated = payments.map.execute_on_key(key(5), "SET is_fraud = true").await.unwrap();
     let now = Timestamp(number(&dated, "is_fraud_at").unwrap());

@@ -105,6 +105,8 @@ pub(crate) struct Seen {
     pub(crate) backfilled: u64,
     /// Labels that turned true.
     pub(crate) labels: u64,
+    /// Labels that were taken back.
+    pub(crate) reversals: u64,
     /// Lookups that were judged.
     pub(crate) lookups: u64,
     /// Sections that rows name as missed.
@@ -258,6 +260,7 @@ impl Seen {
             ("backfills_cut", &mut self.backfills_cut),
             ("backfilled", &mut self.backfilled),
             ("labels", &mut self.labels),
+            ("reversals", &mut self.reversals),
             ("lookups", &mut self.lookups),
             ("missed_reads", &mut self.missed_reads),
             ("promised", &mut self.promised),

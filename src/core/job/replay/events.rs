@@ -9,14 +9,14 @@ use std::ops::{Range, RangeInclusive};
 
 use embergrid_base::{
     row::RowRef,
-    types::{Error, Key, KeyRef, MapId, Result, SchemaId, Timestamp},
+    types::{Error, Key, MapId, Result, SchemaId, Timestamp},
 };
 use serde::{Deserialize, Serialize};
 use smallvec::SmallVec;
 use xxhash_rust::xxh3::xxh3_64;
 
 use crate::{
-    enrich::{SectionEvent, Windows},
+    enrich::SectionEvent,
     expr::{Source, StepBudget, TURN_STEPS},
     partition::MapView,
     query::ScanCursor,
@@ -39,11 +39,11 @@ pub(super) fn event_time(plan: &Plan, row: RowRef<'_>, now: Timestamp) -> Result
     Ok(stated)
 }
 
-/// The events of a stored row for the series in `added`: its creation, and its labels that have a time.
+/// The events of a stored row for the series in `added`: its creation, and the changes of its labels.
 pub(in crate::job) fn section_events(
     view: &MapView,
-    row: RowRef<'_>,
-    source: &Source<'_>,
+    (key, row): (&Key, RowRef<'_>),
+    steps: &StepBudget,
     added: Range<SchemaId>,
     now: Timestamp,
     failed: &mut dyn FnMut(usize),
@@ -51,11 +51,10 @@ pub(in crate::job) fn section_events(
     let Some((enricher, plan)) = view.enricher.as_ref().zip(view.rolling.as_ref()) else {
         return Ok(Vec::new());
     };
-    let created = event_time(plan, row, now)?;
-    // A time that was stored before its column became a label's was never checked, and the row must not count its own label.
-    let label_time = |column: usize| row.i64(column).map(Timestamp).filter(|at| *at > created);
-    let time_of = |windows: &Windows| windows.on.map_or(Some(created), label_time);
-    enricher.events(source, added, time_of, failed)
+    let source = Source::row(row, key.payload(), steps);
+    let mut events = enricher.events(&source, added.clone(), event_time(plan, row, now)?, failed)?;
+    events.extend(enricher.label_events((key, row), added, steps, failed)?);
+    Ok(events)
 }
 
 /// Identifies the events of one window state: the number of a section, or none for the map's own entity, and the entity.
@@ -149,10 +148,11 @@ impl EventQuery {
         for (count, record) in (1..).zip(ScanCursor::new(rows, self.after.as_ref())) {
             let (row, steps) =
                 (RowRef::trusted(schema, record.value()).map_err(|_| behind())?, StepBudget::for_row());
-            let source = Source::row(row, KeyRef::from_packed(record.key())?, &steps);
+            let key = Key::from_packed(record.key())?;
             // A row on which an expression fails is no event. The replay of its own partition reports it.
-            let events = section_events(view, row, &source, SchemaId(0)..self.ready, self.now, &mut drop)
-                .unwrap_or_default();
+            let events =
+                section_events(view, (&key, row), &steps, SchemaId(0)..self.ready, self.now, &mut drop)
+                    .unwrap_or_default();
             StreamEvent::each(view, record.key(), &events, |event| {
                 if self.hashes.contains(&xxh3_64(event.stream)) {
                     event.pack(&mut page);

@@ -162,8 +162,14 @@ impl WindowReplay {
         let (key, row) = (Key::from_packed(record.key())?, RowRef::trusted(&self.schema, record.value())?);
         let source = Source::row(row, key.payload(), steps);
         // The write or the seed has counted the failures of `where`.
-        let events =
-            section_events(view, row, &source, SchemaId(0)..view.map.enrichment.ready, self.now, &mut drop)?;
+        let events = section_events(
+            view,
+            (&key, row),
+            steps,
+            SchemaId(0)..view.map.enrichment.ready,
+            self.now,
+            &mut drop,
+        )?;
         StreamEvent::each(view, record.key(), &events, |event| self.streams.add_event(event));
         if let Some(plan) = own_plan(view, self.mode) {
             let packed = &plan.event(&source, plan.stated_time(row), false, &mut drop)?;

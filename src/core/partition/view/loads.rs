@@ -6,7 +6,7 @@ use embergrid_base::{
     load::LoadTarget,
     row::{
         RowRef,
-        enrichment::{ContextStatus, LABEL_WITHOUT_ROW, Windows, label_time},
+        enrichment::{ContextStatus, LABEL_WITHOUT_ROW},
     },
     types::{Class, Error, Key, WindowKey},
 };
@@ -24,21 +24,24 @@ impl MapView {
         self.map.enrichment.active().next().is_some()
     }
 
-    /// The columns of lookups that are not static. A replay cannot fill them, so a row of history may bring them.
+    /// The columns of lookups that are not static, and the former values that labels have counted. A replay cannot fill them,
+    /// so a row of history may bring them.
     pub fn history_columns(&self) -> Vec<usize> {
         let is_changing =
             |section: &&Section| matches!(&section.kind, SectionKind::Lookup(lookup) if !lookup.is_static);
         let sections = self.enricher.iter().flat_map(|enricher| &enricher.sections);
-        sections.filter(is_changing).flat_map(Section::columns).collect()
+        let as_labelled = self.enricher.as_ref().and_then(|enricher| enricher.as_labelled);
+        sections.filter(is_changing).flat_map(Section::columns).chain(as_labelled).collect()
     }
 
-    /// The columns of the times at which context windows count a row, one for each section.
+    /// The columns of the times at which context windows count a row.
     pub fn window_times(&self) -> Vec<usize> {
-        let time = |windows: &Windows| match &windows.on {
-            Some(label) => self.map.schema()?.column(&label_time(label)),
-            None => self.rolling.as_ref().map(|plan| plan.time),
-        };
-        self.map.enrichment.windows().filter_map(time).collect()
+        let sections = self.enricher.iter().flat_map(|enricher| enricher.windows());
+        let times = sections.flat_map(|(_, windows)| match windows.on {
+            Some(label) => vec![label.time, label.changes],
+            None => vec![windows.plan.time],
+        });
+        times.collect()
     }
 
     /// The sections in which the rows of a batch count in their order (protocol rule 93).

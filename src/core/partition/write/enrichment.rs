@@ -11,11 +11,12 @@ use super::{
     context::section_names,
     events::report_window_error,
     operation::{Operation, Write},
+    policy::Issuer,
     reads::{OpenRead, OpenReads, Reads, announce},
     refresh::Refresh,
 };
 use crate::{
-    enrich::{Enricher, Progress, Rewrite, Section, Windows},
+    enrich::{Enricher, Progress, Rewrite, Section},
     expr::{Source, StepBudget},
     partition::{
         Effect, MapView, Op,
@@ -54,14 +55,13 @@ impl<'a, 'b> Enrichment<'a, 'b> {
         let (request, replaced) = (&*op.request, write.old.as_ref());
         let (enricher, schema) = (self.enricher, &*self.enricher.schema);
         let rewrite = self.rewrite(op, &write.value, replaced)?;
-        let labelled = enricher.labels.apply(&rewrite)?;
+        let mut editor = Editor::new(schema, &write.value)?;
+        enricher.labels.apply(&rewrite, &mut editor)?;
         enricher.labels.check_corrections(&rewrite, |column| match &request.op {
             Op::Update(update) => update.assigns(column),
             Op::Patch(patch) => patch.assigns(schema, column),
             _ => true,
         })?;
-        let mut editor = Editor::new(schema, &write.value)?;
-        editor.set_all(&labelled.values)?;
         let unread = match rewrite.old.zip(refresh.filter(|refresh| !refresh.starts_over)) {
             Some((old, refresh)) => self.inherit_context(&mut editor, old, refresh)?,
             None => self.begin_context(&mut editor, &rewrite)?,
@@ -73,18 +73,19 @@ impl<'a, 'b> Enrichment<'a, 'b> {
             &rewrite,
             &Source::row(rewrite.new, request.key.payload(), &steps),
         )?;
-        let value = editor.finish()?;
+        let mut value = editor.finish()?;
+        let failed = &mut report_window_error(self.view, op, effects);
+        let labels = enricher.relabel(&request.key, &rewrite, &mut value, failed)?;
         let row = RowRef::trusted(schema, &value)?;
         let source = Source::row(row, request.key.payload(), &steps);
         self.check_sent_events(&request.key, &rewrite, row)?;
-        let time_of = |windows: &Windows| match windows.on {
-            None => rewrite.time.filter(|_| replaced.is_none()),
-            Some(label) => row.i64(label).filter(|_| labelled.turned_true.contains(&label)).map(Timestamp),
+        let mut events = match rewrite.time.filter(|_| replaced.is_none()) {
+            Some(time) => {
+                enricher.events(&source, SchemaId(0)..enricher.progress_of(row).sent, time, failed)?
+            }
+            None => Vec::new(),
         };
-        let failed = &mut report_window_error(self.view, op, effects);
-        // The series that the row has not been sent with are left to the backfill, for its labels too.
-        let mut events =
-            enricher.events(&source, SchemaId(0)..enricher.progress_of(row).sent, time_of, failed)?;
+        events.extend(labels);
         if !op.policy.stores {
             events.clear();
         }
@@ -95,7 +96,6 @@ impl<'a, 'b> Enrichment<'a, 'b> {
         }
         let reads = Reads::of(enricher, keys, rewrite.time, self.log, op);
         let wait_us = enricher.deadline_us.max(if rewrite.is_history { HISTORY_WAIT_US } else { 0 });
-        drop(labelled);
         (write.value, write.outgoing, write.is_pending) =
             (value.into(), Outgoing { events, wait_us }, is_pending);
         Ok(reads)
@@ -125,7 +125,8 @@ impl<'a, 'b> Enrichment<'a, 'b> {
         let is_history = op.policy.defers_context;
         let is_pending = old.is_some_and(|old| self.enricher.status(old) == Some(ContextStatus::Pending));
         let is_put = matches!(op.request.op, Op::Put { .. });
-        Ok(Rewrite { new, old, is_put, is_history, is_pending, time, now })
+        let is_job = matches!(op.issuer, Issuer::Job(_));
+        Ok(Rewrite { new, old, is_put, is_history, is_pending, is_job, time, now })
     }
 
     /// Refuses a write that changes the events which a pending row has sent. Its replay would count the new ones, and the live
@@ -135,17 +136,12 @@ impl<'a, 'b> Enrichment<'a, 'b> {
         else {
             return Ok(());
         };
-        let events = |row: RowRef<'_>, time: Option<Timestamp>| {
-            let time_of = |windows: &Windows| windows.on.map_or(time, |label| old.i64(label).map(Timestamp));
+        let events = |row: RowRef<'_>, time: Timestamp| {
             let (steps, sent) = (StepBudget::for_row(), self.enricher.progress_of(old).sent);
-            self.enricher.events(
-                &Source::row(row, key.payload(), &steps),
-                SchemaId(0)..sent,
-                time_of,
-                &mut drop,
-            )
+            self.enricher.events(&Source::row(row, key.payload(), &steps), SchemaId(0)..sent, time, &mut drop)
         };
-        if events(old, Some(plan.stated_time(old)))? == events(new, rewrite.time)? {
+        if events(old, plan.stated_time(old))? == events(new, rewrite.time.unwrap_or(plan.stated_time(new)))?
+        {
             return Ok(());
         }
         Err(Error::invalid(

@@ -7,8 +7,9 @@ export const isNumeric = (type) => isFloat(type) || isInteger(type);
 /** Describes a map resource together with its bindings. Columns are objects of `name` and `type`. */
 export function describe(map, allBindings) {
   const { key, columns = [], scores = [], rolling } = map.spec;
-  const labelTime = ({ name, type, label }) => (label && type === "bool" ? { name: `${name}_at`, type: "timestamp", label } : []);
-  const written = columns.flatMap((column) => [column, labelTime(column)].flat());
+  const labelTimes = ({ name, type, label }) =>
+    label && type === "bool" ? [{ name: `${name}_at`, type: "timestamp", label }, { name: `${name}_changes`, type: "str", label }] : [];
+  const written = columns.flatMap((column) => [column, ...labelTimes(column)]);
   const bindings = allBindings.filter((binding) => binding.spec.map === map.name);
   const derived = Object.entries(map.status.rolling_columns ?? {}).map(([name, type]) => ({ name, type }));
   const time = written.find(({ name, type, label }) => (rolling ? name === rolling.time : type === "timestamp" && !label));

@@ -32,6 +32,8 @@ const TICK_MS: i64 = 100;
 pub(super) struct Shop {
     /// Oldest first, each with whether it was repeated.
     recent: Vec<(Key, Purchase, bool)>,
+    /// The purchase that was labelled last.
+    labelled: Option<Key>,
     /// The operations that are left of the present burst.
     left: u64,
     /// The unsent rows of a batch. The last is sent first, so that reads have to wait for their turns.
@@ -98,11 +100,15 @@ impl Shop {
 
     /// Sets a label, perhaps again, or takes it back.
     fn label(&mut self, desk: &mut Desk<'_>, schema: &Arc<Schema>) -> Option<(Key, Op)> {
-        let key = self.any(desk)?.0.clone();
+        let again = self.labelled.take().filter(|_| desk.dice.percent(50));
+        let key = again.or_else(|| Some(self.any(desk)?.0.clone()))?;
+        self.labelled = Some(key.clone());
         let (patcher, column) = (Patcher::new(schema.clone()).unwrap(), schema.column("is_fraud")?);
         let mut values = Builder::new(patcher.schema());
-        values.set(column, Scalar::Bool(desk.dice.percent(80))).unwrap();
-        let (key, patch) = patcher.patch(key, &[column], values.finish().unwrap()).unwrap();
+        let (is_fraud, loss) = (desk.dice.percent(60), schema.column("loss")?);
+        values.set(column, Scalar::Bool(is_fraud)).unwrap();
+        values.set(loss, Scalar::I64(is_fraud.into())).unwrap();
+        let (key, patch) = patcher.patch(key, &[column, loss], values.finish().unwrap()).unwrap();
         Some((key, Op::Patch(patch)))
     }
 
@@ -162,7 +168,12 @@ fn purchase(desk: &mut Desk<'_>) -> (Key, Purchase) {
 fn history(desk: &mut Desk<'_>, live: Purchase) -> Purchase {
     let minute = live.time.0 / 60_000 - 2 - desk.dice.below(3) as i64;
     let fraud_at = desk.dice.percent(30).then_some(Timestamp((minute + 1) * 60_000));
-    Purchase { time: Timestamp(minute * 60_000), is_fraud: fraud_at.is_some(), fraud_at, ..live }
+    Purchase {
+        time: Timestamp(minute * 60_000),
+        is_fraud: fraud_at.is_some() && desk.dice.percent(60),
+        fraud_at,
+        ..live
+    }
 }
 
 /// Removes a customer, or gives it an amount that no other write has.

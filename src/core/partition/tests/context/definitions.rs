@@ -142,7 +142,7 @@ fn derived_columns_get_their_types() {
     assert_eq!(
         derived.map(|column| format!("{} {}", column.name, column.kind)).collect::<Vec<_>>().join(", "),
         "n i64, __created i64, tips f64, frauds i64, user bool, user_age i32, stolen bool, __context str, \
-         __backfill i64, __counted bytes, ratio f64, radius f64, hour i64"
+         __backfill i64, __counted bytes, __as_labelled str, __labels_sent bytes, ratio f64, radius f64, hour i64"
     );
     let time = schema.named("fraud_at").unwrap();
     assert_eq!((time.kind, time.nullable, time.is_generated()), (Kind::Timestamp, true, false));
@@ -161,7 +161,10 @@ fn the_enricher_has_sections_and_layers() {
     assert_eq!(sections.collect::<Vec<_>>(), [(0, "shop id"), (1, "shop id"), (2, "user"), (3, "stolen")]);
     assert_eq!(enricher.sections[1].table(), map.id.section(1).window_states());
     assert_eq!(enricher.sections[2].table(), catalog.map("users").unwrap().id);
-    assert_eq!(names(&catalog, enricher.windows().filter_map(|(_, windows)| windows.on)), ["fraud_at"]);
+    assert_eq!(
+        names(&catalog, enricher.windows().filter_map(|(_, windows)| Some(windows.on?.time))),
+        ["fraud_at"]
+    );
     assert_eq!(names(&catalog, enricher.computed.iter().map(|(at, _)| at)), ["ratio", "hour", "radius"]);
     assert_eq!((enricher.progress.sent, enricher.progress.filled), (map.level(), map.level()));
     assert_eq!(enricher.deadline_us, 50_000);

@@ -4,9 +4,9 @@ use super::*;
 use crate::{expr::MAX_ROW_STEPS, rolling::MAX_AHEAD_MS};
 use embergrid_api::resource::map::MapSpec;
 
-const FRAUD: (&str, Scalar<'_>) = ("is_fraud", Scalar::Bool(true));
+pub(super) const FRAUD: (&str, Scalar<'_>) = ("is_fraud", Scalar::Bool(true));
 
-fn assert_refused(lines: &[String], words: &str) {
+pub(super) fn assert_refused(lines: &[String], words: &str) {
     assert!(matches!(lines, [line] if line.starts_with("invalid") && line.contains(words)), "{lines:?}");
 }
 
@@ -29,7 +29,6 @@ fn a_label_keeps_its_time_and_counts_once() {
     let labelled = ["a1 frauds=0 is_fraud=true is_fraud_at=7 n=0"];
     assert_eq!(map.update("a1", "SET is_fraud = true"), labelled);
     assert_refused(&map.update("a1", "SET is_fraud_at = is_fraud_at + interval '1 second'"), "never changes");
-    assert_eq!(map.update("a1", "SET is_fraud = null"), ["a1 frauds=0 is_fraud_at=7 n=0"]);
     assert_eq!(map.pay("a1", &[("time", at(0)), FRAUD, ("is_fraud_at", at(9))]), labelled);
     assert_eq!(map.pay("b1", &[]), ["b1 frauds=1 n=0"]);
 }

@@ -14,6 +14,7 @@ mod read_by;
 mod reads;
 mod reasons;
 mod recompile;
+mod reversals;
 mod turns;
 
 use std::sync::Arc;

@@ -1,7 +1,7 @@
 //! A replay gives a row the events that precede it by time, then labels first, then by key, each once (rule 67).
 //!
 //! The oracle does not know when a replay has read a partition. So an event must count if it was committed before the replay began
-//! or before the row was, and may count if it was committed later.
+//! or before the row was, and may count if it was committed later. The same holds for the reversal of a label.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -37,6 +37,8 @@ struct Event {
     weight: i64,
     source: PartitionId,
     committed_us: u64,
+    /// The time at which this label was taken back, and when that was committed.
+    reversal: Option<(i64, u64)>,
 }
 
 impl Oracles {
@@ -74,15 +76,23 @@ impl Replays {
         self.unserved.extend(purchases::is_pending(new).then(|| key.clone()));
         let columns: BTreeSet<_> = SERIES.iter().map(columns_of).chain([("card", "time")]).collect();
         for (entity, at) in columns {
-            let time = integer(new, at).filter(|_| old.is_none_or(|old| integer(old, at).is_none()));
-            let Some((time, id)) = time.zip(integer(new, entity)) else { continue };
-            self.streams.entry((entity, at, id)).or_default().push(Event {
-                time,
-                key: (at == "time").then(|| key.packed().to_vec()),
-                weight: integer(new, &format!("{entity}_weight")).unwrap_or(0),
-                source,
-                committed_us: now_us,
-            });
+            let times_of = |row: RowRef<'_>| {
+                if at == "time" { Vec::from_iter(integer(row, at)) } else { purchases::label_changes(row) }
+            };
+            let Some(id) = integer(new, entity) else { continue };
+            let (times, weight) = (times_of(new), integer(new, &format!("{entity}_weight")).unwrap_or(0));
+            let events = self.streams.entry((entity, at, id)).or_default();
+            for (index, &time) in times.iter().enumerate().skip(old.map_or(0, |old| times_of(old).len())) {
+                if index % 2 == 0 {
+                    let key = (at == "time").then(|| key.packed().to_vec());
+                    events.push(Event { time, key, weight, source, committed_us: now_us, reversal: None });
+                } else {
+                    let label = events
+                        .iter_mut()
+                        .rfind(|label| (label.weight, label.time) == (weight, times[index - 1]));
+                    label.unwrap().reversal = Some((time, now_us));
+                }
+            }
         }
     }
 
@@ -144,9 +154,13 @@ impl Read<'_> {
         let is_intact = |partition: PartitionId| !self.partitions[usize::from(partition.0)].is_waived();
         let own = self.enricher.partition_of(self.key);
         let read_us = created_us[self.key].max(began.map_or(0, |(_, at_us)| at_us));
-        let is_owed =
-            |event: &&Event| event.committed_us < read_us && is_intact(event.source) && is_intact(own);
-        [earlier.clone().filter(is_owed).collect(), earlier.collect()]
+        let is_read = |event: &Event, committed_us: u64| {
+            committed_us < read_us && is_intact(event.source) && is_intact(own)
+        };
+        let reversal = |event: &Event| event.reversal.filter(|(until, _)| *until <= place.0);
+        let is_owed = |event: &&Event| is_read(event, event.committed_us) && reversal(event).is_none();
+        let is_possible = |event: &&Event| reversal(event).is_none_or(|(_, at_us)| !is_read(event, at_us));
+        [earlier.clone().filter(is_owed).collect(), earlier.filter(is_possible).collect()]
     }
 
     /// Returns the number of events that the row had to count.

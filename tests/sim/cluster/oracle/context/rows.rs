@@ -8,7 +8,7 @@ use embergrid_base::types::SchemaId;
 use embergrid_core::enrich::Enricher;
 
 use super::super::{History, Verdict, ensure};
-use crate::purchases::{SERIES, Series, integer, value};
+use crate::purchases::{SERIES, Series, integer, label_changes, value};
 
 /// The schema that added a series; none before it has.
 pub(super) fn since(series: &Series, row: RowRef<'_>) -> Option<SchemaId> {
@@ -53,14 +53,15 @@ pub(super) fn check_computed(row: RowRef<'_>) -> Verdict {
     })
 }
 
-/// A label that has been true has a time, after that of its row, and keeps it. No write makes a label null again.
+/// Each change of a label adds a time, after that of its row and after the others. No write makes a label null again.
 pub(super) fn check_label(old: Option<RowRef<'_>>, new: RowRef<'_>) -> Verdict {
-    let (label, time) = (value(new, "is_fraud"), integer(new, "is_fraud_at"));
-    let is_dated = match old.and_then(|old| integer(old, "is_fraud_at")) {
-        Some(known) => time == Some(known),
-        None if label == Scalar::Bool(true) => time > integer(new, "time"),
-        None => time.is_none(),
-    };
+    let (label, before, after) =
+        (value(new, "is_fraud"), old.map(label_changes).unwrap_or_default(), label_changes(new));
+    let is_dated = after.starts_with(&before)
+        && (before.is_empty() || after.len() <= before.len() + 1)
+        && (after.len() % 2 == 1) == (label == Scalar::Bool(true))
+        && integer(new, "time").iter().chain(&after).is_sorted_by(|earlier, later| earlier < later)
+        && integer(new, "is_fraud_at") == after.last().copied();
     ensure(is_dated, || "the label has the wrong time".into())?;
     ensure(!label.is_null() || old.is_none_or(|old| value(old, "is_fraud").is_null()), || {
         "the label is gone".into()

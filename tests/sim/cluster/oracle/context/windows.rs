@@ -17,7 +17,7 @@ use embergrid_core::store::Record;
 use super::super::{History, Verdict, ensure, errors, replicas};
 use super::rows::since;
 use crate::cluster::Seen;
-use crate::purchases::{DIGITS, SERIES, Series, integer};
+use crate::purchases::{DIGITS, SERIES, Series, integer, label_changes};
 
 /// The committed events of all series.
 #[derive(Default)]
@@ -40,6 +40,8 @@ struct Event {
     position: Position,
     /// Whether a job sent it: then it is delivered before its series is read.
     is_seeded: bool,
+    /// The events that take this label back. There are several only if an entry was lost.
+    reversals: Vec<Event>,
 }
 
 /// An entry that has raised a mark.
@@ -85,24 +87,41 @@ impl Events {
         seen: &mut Seen,
     ) {
         for series in SERIES {
-            let time_of = |row: RowRef<'_>| {
-                let is_sent = !series.is_added || since(&series, row)? <= enricher.progress_of(row).sent;
-                integer(row, if series.is_of_labels { "is_fraud_at" } else { "time" }).filter(|_| is_sent)
+            let times_of = |row: RowRef<'_>| {
+                let is_sent =
+                    since(&series, row).is_some_and(|since| since <= enricher.progress_of(row).sent);
+                match series.is_of_labels {
+                    _ if series.is_added && !is_sent => Vec::new(),
+                    true => label_changes(row),
+                    false => Vec::from_iter(integer(row, "time")),
+                }
             };
-            let time = time_of(new).filter(|_| old.and_then(time_of).is_none());
-            let Some((time, entity)) = time.zip(integer(new, series.entity)) else { continue };
-            let event = Event {
-                digit: integer(new, &format!("{}_weight", series.entity)).unwrap().trailing_zeros() / 2,
-                time,
-                source,
-                target: enricher.partition_of(&key_of(entity)),
-                position: entry.position,
-                is_seeded: entry.answered.is_none(),
-            };
-            seen.labels += u64::from(series.is_of_labels && !series.is_added);
-            seen.seeded += u64::from(event.is_seeded);
-            seen.events_after_reset += u64::from(entry.position.generation > Generation(1));
-            self.lists.entry((series, entity)).or_default().push(event);
+            let (times, known) = (times_of(new), old.map_or(0, |old| times_of(old).len()));
+            let Some(entity) = integer(new, series.entity) else { continue };
+            for (index, &time) in times.iter().enumerate().skip(known) {
+                let event = Event {
+                    digit: integer(new, &format!("{}_weight", series.entity)).unwrap().trailing_zeros() / 2,
+                    time,
+                    source,
+                    target: enricher.partition_of(&key_of(entity)),
+                    position: entry.position,
+                    is_seeded: entry.answered.is_none(),
+                    reversals: Vec::new(),
+                };
+                seen.seeded += u64::from(event.is_seeded);
+                seen.events_after_reset += u64::from(entry.position.generation > Generation(1));
+                let events = self.lists.entry((series, entity)).or_default();
+                if index % 2 == 0 {
+                    seen.labels += u64::from(series.is_of_labels && !series.is_added);
+                    events.push(event);
+                } else {
+                    seen.reversals += u64::from(!series.is_added);
+                    let label = events
+                        .iter_mut()
+                        .rfind(|label| (label.digit, label.time) == (event.digit, times[index - 1]));
+                    label.unwrap().reversals.push(event);
+                }
+            }
         }
     }
 
@@ -205,7 +224,14 @@ impl Events {
                 }
             }
             // Later than all events, and near enough for the windows to hold them.
-            let at = self.lists.values().flatten().map(|event| event.time).max().unwrap_or(0);
+            let at = self
+                .lists
+                .values()
+                .flatten()
+                .flat_map(|event| event.reversals.iter().chain([event]))
+                .map(|event| event.time)
+                .max()
+                .unwrap_or(0);
             for (entity, window_state) in window_states {
                 let features =
                     section.read(window_state, Timestamp(at), SchemaId(u32::MAX), None).ok_or("too late")?;
@@ -224,7 +250,8 @@ impl Events {
         Ok(())
     }
 
-    /// The values count nothing but events up to the time `until`, and all of them that are owed. Returns their number.
+    /// The values count nothing but events up to the time `until`, and all of them that are owed. A label may be absent once
+    /// its reversal is committed, and must be once that is owed. Returns the number of owed events.
     /// `most` says how often a digit may count, given its committed events.
     fn check(
         &self,
@@ -246,9 +273,21 @@ impl Events {
                 values.times(digit),
                 events.iter().filter(|event| event.digit == digit && event.time <= until),
             );
-            let owed = events.clone().filter(|event| is_owed(event));
+            // A label that a loss has sent twice may lose either copy.
+            let may_be_reversed = |event: &Event| {
+                let copies = events.clone().filter(|copy| copy.time == event.time);
+                copies.flat_map(|copy| &copy.reversals).any(|reversal| reversal.time <= until)
+            };
+            let is_reversed = |event: &Event| {
+                event.reversals.iter().all(|reversal| reversal.time <= until)
+                    && event
+                        .reversals
+                        .iter()
+                        .any(|reversal| is_owed(reversal) && !self.is_lost(partitions, reversal))
+            };
+            let owed = events.clone().filter(|event| is_owed(event) && !may_be_reversed(event));
             let all = || events.clone().collect::<Vec<_>>();
-            ensure(times <= most(digit, events.clone().count()), || {
+            ensure(times <= most(digit, events.clone().filter(|event| !is_reversed(event)).count()), || {
                 format!(
                     "`{name}` of {entity} counts event {digit} {times} times, and committed are {:?}",
                     all()

@@ -1,0 +1,148 @@
+//! Rules 66 and 94: a label counts until it is taken back, and a reversal removes what was counted.
+
+use embergrid_base::row::{AS_LABELLED, label::MAX_CHANGES};
+
+use super::{
+    labels::{FRAUD, assert_refused},
+    *,
+};
+
+const NO_FRAUD: (&str, Scalar<'_>) = ("is_fraud", Scalar::Bool(false));
+
+fn losses() -> Payments {
+    Payments::new(&[ROLLING, &FRAUDS.replace("'count'", "'sum', of = 'loss'")])
+}
+
+fn changes(times: &[i64]) -> String {
+    Vec::from_iter(times.iter().map(|ms| Timestamp(WALL + ms).to_string())).join(" ")
+}
+
+impl Payments {
+    /// The feature `frauds` for a payment at a shop and a time.
+    fn frauds(&mut self, shop: &str, ms: i64) -> f64 {
+        let row = format!("z{}", self.bench.core.end().seq.0);
+        self.pay(&row, &[("shop", Scalar::Str(shop)), ("time", at(ms))]);
+        self.stored(&row, "frauds", |value| value.as_f64().unwrap())
+    }
+
+    fn stored<T>(&self, row: &str, column: &str, read: impl Fn(Scalar<'_>) -> T) -> T {
+        let record = self.record(row).unwrap();
+        read(
+            RowRef::new(self.schema(), record.value()).unwrap().value(self.schema().require(column).unwrap()),
+        )
+    }
+
+    fn text_of(&self, column: &str) -> String {
+        self.stored("a1", column, |value| value.as_str().unwrap_or_default().to_owned())
+    }
+
+    /// Puts the payment `a1` of the time 0.
+    fn report(&mut self, mode: PutMode, values: &[(&str, Scalar<'_>)]) -> Vec<String> {
+        self.write(self.payment("a1", mode, &[&[("time", at(0))], values].concat()))
+    }
+}
+
+#[test]
+fn a_label_counts_in_its_intervals_with_the_values_and_the_entity_of_each() {
+    let mut map = losses();
+    map.pay("a1", &[]);
+    let updates = [
+        "is_fraud = true, loss = 5",
+        "loss = 6",
+        "is_fraud = false, loss = 0, shop = 't'",
+        "is_fraud = true, loss = 7",
+        "is_fraud = null",
+    ];
+    for (step, update) in (1..).zip(updates) {
+        map.wait_until(100 * step);
+        map.update("a1", &format!("SET {update}"));
+    }
+    assert_eq!([99, 100, 299, 300, 400].map(|ms| map.frauds("s", ms)), [0.0, 5.0, 5.0, 0.0, 0.0]);
+    assert_eq!([100, 399, 400, 499, 500].map(|ms| map.frauds("t", ms)), [0.0, 0.0, 7.0, 7.0, 0.0]);
+    assert_eq!(map.text_of("is_fraud_changes"), changes(&[100, 300, 400, 500]));
+    assert_eq!(map.text_of(AS_LABELLED), r#"{"is_fraud":[{"loss":5,"shop":"s"}]}"#);
+    assert_eq!(map.changed_inputs, ["loss", "shop"]);
+}
+
+#[test]
+fn an_old_report_undoes_no_later_change() {
+    let mut map = Payments::new(&[ROLLING, FRAUDS]);
+    let reports = [(FRAUD, 10), (NO_FRAUD, 20), (FRAUD, 30), (NO_FRAUD, 40)]
+        .map(|(label, ms)| [label, ("is_fraud_at", at(ms))]);
+    for (index, report) in reports.iter().enumerate() {
+        let row = map.report(PutMode::Always, report);
+        for old in &reports[..=index] {
+            assert_eq!(map.report(PutMode::Always, old), row);
+        }
+    }
+    map.report(PutMode::Always, &[FRAUD, ("is_fraud_changes", Scalar::Str(&changes(&[10, 20, 30])))]);
+    assert_eq!([10, 20, 30, 40].map(|ms| map.frauds("s", ms)), [1.0, 0.0, 1.0, 0.0]);
+}
+
+#[test]
+fn a_row_that_is_read_and_written_back_changes_its_label_now() {
+    let mut map = Payments::new(&[ROLLING, FRAUDS]);
+    map.report(PutMode::Always, &[FRAUD, ("is_fraud_at", at(10))]);
+    map.wait_until(500);
+    map.report(PutMode::Always, &[NO_FRAUD, ("is_fraud_at", at(10))]);
+    let read = map.text_of("is_fraud_changes");
+    map.report(PutMode::Always, &[FRAUD, ("is_fraud_at", at(500)), ("is_fraud_changes", Scalar::Str(&read))]);
+    assert_eq!(map.text_of("is_fraud_changes"), changes(&[10, 500, 501]));
+}
+
+#[test]
+fn changes_that_contradict_the_row_are_refused() {
+    let mut map = Payments::new(&[ROLLING, FRAUDS]);
+    map.report(PutMode::History, &[FRAUD, ("is_fraud_at", at(10))]);
+    for (listed, words) in [
+        ("soon".to_owned(), "is not a time"),
+        (changes(&[10, 10]), "not after the time before it"),
+        (changes(&[10, 20, 30]), "does not agree"),
+        (changes(&[11, 20]), "never changes"),
+        (changes(&[10, 100_000]), "in the future"),
+        (String::new(), "is taken back, but `is_fraud_at` is missing"),
+    ] {
+        assert_refused(
+            &map.report(PutMode::History, &[NO_FRAUD, ("is_fraud_changes", Scalar::Str(&listed))]),
+            words,
+        );
+    }
+    assert_refused(
+        &map.report(PutMode::Always, &[NO_FRAUD, ("is_fraud_at", at(9))]),
+        "before it turned true",
+    );
+    assert_refused(&map.update("a1", "SET is_fraud = false"), "awaits its replay");
+    map.report(PutMode::History, &[("is_fraud_changes", Scalar::Str(&changes(&[10, 20])))]);
+    assert!(map.stored("a1", "is_fraud", |value| value.is_null()));
+    assert_eq!([19, 20].map(|ms| map.frauds("s", ms)), [1.0, 0.0]);
+}
+
+#[test]
+fn the_last_change_that_is_allowed_is_a_reversal() {
+    let mut map = Payments::new(&[ROLLING, FRAUDS]);
+    map.pay("a1", &[NO_FRAUD]);
+    for _ in 0..MAX_CHANGES {
+        map.update("a1", "SET is_fraud = not is_fraud");
+    }
+    assert_refused(&map.update("a1", "SET is_fraud = true"), "at most 32 times");
+    assert_eq!([31, 32].map(|ms| map.frauds("s", ms)), [1.0, 0.0]);
+}
+
+#[test]
+fn an_erased_entity_is_not_remembered_and_loses_the_label() {
+    let mut map = Payments::new(&[ROLLING, FRAUDS]);
+    map.pay("a1", &[FRAUD]);
+    map.update("a1", "SET shop = 't'");
+    assert_eq!([map.frauds("s", 1), map.frauds("t", 1)], [1.0, 0.0]);
+    map.update("a1", "SET shop = null");
+    assert_eq!((map.frauds("s", 1), map.text_of(AS_LABELLED)), (0.0, String::new()));
+}
+
+#[test]
+fn corrected_history_corrects_what_a_label_counts() {
+    let mut map = losses();
+    for loss in [5, 6] {
+        map.report(PutMode::History, &[FRAUD, ("is_fraud_at", at(10)), ("loss", Scalar::I64(loss))]);
+        assert_eq!(map.frauds("s", 10), loss as f64);
+    }
+}

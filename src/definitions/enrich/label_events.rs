@@ -1,0 +1,251 @@
+//! The events of labels: one when a label turns true, and a reversal when it is taken back (protocol rules 66 and 94).
+//!
+//! They are a function of the stored row, and a write sends the difference between the events of its two rows. So the live windows,
+//! a seed and a replay all count the same.
+
+use std::{collections::BTreeMap, ops::Range};
+
+use embergrid_base::{
+    mutant::Mutant,
+    row::{AsLabelled, Editor, Kind, LABELS_SENT, RowRef, Scalar, Schema, label::BoolLabel, with_scores},
+    types::{Key, Result, SchemaId, Timestamp},
+};
+use xxhash_rust::xxh3::xxh3_64;
+
+use super::{Enricher, Rewrite, Section, SectionEvent, Windows};
+use crate::{
+    expr::{Source, StepBudget},
+    rolling::{Event, LabelChange},
+};
+
+/// One interval in which a section counts the label of a row.
+struct Interval {
+    /// The entity, the time at which the label turned true, and the samples.
+    counted: SectionEvent,
+    until: Option<Timestamp>,
+}
+
+impl Interval {
+    fn start(&self) -> Timestamp {
+        Timestamp(Event(&self.counted.event).time())
+    }
+
+    /// The event that begins it, or else the reversal that ends it at `until`.
+    fn event(&self, key: &Key, sent: &SentTimes, until: Option<Timestamp>) -> SectionEvent {
+        let change = LabelChange {
+            row: xxh3_64(key.packed()),
+            sent: sent.0.get(&self.counted.section).copied().unwrap_or(0),
+            from: self.start().0,
+            until: until.map(|until| until.0),
+        };
+        SectionEvent { event: Event(&self.counted.event).with_label(change), ..self.counted.clone() }
+    }
+
+    fn events(&self, key: &Key, sent: &SentTimes) -> impl Iterator<Item = SectionEvent> {
+        [None].into_iter().chain(self.until.map(Some)).map(|until| self.event(key, sent, until))
+    }
+}
+
+/// The column [`LABELS_SENT`]: for each section, the partition time at which a write last sent it a label of the row.
+struct SentTimes(BTreeMap<u8, i64>);
+
+impl SentTimes {
+    fn of(row: RowRef<'_>) -> Self {
+        let bytes =
+            row.schema().column(LABELS_SENT).and_then(|at| row.variable_bytes(at)).unwrap_or_default();
+        let unpack = |&[section, time @ ..]: &[u8; 9]| (section, i64::from_le_bytes(time));
+        SentTimes(bytes.as_chunks().0.iter().map(unpack).collect())
+    }
+
+    fn raise(&mut self, section: u8, Timestamp(now): Timestamp) {
+        self.0.entry(section).and_modify(|time| *time = now.max(*time)).or_insert(now);
+    }
+
+    fn store(&self, row: RowRef<'_>) -> Result<Vec<u8>> {
+        let bytes = Vec::from_iter(
+            self.0.iter().flat_map(|(section, time)| [*section].into_iter().chain(time.to_le_bytes())),
+        );
+        with_scores(row.schema(), row.bytes(), &[(row.schema().require(LABELS_SENT)?, Scalar::Bytes(&bytes))])
+    }
+}
+
+impl Enricher {
+    /// The events of the labels of a stored row, each reversal after its label. `added`, `failed` and the errors are those of
+    /// [`Enricher::events`].
+    pub fn label_events(
+        &self,
+        (key, row): (&Key, RowRef<'_>),
+        added: Range<SchemaId>,
+        steps: &StepBudget,
+        failed: &mut dyn FnMut(usize),
+    ) -> Result<Vec<SectionEvent>> {
+        if self.labelled(row).next().is_none() {
+            return Ok(Vec::new());
+        }
+        let intervals = self.intervals((key, row), added, steps, &mut |_, _, column| failed(column))?;
+        let sent = SentTimes::of(row);
+        Ok(intervals.iter().flat_map(|interval| interval.events(key, &sent)).collect())
+    }
+
+    /// The events by which a write changes the windows over labels. `value` is its packed row with the labels
+    /// [settled](super::Labels::apply), and gets the hidden columns that a later reversal needs.
+    ///
+    /// # Errors
+    /// `invalid` if an expression fails on the row, or history brings malformed former values.
+    pub fn relabel(
+        &self,
+        key: &Key,
+        write: &Rewrite<'_>,
+        value: &mut Vec<u8>,
+        failed: &mut dyn FnMut(usize),
+    ) -> Result<Vec<SectionEvent>> {
+        let Some(column) = self.as_labelled else { return Ok(Vec::new()) };
+        let row = RowRef::trusted(&self.schema, value)?;
+        if row.is_null(column) && self.labelled(row).next().is_none() {
+            return Ok(Vec::new());
+        }
+        let former = self.former_values(write, row, column)?.into_text();
+        let settled = with_scores(
+            &self.schema,
+            value,
+            &[(column, former.as_deref().map_or(Scalar::Null, Scalar::Str))],
+        )?;
+        let row = RowRef::trusted(&self.schema, &settled)?;
+        // The time of a new row that is in the future is replaced only when the row is admitted.
+        let time = self
+            .windows()
+            .next()
+            .map(|(_, windows)| windows.plan.time)
+            .zip(write.time.map(Scalar::Timestamp));
+        let admitted = with_scores(&self.schema, &settled, time.as_slice())?;
+        let (events, sent) =
+            self.difference(key, write, RowRef::trusted(&self.schema, &admitted)?, failed)?;
+        *value = if events.is_empty() { settled } else { sent.store(row)? };
+        Ok(events)
+    }
+
+    /// The events that turn the intervals of the replaced row into those of `row`.
+    fn difference(
+        &self,
+        key: &Key,
+        write: &Rewrite<'_>,
+        row: RowRef<'_>,
+        failed: &mut dyn FnMut(usize),
+    ) -> Result<(Vec<SectionEvent>, SentTimes)> {
+        // The series that the row has not been sent with are left to the seed.
+        let intervals = |row: RowRef<'_>, failed: &mut dyn FnMut(BoolLabel, Timestamp, usize)| {
+            self.intervals(
+                (key, row),
+                SchemaId(0)..self.progress_of(row).sent,
+                &StepBudget::for_row(),
+                failed,
+            )
+        };
+        let replaced = write.old.filter(|_| !Mutant::CountsLabelsTwice.is_on());
+        let before = replaced.map_or(Ok(Vec::new()), |old| intervals(old, &mut |_, _, _| ()))?;
+        let mut after = intervals(row, &mut |label, from, column| {
+            if write.old.and_then(|old| old.i64(label.time)) < Some(from.0) {
+                failed(column);
+            }
+        })?;
+        let (mut events, mut sent) = (Vec::new(), SentTimes::of(row));
+        for old in before {
+            // An interval that has ended is never corrected: a second reversal could subtract another label.
+            let is_same = |new: &mut Interval| match old.until {
+                Some(_) => (new.counted.section, new.start()) == (old.counted.section, old.start()),
+                None => new.counted == old.counted,
+            };
+            // A corrected interval is taken back from its start, and then sent as a new one.
+            let until = after.extract_if(.., is_same).next().map_or(Some(old.start()), |new| new.until);
+            if old.until.is_none() && until.is_some() && !Mutant::KeepsReversedLabels.is_on() {
+                events.push(old.event(key, &sent, until));
+            }
+        }
+        for new in after {
+            sent.raise(new.counted.section, write.now.known()?);
+            events.extend(new.events(key, &sent));
+        }
+        Ok((events, sent))
+    }
+
+    /// The former values of `row`, which a write stores in `column`.
+    fn former_values(&self, write: &Rewrite<'_>, row: RowRef<'_>, column: usize) -> Result<AsLabelled> {
+        let Some(old) = write.old.filter(|_| !write.is_history || write.new.is_null(column)) else {
+            let mut brought = AsLabelled::of(write.new)?;
+            let changes = |name: &str| BoolLabel::of(&self.schema, name)?.stored(row).ok();
+            brought.truncate(|name| changes(name).map_or(0, |changes| changes.intervals().len()));
+            return Ok(brought);
+        };
+        let mut former = AsLabelled::of(old)?;
+        let is_changed = |at: &usize| old.differs(&row, *at) && self.labels.dated(*at).is_none();
+        for (section, Windows { plan, .. }, label) in
+            self.labelled(old).filter(|_| !Mutant::ForgetsCountedValues.is_on())
+        {
+            let intervals = label.stored(old)?.intervals().len();
+            // A series that awaits its seed has counted nothing.
+            let counted = plan.columns_of(0..plan.series_upto(self.progress_of(old).sent));
+            let inputs = self
+                .computed
+                .roots(counted.flat_map(|at| plan.sources(at).chain(section.entity_columns())))
+                .into_iter();
+            inputs
+                .filter(is_changed)
+                .for_each(|at| former.remember(name(&self.schema, label.value), intervals, old, at));
+        }
+        for at in (0..self.schema.data_columns()).filter(is_changed) {
+            let may_be_erasure = (write.is_job || row.is_null(at)) && self.may_identify(at);
+            if write.is_history || may_be_erasure {
+                former.forget(name(&self.schema, at));
+            }
+        }
+        Ok(former)
+    }
+
+    /// Whether a column may name a person: it is part of an entity, or a text other than a label.
+    fn may_identify(&self, column: usize) -> bool {
+        let is_text = matches!(self.schema.columns()[column].kind, Kind::Str | Kind::Bytes);
+        (is_text && !self.labels.contains(column))
+            || self.sections.iter().flat_map(Section::entity_columns).any(|at| at == column)
+    }
+
+    /// The sections whose label has ever been true in a row.
+    fn labelled(&self, row: RowRef<'_>) -> impl Iterator<Item = (&Section, &Windows, BoolLabel)> {
+        self.windows().filter_map(move |(section, windows)| {
+            Some((section, windows, windows.on.filter(|label| !row.is_null(label.time))?))
+        })
+    }
+
+    /// The intervals of a row that the series in `added` count. `failed` gets the label and the start of an interval, and the
+    /// column of a feature whose `where` fails on it.
+    fn intervals(
+        &self,
+        (key, row): (&Key, RowRef<'_>),
+        added: Range<SchemaId>,
+        steps: &StepBudget,
+        failed: &mut dyn FnMut(BoolLabel, Timestamp, usize),
+    ) -> Result<Vec<Interval>> {
+        let (schema, former, mut intervals) = (&*self.schema, AsLabelled::of(row)?, Vec::new());
+        for (section, windows, label) in self.labelled(row) {
+            // A label that is older than `[rolling]` was never checked, and a row must not count its own label.
+            let (changes, created) = (label.stored(row)?, windows.plan.stated_time(row));
+            for (index, (from, until)) in
+                changes.intervals().enumerate().filter(|(_, (from, _))| *from > created)
+            {
+                let mut editor = Editor::new(schema, row.bytes())?;
+                former.restore(name(schema, label.value), index, schema, &mut editor)?;
+                self.labels.rewind(row, from, &mut editor)?;
+                // A write finds its events before it computes its columns, and counts their errors then.
+                let then = windows.computed.apply(schema, key.payload(), &editor.finish()?, drop)?;
+                let then = Source::row(RowRef::trusted(schema, &then)?, key.payload(), steps);
+                let counted =
+                    section.event(&then, from, &added, &mut |column| failed(label, from, column))?;
+                intervals.extend(counted.map(|counted| Interval { counted, until }));
+            }
+        }
+        Ok(intervals)
+    }
+}
+
+fn name(schema: &Schema, column: usize) -> &str {
+    &schema.columns()[column].name
+}

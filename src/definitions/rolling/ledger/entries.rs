@@ -1,0 +1,153 @@
+//! The labels that a ledger keeps one by one: a sorted array, which is searched and changed without being unpacked.
+//!
+//! ```text
+//! stride (2)       the length of each entry, which the longest sample decides
+//! for each entry   until (8), from (8), row (8), the sample behind its length (LEB128), padding
+//! ```
+
+use std::ops::Range;
+
+use super::take;
+use crate::rolling::timeline::{push_section, take_section};
+
+/// The end of the interval of a label that is still true.
+pub(super) const OPEN: i64 = i64::MAX;
+
+/// One interval in which the label of a row is true.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Entry<'a> {
+    pub(super) until: i64,
+    pub(super) from: i64,
+    pub(super) row: u64,
+    pub(super) sample: &'a [u8],
+}
+
+impl<'a> Entry<'a> {
+    /// Its place among events. The row breaks ties, so the order of delivery does not matter.
+    pub(super) fn rank(self) -> (i64, u64) {
+        (self.from, self.row)
+    }
+
+    /// Closed entries come first, in the order in which they are dropped. Open ones follow in the order in which they are folded.
+    fn sort_key(self) -> (i64, (i64, u64)) {
+        (self.until, self.rank())
+    }
+
+    fn unpack(mut bytes: &'a [u8]) -> Option<Self> {
+        Some(Entry {
+            until: i64::from_le_bytes(take(&mut bytes)?),
+            from: i64::from_le_bytes(take(&mut bytes)?),
+            row: u64::from_le_bytes(take(&mut bytes)?),
+            sample: take_section(&mut bytes),
+        })
+    }
+
+    fn pack(self, stride: usize, out: &mut Vec<u8>) {
+        let end = out.len() + stride;
+        out.extend_from_slice(
+            [self.until.to_le_bytes(), self.from.to_le_bytes(), self.row.to_le_bytes()].as_flattened(),
+        );
+        push_section(out, |out| out.extend_from_slice(self.sample));
+        out.resize(end, 0);
+    }
+}
+
+/// The length of an entry with a sample of so many bytes.
+pub(super) fn stride(sample: usize) -> usize {
+    3 * size_of::<i64>() + 1 + usize::from(sample >= 0x80) + sample
+}
+
+/// Packed entries.
+#[derive(Clone, Copy)]
+pub(super) struct Entries<'a> {
+    stride: usize,
+    bytes: &'a [u8],
+}
+
+impl<'a> Entries<'a> {
+    pub(super) fn unpack(mut bytes: &'a [u8]) -> Self {
+        Entries { stride: stride(0).max(take(&mut bytes).map_or(0, u16::from_le_bytes).into()), bytes }
+    }
+
+    pub(super) fn len(self) -> usize {
+        self.bytes.len() / self.stride
+    }
+
+    /// The number of entries that were taken back.
+    pub(super) fn closed(self) -> usize {
+        self.partition_point(|entry| entry.until != OPEN)
+    }
+
+    fn get(self, index: usize) -> Option<Entry<'a>> {
+        Entry::unpack(self.bytes.get(index * self.stride..(index + 1) * self.stride)?)
+    }
+
+    pub(super) fn range(self, indexes: Range<usize>) -> impl DoubleEndedIterator<Item = Entry<'a>> {
+        indexes.filter_map(move |index| self.get(index))
+    }
+
+    /// Binary search for the number of leading entries that satisfy a condition.
+    pub(super) fn partition_point(self, is_before: impl Fn(Entry<'a>) -> bool) -> usize {
+        let (mut low, mut high) = (0, self.len());
+        while low < high {
+            let middle = low.midpoint(high);
+            (low, high) =
+                if self.get(middle).is_some_and(&is_before) { (middle + 1, high) } else { (low, middle) };
+        }
+        low
+    }
+
+    fn position(self, entry: Entry<'_>) -> usize {
+        self.partition_point(|other| other.sort_key() < entry.sort_key())
+    }
+
+    pub(super) fn edit(self) -> Editor {
+        let mut bytes = Vec::with_capacity(self.bytes.len() + self.stride);
+        bytes.extend_from_slice(self.bytes);
+        Editor { stride: self.stride, bytes }
+    }
+}
+
+/// [`Entries`] that are being changed.
+pub(super) struct Editor {
+    stride: usize,
+    bytes: Vec<u8>,
+}
+
+impl Editor {
+    pub(super) fn view(&self) -> Entries<'_> {
+        Entries { stride: self.stride, bytes: &self.bytes }
+    }
+
+    pub(super) fn insert(&mut self, entry: Entry<'_>) {
+        let (entries, stride) = (self.view(), stride(entry.sample.len()));
+        let index = entries.position(entry);
+        if stride > self.stride {
+            let mut bytes = Vec::with_capacity((entries.len() + 1) * stride);
+            entries.range(0..entries.len()).for_each(|entry| entry.pack(stride, &mut bytes));
+            *self = Editor { stride, bytes };
+        }
+        entry.pack(self.stride, &mut self.bytes);
+        self.bytes[index * self.stride..].rotate_right(self.stride);
+    }
+
+    /// Removes the entry with the same row and interval, and returns its sample.
+    pub(super) fn remove(&mut self, entry: Entry<'_>) -> Option<Vec<u8>> {
+        let index = self.view().position(entry);
+        let sample =
+            self.view().get(index).filter(|found| found.sort_key() == entry.sort_key())?.sample.to_vec();
+        self.drain(index..index + 1);
+        Some(sample)
+    }
+
+    pub(super) fn drain(&mut self, indexes: Range<usize>) {
+        self.bytes.drain(indexes.start * self.stride..indexes.end * self.stride);
+    }
+
+    pub(super) fn pack(&self, out: &mut Vec<u8>) {
+        if !self.bytes.is_empty() {
+            out.extend_from_slice(&(self.stride as u16).to_le_bytes());
+            out.extend_from_slice(&self.bytes);
+        }
+    }
+}

@@ -1,0 +1,116 @@
+//! The folded labels of a ledger, oldest first.
+//!
+//! Tiles never overlap, and a true label within the span of a tile is either an entry or in that tile. So the time of a label says
+//! which tile to subtract it from.
+//!
+//! ```text
+//! for each tile   first (8), last (8), labels (8), a partial aggregate behind its length (LEB128)
+//! ```
+
+use std::cmp::Reverse;
+
+use super::{entries::Entry, hashes::Hashes, moments::Moments, partial::Partial, take};
+use crate::rolling::{
+    layout::SeriesKind,
+    timeline::{Timeline, push_section, take_section},
+};
+
+/// The longest tile, apart from a sample or the hashes of a set.
+pub(super) const MAX_FIXED_BYTES: usize = 4 * size_of::<i64>() + size_of::<Moments>();
+/// The most bytes that the sets of all tiles take together: about 5,000 hashes.
+pub(super) const MAX_SET_BYTES: usize = 48 << 10;
+
+/// The true labels with times from `first` to `last`.
+#[derive(Clone, Copy)]
+pub(super) struct Tile<B> {
+    pub(super) first: i64,
+    pub(super) last: i64,
+    pub(super) labels: i64,
+    /// A packed [`Partial`].
+    pub(super) partial: B,
+}
+
+impl<B: AsRef<[u8]>> Tile<B> {
+    fn holding<C>(&self, partial: C) -> Tile<C> {
+        Tile { first: self.first, last: self.last, labels: self.labels, partial }
+    }
+
+    fn pack(&self, out: &mut Vec<u8>) {
+        out.extend_from_slice([self.first, self.last, self.labels].map(i64::to_le_bytes).as_flattened());
+        push_section(out, |out| out.extend_from_slice(self.partial.as_ref()));
+    }
+}
+
+pub(super) fn unpack(mut bytes: &[u8]) -> impl Iterator<Item = Tile<&[u8]>> {
+    std::iter::from_fn(move || {
+        let mut number = || take(&mut bytes).map(i64::from_le_bytes);
+        Some(Tile { first: number()?, last: number()?, labels: number()?, partial: take_section(&mut bytes) })
+    })
+}
+
+/// The tiles without a label; none if no tile spans its time.
+pub(super) fn without(packed: &[u8], kind: SeriesKind, label: Entry<'_>) -> Option<Vec<u8>> {
+    let found = unpack(packed).position(|tile| (tile.first..=tile.last).contains(&label.from))?;
+    let mut out = Vec::with_capacity(packed.len());
+    for (index, tile) in unpack(packed).enumerate() {
+        if index != found {
+            tile.pack(&mut out);
+        } else if tile.labels > 1 {
+            let mut partial = Partial::new(kind);
+            partial.merge(tile.partial);
+            partial.remove(label);
+            Tile { labels: tile.labels - 1, ..tile.holding(partial.pack()) }.pack(&mut out);
+        }
+    }
+    Some(out)
+}
+
+/// The tiles with more labels, and without those tiles that are out of the reach of `next`.
+pub(super) fn with<'a>(
+    packed: &[u8],
+    labels: impl Iterator<Item = Entry<'a>>,
+    next: &Timeline<'_>,
+) -> Vec<u8> {
+    let of_label = |label: Entry<'_>| {
+        let mut partial = Partial::new(next.series.kind);
+        partial.add(label);
+        Tile { first: label.from, last: label.from, labels: 1, partial: partial.pack() }
+    };
+    let stored = unpack(packed).map(|tile| tile.holding(tile.partial.to_vec()));
+    let mut all = Vec::from_iter(stored.chain(labels.map(of_label)));
+    all.sort_by_key(|tile| (tile.first, Reverse(tile.last)));
+    let mut rest = &all[..];
+    let merged = std::iter::from_fn(|| take_merged(&mut rest, next));
+    let mut tiles = Vec::from_iter(merged.filter(|tile| tile.last > next.floor()));
+    if next.series.kind == SeriesKind::Set {
+        sample_sets(&mut tiles);
+    }
+    let mut out = Vec::with_capacity(packed.len());
+    tiles.iter().for_each(|tile| tile.pack(&mut out));
+    out
+}
+
+/// Takes the oldest tile, merged with those that it spans and with its neighbours while they fit.
+fn take_merged(rest: &mut &[Tile<Vec<u8>>], next: &Timeline<'_>) -> Option<Tile<Vec<u8>>> {
+    let oldest = rest.split_off_first()?;
+    let (mut merged, mut partial) = (oldest.holding(Vec::new()), Partial::new(next.series.kind));
+    partial.merge(&oldest.partial);
+    // A span must not grow over times that are out of reach, because their labels may have been dropped.
+    while let Some((tile, later)) = rest.split_first()
+        && (tile.first <= merged.last
+            || (merged.last > next.floor() && tile.last - merged.first <= next.tile_ms(tile.last)))
+    {
+        (merged.last, merged.labels, *rest) =
+            (merged.last.max(tile.last), merged.labels + tile.labels, later);
+        partial.merge(&tile.partial);
+    }
+    Some(merged.holding(partial.pack()))
+}
+
+/// Enforces [`MAX_SET_BYTES`], at the cost of the largest sets.
+fn sample_sets(tiles: &mut [Tile<Vec<u8>>]) {
+    while tiles.iter().map(|tile| tile.partial.len()).sum::<usize>() > MAX_SET_BYTES
+        && let Some(largest) = tiles.iter_mut().max_by_key(|tile| tile.partial.len())
+        && Hashes::shrink(&mut largest.partial).is_some()
+    {}
+}
