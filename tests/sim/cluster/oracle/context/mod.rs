@@ -205,7 +205,7 @@ impl Ledger {
         }
         if let Some(old) = old {
             if rows::is_amended(old, new) {
-                rows::check_missed(&self.enricher, new)?;
+                rows::check_missed(&self.enricher, new, false)?;
                 self.customers.check_row(partitions, &self.enricher, new)?;
             }
             return rows::check_kept(old, new);
@@ -229,7 +229,7 @@ impl Ledger {
 
     /// The context of a row that has just been read.
     fn check_read(&mut self, partitions: &[History], row: RowRef<'_>, counts_pending: bool) -> Verdict {
-        self.seen.missed_reads += rows::check_missed(&self.enricher, row)?;
+        self.seen.missed_reads += rows::check_missed(&self.enricher, row, true)?;
         self.seen.lookups += self.customers.check_row(partitions, &self.enricher, row)?;
         for series in &SERIES {
             let most = |digit, committed| match counts_pending {

@@ -17,7 +17,7 @@ pub(super) fn since(series: &Series, row: RowRef<'_>) -> Option<SchemaId> {
 
 /// A section with a key is null if and only if the row names it as missed. An added series is also null until it is ready. Returns
 /// the number of names.
-pub(super) fn check_missed(enricher: &Enricher, row: RowRef<'_>) -> Result<u64, String> {
+pub(super) fn check_missed(enricher: &Enricher, row: RowRef<'_>, is_new: bool) -> Result<u64, String> {
     let is_null = |series: &Series| value(row, &series.column("sum")).is_null();
     let mut null = BTreeSet::new();
     for series in SERIES.iter().filter(|series| !series.is_added) {
@@ -25,7 +25,8 @@ pub(super) fn check_missed(enricher: &Enricher, row: RowRef<'_>) -> Result<u64, 
         let is_beside = |added: &&Series| {
             added.is_added && (added.entity, added.is_of_labels) == (series.entity, series.is_of_labels)
         };
-        for added in SERIES.iter().filter(is_beside) {
+        // A replay fills an added series also where its section was missed.
+        for added in SERIES.iter().filter(is_beside).filter(|_| is_new) {
             let is_ready = since(added, row).is_some_and(|since| since <= enricher.progress_of(row).filled);
             ensure(is_null(added) == (is_null(series) || !is_ready), || {
                 format!("`{}` is not read with its section", added.name)
