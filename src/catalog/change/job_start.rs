@@ -146,7 +146,10 @@ fn start_backfill(catalog: &mut Catalog, map: &Map, asked: &[String], confirms: 
     };
     let mut features = map.features_added(None);
     features.retain(|name| asked.contains(name) || begun.contains(name));
-    let replays = recompute || !map.enrichment.sections.is_empty();
+    let mut rolling = map.rolling.iter().flat_map(|rolling| rolling.active());
+    let replays = recompute
+        || rolling.any(|feature| features.contains(&feature.name))
+        || !map.enrichment.sections.is_empty();
     if features.is_empty() && !replays {
         return Err(Error::invalid(format!(
             "the map `{}` has no rolling features or computed columns that were added after it, and no context",
@@ -158,7 +161,11 @@ fn start_backfill(catalog: &mut Catalog, map: &Map, asked: &[String], confirms: 
     if let Some(job) = &earlier {
         // Features that are asked for may have been retired and added again, so they need a job of their own.
         let is_covered = asked.is_empty() && job.stages == stages && job.recomputes() == recompute;
-        if is_covered && (!replays || job.level == map.level()) {
+        if is_covered && map.enrichment.sections.is_empty() && !recompute {
+            // Without context, rows that were loaded meanwhile need no replay.
+            return jobs::answer(job.id, job.state);
+        }
+        if is_covered && job.level == map.level() {
             return join(jobs::job_mut(catalog, job.id)?, new.rows);
         }
         if job.state == JobState::Paused && recompute && !confirms {

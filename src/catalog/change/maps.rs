@@ -3,7 +3,7 @@
 use std::{collections::BTreeSet, sync::Arc};
 
 use super::{check_limit, enrichment, features, jobs, take};
-use crate::{Catalog, Job, JobStage, JobTask, MAX_MAPS, Map, MapFile, MapKind};
+use crate::{Catalog, Job, JobTask, MAX_MAPS, Map, MapFile, MapKind};
 use embergrid_base::{
     row::{Column, Expiry, MAX_NAME_BYTES, Schema},
     types::{Error, KeyKind, MapId, Result, SchemaId},
@@ -154,8 +154,8 @@ fn replace(catalog: &mut Catalog, before: &Map, mut map: Map) {
     let is_retired = |name: &String| !backfillable.contains(name);
     let is_void = |job: &Job| {
         job.map == map.id
-            && !job.stages.contains(&JobStage::Replay)
-            && matches!(&job.task, JobTask::Backfill { features, .. } if features.iter().all(is_retired))
+            && map.enrichment.sections.is_empty()
+            && matches!(&job.task, JobTask::Backfill { features, recompute: false } if features.iter().all(is_retired))
     };
     jobs::fail(catalog, is_void, "its features were retired");
     let recomputes = |job: &Job| job.map == map.id && job.recomputes();

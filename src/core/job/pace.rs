@@ -9,7 +9,7 @@ use crate::expr::{StepBudget, TURN_STEPS};
 /// The work of one row or event beside its expressions, in the unit of a [`StepBudget`].
 const ITEM_STEPS: u64 = 1_000;
 /// The bytes at which a batch is full.
-const BATCH_BYTES: usize = 256 << 10;
+pub(super) const BATCH_BYTES: usize = 256 << 10;
 
 /// Gives the thread to other tasks.
 pub(super) async fn yield_now() {

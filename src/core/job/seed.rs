@@ -7,7 +7,7 @@ use embergrid_base::{
     types::{Key, Result, Timestamp},
 };
 
-use super::{backfill::backfill, pace::next_batch, pass::Target, replay::events::section_events};
+use super::{pace::next_batch, pass::Target, rebuild::rolling::backfill, replay::events::section_events};
 use crate::{
     catalog::{JobPart, JobTask},
     enrich::{Enricher, Incident, Progress},
@@ -17,15 +17,9 @@ use crate::{
 };
 
 pub(super) async fn seed(target: &Target<'_>) -> Result<JobPart> {
-    let (job, mut own) = (&target.pass.job, JobPart::new(target.partition));
+    let job = &target.pass.job;
     let added = if let JobTask::Backfill { features, .. } = &job.task { &features[..] } else { &[] };
-    if let Some(plan) = &target.map.rolling {
-        let columns =
-            Vec::from_iter(plan.columns().filter(|at| added.contains(&plan.schema.columns()[*at].name)));
-        if !columns.is_empty() {
-            own = backfill(target, plan, &columns).await?;
-        }
-    }
+    let own = backfill(target, added).await?;
     target.barrier(Barrier::Definition).await?;
     let rows = target.rows()?;
     if job.recomputes() && rows.iter().any(|row| row.expires_at().is_some()) {

@@ -175,7 +175,7 @@ pub struct Ticket {
 }
 
 /// The reply to the batch of a source or a job. It is sent when the batch and all earlier entries are committed.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
 pub enum WorkReply {
     /// All of the work is done.
     #[default]
@@ -193,13 +193,8 @@ pub enum WorkReply {
     },
     /// So many window states were dropped.
     Forgotten(usize),
-    /// To the barrier of a backfill.
-    Backfill {
-        /// The seq of the last entry before it.
-        as_of: RowVersion,
-        /// Whether all series are ready.
-        is_ready: bool,
-    },
+    /// To a swap: for each window state, the journalled events that the job must fold first; none if it is swapped.
+    Behind(Vec<Option<Vec<u8>>>),
 }
 
 impl WorkReply {

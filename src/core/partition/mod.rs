@@ -49,9 +49,10 @@ pub use effect::{Difference, Effect, Outcome, ReasonsTask, ScoreTask, Ticket, Wo
 pub use input::{Input, Op, Origin, PutMode, Request, Ttl};
 pub use jobs::{
     amendment::{Amendment, Rebase},
-    backfill::{BackfillStep, Rebuild},
     barrier::Barrier,
     batch::{JobBatch, JobWork},
+    journal::Rebuild,
+    swap::RebuiltState,
 };
 pub use limits::{KeyAdmission, KeyLimit, Limits};
 pub use producers::{
@@ -79,8 +80,10 @@ pub use upkeep::eviction::{Evicted, Eviction};
 pub use view::{Cutover, MapView, View, drift::NewLabel, redaction::redact_error};
 pub use write::invocation::{ProcessorOutput, ProcessorTask, RowEdit};
 
-pub(crate) use jobs::backfill::created;
-pub(crate) use replica::{packed::Packer, window_states::entity_of};
+pub(crate) use replica::{
+    packed::Packer,
+    window_states::{created, entity_of},
+};
 pub(crate) use replication::Attachment;
 pub(crate) use scores::{
     backfilled::{ReplayMode, with_features},

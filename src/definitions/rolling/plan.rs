@@ -102,13 +102,6 @@ impl Plan {
         Timestamp(row.i64(self.time).unwrap_or(i64::MIN))
     }
 
-    /// The time from which on an event would have made this stored row too late. None unless the row has got features, which
-    /// shows that all earlier writes with such times were outliers.
-    pub fn outliers_since(&self, row: RowRef<'_>) -> Option<i64> {
-        let has_features = self.columns().any(|column| !row.is_null(column));
-        has_features.then_some(self.stated_time(row).0.saturating_add(self.layout.lateness_ms + 1))
-    }
-
     /// Classifies an event of this time at partition time `now`; none if it is in order.
     pub fn untimely(&self, state: WindowState<'_>, time: Timestamp, now: Timestamp) -> Option<Untimely> {
         if is_future(time, now) {

@@ -71,15 +71,11 @@ impl<'a> WindowState<'a> {
         self.0.first_chunk().map(|time| i64::from_le_bytes(*time))
     }
 
-    /// The time from which on all its events may be outliers; none if its newest time is confirmed.
+    /// The time from which on its events are treated as outliers; none if its newest time is confirmed, or is its only one.
     pub fn outliers_since(self) -> Option<i64> {
-        self.fallback().map(|fallback| fallback.since)
-    }
-
-    /// Whether its newest times were replaced, and this one is an outlier even among them.
-    pub fn is_far_beyond_replaced(self, time: i64) -> bool {
-        self.fallback().is_some_and(|fallback| fallback.is_replaced)
-            && self.newest().is_some_and(|newest| time.saturating_sub(newest) > OUTLIER_MS)
+        let fallback =
+            self.fallback().filter(|fallback| fallback.is_replaced || fallback.state.newest().is_some());
+        fallback.map(|fallback| fallback.since)
     }
 
     /// The window state that an event at this time reads: the fallback, if the newest events are outliers for it.

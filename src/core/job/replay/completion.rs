@@ -34,7 +34,11 @@ impl<'a> Gaps<'a> {
     pub(super) fn of(view: &'a MapView, mode: ReplayMode, record: &'a Record) -> Result<Option<Self>> {
         let gaps = Gaps::new(view, mode, record)?;
         let is_behind = gaps.filled < view.map.enrichment.ready && gaps.sections().next().is_some();
-        Ok((mode == ReplayMode::Recompute || gaps.is_pending() || is_behind).then_some(gaps))
+        Ok((mode == ReplayMode::Recompute
+            || gaps.is_pending()
+            || is_behind
+            || gaps.rolling().next().is_some())
+        .then_some(gaps))
     }
 
     fn new(view: &'a MapView, mode: ReplayMode, record: &'a Record) -> Result<Self> {
@@ -50,6 +54,18 @@ impl<'a> Gaps<'a> {
 
     fn sections(self) -> impl Iterator<Item = &'a Section> {
         self.view.enricher.iter().flat_map(|enricher| enricher.active())
+    }
+
+    /// The rolling features that it takes.
+    pub(super) fn rolling(self) -> impl Iterator<Item = usize> + 'a {
+        let is_missing =
+            move |at| self.view.added_features.contains(&at) && self.row.is_null(at) && self.row.lacks(at);
+        self.view.rolling.iter().flat_map(move |plan| {
+            let wanted = plan
+                .columns_of(0..plan.layout.series())
+                .filter(move |at| self.mode == ReplayMode::Recompute || is_missing(*at));
+            wanted.filter(move |at| !plan.lacks_sources(self.row, *at))
+        })
     }
 
     /// The sections of windows that it reads, each with the series that it takes.
@@ -88,10 +104,6 @@ impl<'a> Gaps<'a> {
     /// The columns that it takes from the replay.
     fn columns(self) -> impl Iterator<Item = usize> + 'a {
         let is_recompute = self.mode == ReplayMode::Recompute;
-        let own = self.view.rolling.iter().filter(move |_| is_recompute);
-        let own = own.flat_map(move |plan| {
-            plan.columns_of(0..plan.layout.series()).filter(move |at| !plan.lacks_sources(self.row, *at))
-        });
         let windows = self.windows().flat_map(move |(_, windows, series)| {
             // The values for the event of a label come with that label.
             windows
@@ -103,7 +115,9 @@ impl<'a> Gaps<'a> {
             let is_unread = self.row.is_null(lookup.found);
             section.columns().filter(move |at| self.is_unfilled(*at) || (is_unread && self.row.is_null(*at)))
         });
-        own.chain(windows.filter(move |column| is_recompute || self.row.is_null(*column))).chain(lookups)
+        self.rolling()
+            .chain(windows.filter(move |column| is_recompute || self.row.is_null(*column)))
+            .chain(lookups)
     }
 
     /// Its status afterwards. A recompute repairs missed windows, but no missed lookup.
@@ -137,6 +151,7 @@ pub(super) fn amend(
     let (values, status) = (read(view, values)?, gaps.next_status());
     let mut editor = Editor::new(gaps.row.schema(), record.value())?;
     editor.copy(values, gaps.columns())?;
+    view.rolling.iter().try_for_each(|plan| editor.set(plan.created, Scalar::I64(created(plan, record))))?;
     if let Some(enricher) = &view.enricher
         && let Some(context) = enricher.context
     {

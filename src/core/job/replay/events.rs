@@ -30,7 +30,7 @@ const PAGE_BYTES: usize = 1 << 20;
 const PAGE_STEPS: u64 = 16 * TURN_STEPS;
 
 /// The event time of a stored row. A row that is older than `[rolling]` was never checked, and is no event if its time is invalid.
-pub(super) fn event_time(plan: &Plan, row: RowRef<'_>, now: Timestamp) -> Result<Timestamp> {
+pub(in crate::job) fn event_time(plan: &Plan, row: RowRef<'_>, now: Timestamp) -> Result<Timestamp> {
     let stated = plan.stated_time(row);
     if plan.event_time(stated, now)? != stated {
         let column = &plan.schema.columns()[plan.time].name;
@@ -58,30 +58,31 @@ pub(in crate::job) fn section_events(
 }
 
 /// Identifies the events of one window state: the number of a section, or none for the map's own entity, and the entity.
-pub(super) fn stream_name(section: Option<u8>, entity: &Key) -> SmallVec<[u8; 32]> {
+pub(in crate::job) fn stream_name(section: Option<u8>, entity: &[u8]) -> SmallVec<[u8; 32]> {
     let mut name = SmallVec::from_slice(&[u8::from(section.is_some()), section.unwrap_or(0)]);
-    name.extend_from_slice(entity.packed());
+    name.extend_from_slice(entity);
     name
 }
 
-/// The section in a [`stream_name`].
-pub(super) fn section_of(name: &[u8]) -> Option<u8> {
-    name.first_chunk().and_then(|&[is_section, number]| (is_section == 1).then_some(number))
+/// The inverse of [`stream_name`].
+pub(super) fn split_name(name: &[u8]) -> Option<(Option<u8>, &[u8])> {
+    let (&[is_section, number], entity) = name.split_first_chunk()?;
+    Some(((is_section == 1).then_some(number), entity))
 }
 
 /// An event in a replay.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct StreamEvent<'a> {
-    pub(super) stream: &'a [u8],
-    pub(super) is_label: bool,
+pub(in crate::job) struct StreamEvent<'a> {
+    pub(in crate::job) stream: &'a [u8],
+    pub(in crate::job) is_label: bool,
     /// The packed key of its row.
-    pub(super) key: &'a [u8],
-    pub(super) packed: &'a [u8],
+    pub(in crate::job) key: &'a [u8],
+    pub(in crate::job) packed: &'a [u8],
 }
 
 impl<'a> StreamEvent<'a> {
     /// Passes the events of a row's sections to `take`.
-    pub(super) fn each(
+    pub(in crate::job) fn each(
         view: &MapView,
         key: &[u8],
         events: &[SectionEvent],
@@ -90,7 +91,12 @@ impl<'a> StreamEvent<'a> {
         for SectionEvent { section, entity, event } in events {
             let windows = view.enricher.as_ref().and_then(|enricher| enricher.section(*section)?.windows());
             let is_label = windows.is_some_and(|windows| windows.on.is_some());
-            take(StreamEvent { stream: &stream_name(Some(*section), entity), is_label, key, packed: event });
+            take(StreamEvent {
+                stream: &stream_name(Some(*section), entity.packed()),
+                is_label,
+                key,
+                packed: event,
+            });
         }
     }
 
@@ -117,12 +123,12 @@ pub struct EventQuery {
     /// The map.
     pub map: MapId,
     /// The series that were added up to here.
-    pub(super) ready: SchemaId,
+    pub(in crate::job) ready: SchemaId,
     /// The hashes of the names of the streams.
-    pub(super) hashes: RangeInclusive<u64>,
-    pub(super) now: Timestamp,
+    pub(in crate::job) hashes: RangeInclusive<u64>,
+    pub(in crate::job) now: Timestamp,
     /// The last key of the page before.
-    pub(super) after: Option<Key>,
+    pub(in crate::job) after: Option<Key>,
 }
 
 /// Some events of one partition.
@@ -130,7 +136,7 @@ pub struct EventQuery {
 pub struct EventPage {
     packed: Vec<u8>,
     /// The key after which the next page begins; none after the last page.
-    pub(super) last_key: Option<Key>,
+    pub(in crate::job) last_key: Option<Key>,
 }
 
 impl EventQuery {
@@ -168,7 +174,7 @@ impl EventQuery {
 }
 
 impl EventPage {
-    pub(super) fn events(&self) -> impl Iterator<Item = StreamEvent<'_>> {
+    pub(in crate::job) fn events(&self) -> impl Iterator<Item = StreamEvent<'_>> {
         let mut rest = &self.packed[..];
         std::iter::from_fn(move || StreamEvent::unpack(&mut rest))
     }

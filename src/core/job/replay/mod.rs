@@ -4,7 +4,7 @@
 mod completion;
 pub(super) mod events;
 pub(crate) mod results;
-mod streams;
+pub(super) mod streams;
 pub(crate) mod windows;
 
 use std::collections::HashSet;

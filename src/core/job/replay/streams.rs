@@ -9,12 +9,12 @@ use std::{
 use embergrid_base::{mutant::Mutant, types::Timestamp};
 use xxhash_rust::xxh3::xxh3_64;
 
-use super::events::{StreamEvent, section_of};
+use super::events::{StreamEvent, split_name};
 use crate::rolling::Event;
 
 /// The streams whose names have hashes in a range. The range shrinks whenever they exceed the budget.
 #[derive(Debug)]
-pub(super) struct Streams {
+pub(in crate::job) struct Streams {
     by_name: HashMap<Vec<u8>, Stream>,
     hashes: RangeInclusive<u64>,
     bytes: usize,
@@ -23,9 +23,11 @@ pub(super) struct Streams {
 
 /// The reads and events of one window state.
 #[derive(Debug)]
-pub(super) struct Stream {
+pub(in crate::job) struct Stream {
     /// None for the map's own entity.
-    pub(super) section: Option<u8>,
+    pub(in crate::job) section: Option<u8>,
+    /// The packed key of its entity.
+    pub(in crate::job) entity: Vec<u8>,
     items: Vec<Item>,
     /// The keys and the packed events of the items.
     arena: Vec<u8>,
@@ -52,7 +54,7 @@ enum Role {
 
 /// The next thing that happens to a window state.
 #[derive(Debug)]
-pub(super) enum Action<'a> {
+pub(in crate::job) enum Action<'a> {
     /// The row of this index reads it.
     Read(usize, Timestamp),
     Fold(Event<'a>),
@@ -60,43 +62,54 @@ pub(super) enum Action<'a> {
 
 impl Streams {
     /// Begins a pass over the hashes from `first` on.
-    pub(super) fn new(first: u64, budget: usize) -> Self {
+    pub(in crate::job) fn new(first: u64, budget: usize) -> Self {
         Streams { by_name: HashMap::new(), hashes: first..=u64::MAX, bytes: 0, budget }
     }
 
-    pub(super) fn hashes(&self) -> RangeInclusive<u64> {
+    pub(in crate::job) fn hashes(&self) -> RangeInclusive<u64> {
         self.hashes.clone()
     }
 
-    pub(super) fn is_empty(&self) -> bool {
-        self.by_name.is_empty()
-    }
-
-    /// Whether other partitions may have events for them.
-    pub(super) fn has_sections(&self) -> bool {
-        self.by_name.values().any(|stream| stream.section.is_some())
+    /// Whether the [section](Stream::section) of any stream satisfies a condition.
+    pub(super) fn has(&self, condition: fn(&Option<u8>) -> bool) -> bool {
+        self.by_name.values().any(|stream| condition(&stream.section))
     }
 
     /// Adds the read of the row with this index and key. All reads are added before the first event.
-    pub(super) fn add_read(&mut self, name: &[u8], Timestamp(time): Timestamp, key: &[u8], row: u32) {
-        if !self.hashes.contains(&xxh3_64(name)) {
-            return;
-        }
-        if !self.by_name.contains_key(name) {
-            let stream =
-                Stream { section: section_of(name), items: Vec::new(), arena: Vec::new(), last_read: time };
-            self.bytes += name.len() + stream.size();
-            self.by_name.insert(name.to_vec(), stream);
-        }
-        if let Some(stream) = self.by_name.get_mut(name) {
-            stream.last_read = stream.last_read.max(time);
+    pub(in crate::job) fn add_read(&mut self, name: &[u8], Timestamp(time): Timestamp, key: &[u8], row: u32) {
+        if let Some(stream) = self.open(name, time) {
             self.bytes += stream.push(time, Role::Read(row), key, &[]);
+            self.shrink();
         }
+    }
+
+    /// Keeps all events of a stream from now on, if it belongs to this pass.
+    pub(in crate::job) fn keep(&mut self, name: &[u8]) {
+        self.open(name, i64::MAX);
         self.shrink();
     }
 
+    fn open(&mut self, name: &[u8], last_read: i64) -> Option<&mut Stream> {
+        let (section, entity) = split_name(name).filter(|_| self.hashes.contains(&xxh3_64(name)))?;
+        if !self.by_name.contains_key(name) {
+            let stream =
+                Stream { section, entity: entity.to_vec(), items: Vec::new(), arena: Vec::new(), last_read };
+            self.bytes += name.len() + stream.size();
+            self.by_name.insert(name.to_vec(), stream);
+        }
+        let stream = self.by_name.get_mut(name)?;
+        stream.last_read = stream.last_read.max(last_read);
+        Some(stream)
+    }
+
+    /// Goes on to the hashes that this pass has left out. Returns whether there are any.
+    pub(in crate::job) fn begin_next_pass(&mut self) -> bool {
+        let first = self.hashes.end().checked_add(1).filter(|_| !Mutant::ReplayEndsAfterOnePass.is_on());
+        first.map(|first| *self = Streams::new(first, self.budget)).is_some()
+    }
+
     /// Adds an event, unless nobody reads it in this pass.
-    pub(super) fn add_event(&mut self, event: StreamEvent<'_>) {
+    pub(in crate::job) fn add_event(&mut self, event: StreamEvent<'_>) {
         let time = Event(event.packed).time();
         if let Some(stream) = self.by_name.get_mut(event.stream).filter(|stream| time <= stream.last_read) {
             let role = if event.is_label && !Mutant::ReplaySortsLabelsByKey.is_on() {
@@ -120,14 +133,17 @@ impl Streams {
     }
 
     /// Takes out the streams, by name: where a pass yields must not depend on a hasher.
-    pub(super) fn drain(&mut self) -> Vec<Stream> {
+    pub(in crate::job) fn drain(&mut self) -> Vec<Stream> {
         BTreeMap::from_iter(std::mem::take(&mut self.by_name)).into_values().collect()
     }
 }
 
 impl Stream {
     fn size(&self) -> usize {
-        size_of::<(Vec<u8>, Stream)>() + self.items.capacity() * size_of::<Item>() + self.arena.capacity()
+        size_of::<(Vec<u8>, Stream)>()
+            + self.items.capacity() * size_of::<Item>()
+            + self.arena.capacity()
+            + self.entity.len()
     }
 
     /// Returns the bytes by which it has grown.
@@ -140,15 +156,23 @@ impl Stream {
     }
 
     /// Puts the items into the order in which [`Stream::pop`] returns them.
-    pub(super) fn sort(&mut self) {
+    pub(in crate::job) fn sort(&mut self) {
         let arena = &self.arena;
         self.items.sort_unstable_by_key(|item| {
             Reverse((item.time, item.role != Role::Label, &arena[item.key.clone()], item.role))
         });
     }
 
+    /// The events of a sorted stream without reads, earliest first, each with the key of its row.
+    pub(in crate::job) fn events(&self) -> impl Iterator<Item = (&[u8], Event<'_>)> {
+        self.items
+            .iter()
+            .rev()
+            .map(|Item { key, end, .. }| (&self.arena[key.clone()], Event(&self.arena[key.end..*end])))
+    }
+
     /// Takes out the earliest item of a sorted stream.
-    pub(super) fn pop(&mut self) -> Option<Action<'_>> {
+    pub(in crate::job) fn pop(&mut self) -> Option<Action<'_>> {
         let Item { time, role, key, end } = self.items.pop()?;
         Some(match role {
             Role::Read(row) => Action::Read(row as usize, Timestamp(time)),

@@ -3,7 +3,6 @@
 use std::sync::Arc;
 
 use embergrid_base::{
-    mutant::Mutant,
     row::{Builder, RowRef, Schema, Writer, with_known, with_scores},
     types::{Error, Key, KeyRef, PartitionId, Result, RowVersion, SchemaId, Timestamp},
 };
@@ -34,7 +33,6 @@ pub(crate) struct WindowReplay {
     mode: ReplayMode,
     /// Cluster time when the last partition was read.
     now: Timestamp,
-    budget: usize,
     /// A packed row with the values of sections whose keys are null.
     blank: Vec<u8>,
     rows: Vec<ReplayedRow>,
@@ -64,7 +62,7 @@ impl WindowReplay {
         let blank = with_scores(&schema, &Builder::of(&schema, Writer::Grid).finish_partial()?, &values)?;
         let (rows, starts, streams) = (Vec::new(), Vec::new(), Streams::new(0, budget));
         let (now, turn) = (Timestamp(0), Turn::default());
-        Ok(WindowReplay { view, schema, mode, now, budget, blank, rows, starts, streams, turn })
+        Ok(WindowReplay { view, schema, mode, now, blank, rows, starts, streams, turn })
     }
 
     /// Adds all rows of the map in a partition, read by cluster time `now`. Returns about how many bytes
@@ -96,16 +94,19 @@ impl WindowReplay {
     ) -> Result<Vec<Vec<ReplayedRow>>> {
         loop {
             self.sweep(Self::add_reads).await;
-            if !self.streams.is_empty() {
-                self.sweep(Self::add_events).await;
+            if self.streams.has(Option::is_none) {
+                self.sweep(Self::add_rolling_event).await;
             }
-            for partition in if self.streams.has_sections() { others } else { &[] } {
-                self.pull(pass, *partition).await?;
+            if self.streams.has(Option::is_some) {
+                self.sweep(Self::add_events).await;
+                for partition in others {
+                    self.pull(pass, *partition).await?;
+                }
             }
             self.fold().await;
-            let next = self.streams.hashes().end().checked_add(1);
-            let Some(first) = next.filter(|_| !Mutant::ReplayEndsAfterOnePass.is_on()) else { break };
-            self.streams = Streams::new(first, self.budget);
+            if !self.streams.begin_next_pass() {
+                break;
+            }
         }
         let mut results: Vec<_> = self.starts.iter().rev().map(|start| self.rows.split_off(*start)).collect();
         results.reverse();
@@ -147,11 +148,16 @@ impl WindowReplay {
         let index = u32::try_from(index).map_err(|_| Error::internal("too many rows in one replay"))?;
         for (section, ..) in gaps.windows() {
             if let Some(entity) = section.key(&source)? {
-                self.streams.add_read(&stream_name(Some(section.number), &entity), time, record.key(), index);
+                self.streams.add_read(
+                    &stream_name(Some(section.number), entity.packed()),
+                    time,
+                    record.key(),
+                    index,
+                );
             }
         }
-        if own_plan(&self.view, self.mode).is_some() {
-            self.streams.add_read(&stream_name(None, &entity_of(&key)?), time, record.key(), index);
+        if gaps.rolling().next().is_some() {
+            self.streams.add_read(&stream_name(None, entity_of(&key)?.packed()), time, record.key(), index);
         }
         Ok(())
     }
@@ -160,7 +166,6 @@ impl WindowReplay {
     fn add_events(&mut self, index: usize, steps: &StepBudget) -> Result<()> {
         let (view, record) = (&*self.view, &self.rows[index].record);
         let (key, row) = (Key::from_packed(record.key())?, RowRef::trusted(&self.schema, record.value())?);
-        let source = Source::row(row, key.payload(), steps);
         // The write or the seed has counted the failures of `where`.
         let events = section_events(
             view,
@@ -171,11 +176,20 @@ impl WindowReplay {
             &mut drop,
         )?;
         StreamEvent::each(view, record.key(), &events, |event| self.streams.add_event(event));
-        if let Some(plan) = own_plan(view, self.mode) {
-            let packed = &plan.event(&source, plan.stated_time(row), false, &mut drop)?;
-            let stream = &stream_name(None, &entity_of(&key)?);
-            self.streams.add_event(StreamEvent { stream, is_label: false, key: record.key(), packed });
-        }
+        Ok(())
+    }
+
+    fn add_rolling_event(&mut self, index: usize, steps: &StepBudget) -> Result<()> {
+        let (Some(plan), record) = (&self.view.rolling, &self.rows[index].record) else { return Ok(()) };
+        let (key, row) = (Key::from_packed(record.key())?, RowRef::trusted(&self.schema, record.value())?);
+        let packed = &plan.event(
+            &Source::row(row, key.payload(), steps),
+            event_time(plan, row, self.now)?,
+            false,
+            &mut drop,
+        )?;
+        let stream = &stream_name(None, entity_of(&key)?.packed());
+        self.streams.add_event(StreamEvent { stream, is_label: false, key: record.key(), packed });
         Ok(())
     }
 
@@ -200,11 +214,6 @@ impl WindowReplay {
             }
         }
     }
-}
-
-/// The plan of the map's own entity, if the replay computes its windows.
-fn own_plan(view: &MapView, mode: ReplayMode) -> Option<&Plan> {
-    view.rolling.as_deref().filter(|plan| mode == ReplayMode::Recompute && !plan.is_retired())
 }
 
 /// The plan of a section or of the map's own entity, and the number of its series that are read.

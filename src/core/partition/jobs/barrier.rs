@@ -2,7 +2,7 @@
 
 use embergrid_base::{
     row::{RowRef, enrichment::ContextStatus},
-    types::{Error, JobId, Result, RowVersion},
+    types::{Error, JobId, MapId, Result, RowVersion},
 };
 
 use super::results::outdated;
@@ -31,7 +31,8 @@ impl WritePath<'_> {
             Barrier::Committed => return Ok(()),
             Barrier::Definition if !self.amendable(known)?.scores_like(known) => return Err(outdated()),
             Barrier::Definition => (
-                known.enricher.as_ref().is_some_and(|enricher| self.has_older_writes(enricher)),
+                self.has_older_events(known.map.id)
+                    || known.enricher.as_ref().is_some_and(|enricher| self.has_older_writes(enricher)),
                 "writes from before the map's last change are still under way",
             ),
             Barrier::Delivered(upto) => (
@@ -44,6 +45,13 @@ impl WritePath<'_> {
             ),
         };
         if waits { Err(Error::unavailable(reason)) } else { Ok(()) }
+    }
+
+    /// Whether an event waits that has read its rolling features under an earlier definition.
+    fn has_older_events(&self, map: MapId) -> bool {
+        let mut events =
+            self.table.writes().filter_map(|(_, of, write)| write.event.as_ref().filter(|_| of == map));
+        events.any(|event| Some(&event.definition) != self.log.head.definitions.get(&map))
     }
 
     /// Whether an event waits that was admitted before the last cut-over. Other writes are prepared again at a cut-over.

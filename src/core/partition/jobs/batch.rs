@@ -5,7 +5,7 @@ use std::sync::Arc;
 use embergrid_base::types::{JobId, Key, MapId, Timestamp};
 
 use crate::{
-    partition::{Amendment, BackfillStep, Barrier, MapView, Origin, Rebase},
+    partition::{Amendment, Barrier, MapView, Origin, Rebase, Rebuild, RebuiltState},
     store::Record,
 };
 
@@ -29,8 +29,19 @@ pub enum JobWork {
     Amend(Arc<dyn Rebase>, Arc<[Amendment]>),
     /// The next keys of an update job, in scan order. Those up to its position are skipped.
     Update(JobId, Vec<Key>),
-    /// A step of a backfill.
-    Backfill(BackfillStep),
+    /// A barrier from which on the events of some window states are journalled. The reply is `Done` if there is nothing to rebuild.
+    OpenJournal(Arc<Rebuild>),
+    /// Replaces window states, after adding the journalled events that they lack.
+    Swap {
+        /// The owner of the journal.
+        rebuild: Arc<Rebuild>,
+        /// The window states.
+        states: Vec<RebuiltState>,
+        /// The bytes of events that the primary may fold. It hands the others to the job.
+        allowance: usize,
+    },
+    /// Makes the added rolling features ready for new rows.
+    Activate,
     /// Rows of a backup, which keep their versions. Those that are there already are skipped.
     RestoreRows(Vec<Record>),
     /// Window states of a backup, with the id of their map or [section](MapId::section).

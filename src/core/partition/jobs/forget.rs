@@ -5,13 +5,11 @@ use std::sync::Arc;
 use embergrid_base::types::{Key, MapId, Result, Timestamp};
 use smallvec::SmallVec;
 
-use super::{backfill_steps::with_events, results::Stored};
+use super::results::Stored;
 use crate::{
     partition::{
-        Change, Definition, WindowChange, WorkReply,
-        primary::log_writer::LogWriter,
-        replica::window_states::{Fold, window_state_in},
-        write::WritePath,
+        Change, Definition, WindowChange, WorkReply, primary::log_writer::LogWriter,
+        replica::window_states::window_state_in, write::WritePath,
     },
     store::Record,
 };
@@ -50,21 +48,15 @@ fn is_active(log: &mut LogWriter<'_>, id: MapId, entity: &[u8], since: Timestamp
 
 /// The change that drops one window state; none if there is none.
 fn admit_drop(
-    WritePath { log, table, .. }: &mut WritePath<'_>,
+    path: &mut WritePath<'_>,
     map: MapId,
     definition: &Arc<Definition>,
     entity: &[u8],
 ) -> Option<Change> {
-    let pending = &mut log.head.entities;
-    let latest = pending.latest(&log.state.store, map, entity);
-    window_state_in(latest.as_ref()).newest()?;
-    // Events that wait for their scores follow the drop in the log, so they begin the next window state.
+    window_state_in(path.log.head.entities.latest(&path.log.state.store, map, entity).as_ref()).newest()?;
     let empty = Record::of(entity, &[]);
-    let queue = pending.queue(map, entity).into_iter().flatten();
-    let queued = queue.filter_map(|id| Some(&table.write(*id)?.event.as_ref()?.event));
-    let next = WindowChange::Restore(with_events(definition, &empty, queued));
-    pending.admit(map, Fold::new(latest, next, definition.clone()));
-    // A running backfill starts over: it may hold events of rows that were removed since.
-    log.maintenance.journals.end(map);
+    path.admit_replacement(map, definition, &empty, WindowChange::Restore);
+    // A running rebuild starts over: it may hold events of rows that were removed since.
+    path.log.maintenance.journals.end(map);
     Some(Change::Window { map, change: WindowChange::Drop(empty) })
 }

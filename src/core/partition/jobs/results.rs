@@ -3,7 +3,7 @@
 use embergrid_base::types::{Error, MapId, Result, RowVersion};
 use smallvec::{SmallVec, smallvec};
 
-use super::{backfill_steps::Backfill, forget::forget};
+use super::forget::forget;
 use crate::{
     enrich::Incident,
     partition::{
@@ -12,7 +12,6 @@ use crate::{
             log_writer::{NewEntry, memory_limit_error},
             pending::PendingReply,
         },
-        view::entities::no_features,
         write::WritePath,
     },
     store::Record,
@@ -55,10 +54,9 @@ impl WritePath<'_> {
                 self.check_barrier(&map, barrier).map(|()| Stored { reply, ..Stored::default() })
             }
             JobWork::Amend(kind, amendments) => self.amend(&map, &*kind, &amendments),
-            JobWork::Backfill(step) => self.amendable(&map).map(drop).and_then(|()| {
-                let plan = map.rolling.as_ref().ok_or_else(|| no_features(&map))?;
-                Backfill { path: self, map: map.map.id, view: &map, plan }.take(step)
-            }),
+            JobWork::OpenJournal(rebuild) => self.open_journal(&map, &rebuild),
+            JobWork::Swap { rebuild, states, allowance } => self.swap(&map, &rebuild, &states, allowance),
+            JobWork::Activate => self.activate(&map),
             JobWork::RestoreRows(rows) => self.restored(&map, map.map.id, rows),
             JobWork::RestoreWatermarks(rows) => self.restored(&map, MapId::WATERMARKS, rows),
             JobWork::RestoreWindowStates(id, states) => self.restored_window_states(&map, id, states),

@@ -364,19 +364,17 @@ impl LogWriter<'_> {
     pub(crate) fn note_appended(&mut self, change: &Change) {
         match change {
             Change::Window { map, change: WindowChange::Event(event) } => {
-                self.maintenance.journals.note(*map, event)
+                self.maintenance.journals.note(*map, event.key(), event.value())
             }
             Change::Define { map, definition } => {
                 self.head.definitions.insert(*map, definition.clone());
                 self.maintenance.sweeps.begin(*map, definition, self.env);
-                self.maintenance.journals.end(*map);
             }
             Change::Catalog(cutover) if !cutover.dropped.is_empty() => {
                 self.head.definitions.retain(|map, _| !cutover.drops(*map));
                 self.head.entities.keep_maps(|map| !cutover.drops(map));
                 self.maintenance.reasons.keep_maps(|map| !cutover.drops(map));
                 self.maintenance.sweeps.keep_maps(|map| !cutover.drops(map));
-                cutover.dropped.iter().for_each(|map| self.maintenance.journals.end(*map));
             }
             _ => {
                 if let Some((map, old, new)) = change.row() {

@@ -7,13 +7,14 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use embergrid_base::{
     mutant::Mutant,
+    row::RowRef,
     types::{Key, KeyRef, MapId, Result, RowVersion, Timestamp},
 };
 use serde::{Deserialize, Serialize};
 
 use crate::{
     partition::Entry,
-    rolling::{Event, Events, Layout, WindowState},
+    rolling::{Event, Events, Layout, Plan, WindowState},
     store::{Parts, Record, Writer},
 };
 
@@ -110,6 +111,12 @@ impl Fold {
 /// The key of the window state that a row's key belongs to.
 pub(crate) fn entity_of(key: &Key) -> Result<Key> {
     Ok(Key::new(KeyRef::Bytes(key.affinity().unwrap_or_default()), None)?)
+}
+
+/// The seq of a row's first write. For a row from before the map had rolling features, that of its last write.
+pub(crate) fn created(plan: &Plan, row: &Record) -> i64 {
+    let stated = RowRef::trusted(&plan.schema, row.value()).ok().and_then(|row| row.i64(plan.created));
+    stated.unwrap_or(row.row_version().0 as i64)
 }
 
 /// The window state in a record, if there is one.

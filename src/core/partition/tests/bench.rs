@@ -330,7 +330,7 @@ pub(crate) fn line(effect: &Effect) -> String {
             format!("score {} {}@{} {key}", task.ticket.nonce, task.binding.name, task.binding.model.version)
         }
         Effect::Reply { origin, answer } => format!("reply {} {}", origin.tag, answer_line(answer)),
-        Effect::WorkReply(origin, Ok(reply)) => format!("reply {} {}", origin.tag, work_line(*reply)),
+        Effect::WorkReply(origin, Ok(reply)) => format!("reply {} {}", origin.tag, work_line(reply)),
         Effect::WorkReply(origin, Err(error)) => {
             format!("reply {} {}", origin.tag, answer_line(&Err(error.clone())))
         }
@@ -398,7 +398,7 @@ fn part_line(part: &Part) -> String {
     }
 }
 
-pub(crate) fn work_line(reply: WorkReply) -> &'static str {
+pub(crate) fn work_line(reply: &WorkReply) -> &'static str {
     match reply {
         WorkReply::Amended { locked: 1.., .. } => "locked",
         WorkReply::Amended { obsolete: 1.., .. } | WorkReply::Forgotten(0) => "not applied",

@@ -20,7 +20,7 @@ use crate::{
     partition::{
         Change,
         delivery::{in_flight::InFlight, inbox::Inbox, outbox::Outbox},
-        jobs::backfill_steps::Journals,
+        jobs::journal::Journals,
         replica::{env::ReplicaEnv, state::ReplicaState},
         scores::requests::ScoreSet,
     },

@@ -56,7 +56,7 @@ impl MapView {
     }
 }
 
-/// The refusal to read or backfill features that a map does not have.
+/// The refusal to read features that a map does not have.
 pub(crate) fn no_features(view: &MapView) -> Error {
     Error::invalid(format!("the map `{}` has no rolling features", view.map.name))
         .hint("declare them under [rolling] in its schema")

@@ -101,7 +101,8 @@ pub struct MapView {
     pub(crate) text_scores: Vec<usize>,
     /// The columns that the grid no longer fills: retired features, and scores, decisions or reasons that no binding names.
     pub(crate) retired: Vec<usize>,
-
+    /// The columns of the rolling features that were added after the map was created.
+    pub(crate) added_features: Vec<usize>,
     /// Its [column of the event time](Map::time_column).
     pub(crate) time_column: Option<usize>,
     dependencies: Dependencies,
@@ -136,10 +137,17 @@ impl MapView {
             model_inputs: Vec::new(),
             candidate: CandidateView::compile(catalog, map)?,
             text_scores,
-
+            added_features: Vec::new(),
             retired: retired_columns(catalog, map),
             dependencies: Dependencies::of(catalog, map)?,
         };
+        if let Some(plan) = &view.rolling {
+            let added = map.features_added(None);
+            view.added_features = plan
+                .columns_of(0..plan.layout.series())
+                .filter(|at| added.contains(&plan.schema.columns()[*at].name))
+                .collect();
+        }
         view.window_inputs = WindowInputs::of(view.rolling.as_deref(), view.enricher.as_deref());
         view.model_inputs = view.find_model_inputs();
         Ok(view)

@@ -15,9 +15,8 @@ use crate::{
     enrich::Incident,
     expr::{Source, StepBudget},
     partition::{
-        Effect, MapView, Request, WindowChange,
+        Effect, MapView, Request, WindowChange, created,
         draft::text_bytes,
-        jobs::backfill::created,
         primary::{
             entities::{AdmittedEvent, committed},
             log_writer::LogWriter,

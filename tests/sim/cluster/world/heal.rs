@@ -134,9 +134,6 @@ impl World {
             if let Some(row) = debts::owed(self.oracles.of(partition).timeline()) {
                 return Some(format!("partition {partition}: nobody scores or explains {row:?}"));
             }
-            if self.lacks_backfill(partition) {
-                return Some(format!("partition {partition}: the backfill does not end"));
-            }
             let is_full = balance::is_whole(catalog, configuration);
             let is_told = |core: &&Core| **core.configuration() == *configuration && core.under_way() == 0;
             let end = self.primary_core(partition).map(Core::end);

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
 
 use embergrid_base::types::{
-    Backoff, Error, Generation, Incarnation, Key, MapId, NodeId, Now, PartitionId, Result,
+    Backoff, Error, Generation, Incarnation, Key, MapId, NodeId, Now, PartitionId, Result, Seq,
 };
 use embergrid_core::binding::{Compiled, Scores};
 use embergrid_core::catalog::{Command, Job, JobPart, JobStage};
@@ -131,7 +131,8 @@ impl World {
     pub(super) fn begin_job_pass(&mut self, job: Arc<Job>, partition: PartitionId) -> Option<()> {
         let node = self.primary_node(partition).filter(|_| job.is_open(partition))?;
         let joins = |other| {
-            job.stage.spans_node()
+            self.plan.context
+                && job.stage.spans_node()
                 && job.is_open(other)
                 && self.primary_node(other) == Some(node)
                 && !self.has_pass(&job, other)
@@ -165,7 +166,7 @@ impl World {
         Some(())
     }
 
-    pub(super) fn answer_pass(&mut self, origin: Origin, reply: &Result<WorkReply>) {
+    pub(super) fn answer_job(&mut self, origin: Origin, reply: Result<WorkReply>) {
         for pass in &self.passes {
             pass.host.0.lock().replies.entry(origin.tag).and_modify(|slot| *slot = Some(reply.clone()));
         }
@@ -205,15 +206,30 @@ impl World {
         let mut mail = pass.host.0.lock();
         (mail.now, mail.view, mail.primaries) = (self.now_at(node)?, self.view.clone(), primaries);
         drop(mail);
+        if self.plan.rolling {
+            self.note_read(pass)?;
+        }
         // With few polls, writes come between the read of rows and their amendment.
-        let mut polls = (0..self.dice.one_of(&[1, 4, 64]))
-            .map(|_| pass.future.as_mut().poll(&mut Context::from_waker(Waker::noop())));
+        let count = if self.plan.rolling { 64 } else { self.dice.one_of(&[1, 4, 64]) };
+        let mut polls =
+            (0..count).map(|_| pass.future.as_mut().poll(&mut Context::from_waker(Waker::noop())));
         let end = polls.find(Poll::is_ready).unwrap_or(Poll::Pending);
         for input in std::mem::take(&mut pass.host.0.lock().submitted) {
             self.machine(node).process.as_mut()?.post(input);
             self.wake(node);
         }
         Some(end)
+    }
+
+    /// Shows the oracle of rolling features the rows that a pass reads in this turn, if it has reached a barrier.
+    fn note_read(&mut self, pass: &RunningPass) -> Option<()> {
+        let (mail, partition) = (pass.host.0.lock(), pass.partitions[0]);
+        if let Some(Some(Ok(WorkReply::Reached(as_of)))) = mail.replies.values().next_back() {
+            mail.own[&partition].check(mail.now.mono_us).ok()?;
+            let timeline = self.oracles.timeline_mut(partition, pass.generation);
+            timeline.ledger.read_by_job(&timeline.payments(), Seq(as_of.0), mail.now.wall.known().ok()?);
+        }
+        Some(())
     }
 
     /// Whether the round of a job has not ended.

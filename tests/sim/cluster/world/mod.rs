@@ -17,7 +17,6 @@ mod purges;
 mod reads;
 mod relay;
 mod replacement;
-mod replays;
 mod rollouts;
 mod service;
 mod streams;
@@ -210,7 +209,6 @@ pub(crate) struct World {
     max_workers: u64,
     pub(super) control: Control,
     clients: Vec<Client>,
-    backfills: [backfills::Backfill; PARTITIONS as usize],
     pub(super) connectors: connectors::Connectors,
     passes: Vec<jobs::RunningPass>,
     /// The amount that the latest update job adds.
@@ -333,7 +331,6 @@ impl World {
             max_workers: dice.one_of(&[1, 3]),
             control,
             clients,
-            backfills: Default::default(),
             connectors: Default::default(),
             passes: Vec::new(),
             last_update_step: 0,
@@ -532,7 +529,6 @@ impl World {
             Event::Rollout => return self.roll_out(),
             Event::Update => return self.run_updates(),
             Event::Backfill(partition) => {
-                self.backfill(partition);
                 return self.run_jobs(partition);
             }
             Event::Produce => self.produce(),

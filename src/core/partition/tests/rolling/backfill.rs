@@ -1,56 +1,29 @@
 //! Rule 36: a feature that is added is null until its backfill.
 
-use embergrid_base::{row::CREATED, types::Class};
+use embergrid_base::row::CREATED;
 
-use super::*;
-use crate::partition::{BackfillStep, JobBatch, JobWork, Origin, Rebuild, WorkReply};
+use super::{passes::Running, *};
+use crate::{
+    catalog::{
+        JobStage::{self, Replay, Seed},
+        JobTask,
+    },
+    job::PassEnd,
+};
 
 impl Payments {
-    fn batch(&self, step: BackfillStep) -> Input {
-        let map = self.view().maps[&PAYMENTS].clone();
-        Input::Job(JobBatch { origin: Origin::default(), map, work: JobWork::Backfill(step) })
+    fn begin_backfill(&mut self, stage: JobStage) -> Running {
+        self.begin(JobTask::Backfill { features: vec!["sum".into()], recompute: false }, stage)
     }
 
-    fn step(&mut self, step: BackfillStep) -> Result<WorkReply> {
-        match self.effects(self.batch(step)).remove(0) {
-            Effect::WorkReply(_, answer) => answer,
-            other => panic!("{other:?}"),
-        }
-    }
-
-    /// A barrier, and the rows after it.
-    fn rebuild(&mut self) -> Rebuild {
-        let Ok(WorkReply::Backfill { as_of, .. }) = self.step(BackfillStep::Barrier) else { panic!() };
-        let mut rows = Vec::new();
-        self.bench.core.state.store.for_each(|_, row| rows.push(row.clone()));
-        let store = &self.bench.core.state.store;
-        let window_states: Vec<_> = (0..usize::MAX)
-            .map_while(|shard| store.shard(PAYMENTS.window_states(), shard))
-            .flatten()
-            .collect();
-        let plan = self.view().maps[&PAYMENTS].rolling.clone().unwrap();
-        Rebuild::new(plan, rows, &window_states, as_of, self.bench.now().wall)
-    }
-
-    fn activate(&mut self, mut rebuild: Rebuild) {
-        while let Some(step) = rebuild.window_states() {
-            self.step(step).unwrap();
-        }
-        self.step(BackfillStep::Activate).unwrap();
-    }
-
-    /// Whether all rows have taken their sums.
-    fn fill(&mut self, mut rebuild: Rebuild) -> bool {
-        let column = self.schema().require("sum").unwrap();
-        std::iter::from_fn(|| rebuild.rows(&[column]))
-            .all(|step| matches!(self.step(step), Ok(WorkReply::Amended { locked: 0, .. })))
+    fn run(&mut self, stage: JobStage) {
+        let pass = self.begin_backfill(stage);
+        self.finish(pass);
     }
 
     fn backfill(&mut self) {
-        let rebuild = self.rebuild();
-        self.activate(rebuild);
-        let rebuild = self.rebuild();
-        assert!(self.fill(rebuild));
+        self.run(Seed);
+        self.run(Replay);
     }
 
     fn add_sum(&mut self) -> Vec<String> {
@@ -68,7 +41,7 @@ fn extended() -> Payments {
 }
 
 #[test]
-fn an_added_feature_is_computed_from_the_rows_that_are_left_in_the_order_of_their_first_writes() {
+fn an_added_feature_is_computed_from_the_rows_that_are_left() {
     let mut map = extended();
     assert_eq!(map.pay("a3", 0), ["a3 n=2 sum=null"]);
     map.request(remove("a2"));
@@ -138,7 +111,7 @@ fn a_backfill_passes_over_times_that_were_replaced_as_the_writes_did() {
     map.backfill();
     assert_eq!(
         ["b3", "b4", "b5"].map(|row| map.row(row)),
-        ["b3 n=1 sum=1", "b4 n=1 sum=1", "b5 n=null sum=null"]
+        ["b3 n=1 sum=1", "b4 n=1 sum=1", "b5 n=null sum=2"]
     );
     assert_eq!(map.pay("a4", -DAY_MS), ["a4 n=1 sum=1"]);
     assert_eq!(map.pay("b6", -DAY_MS), ["too_late", "b6 n=null sum=null"]);
@@ -147,18 +120,17 @@ fn a_backfill_passes_over_times_that_were_replaced_as_the_writes_did() {
 #[test]
 fn events_during_a_backfill_count_once_whether_committed_or_queued() {
     let mut map = extended().bound();
-    let rebuild = map.rebuild();
+    let mut seed = map.begin_backfill(Seed);
     map.pay("a3", 0);
     map.score(1, Ok(0.3));
     map.pay("a4", 0);
-    map.activate(rebuild);
+    assert!(map.holds_up(&mut seed), "a4 lacks its sum");
     assert_eq!(map.pay("a5", 0), ["score 3: a5 n=4 sum=4"]);
-    assert_eq!(map.step(BackfillStep::Barrier).unwrap_err().class, Class::Unavailable, "a4 lacks its sum");
     map.score(2, Ok(0.4));
     map.score(3, Ok(0.5));
     assert_eq!(map.pay("a6", 0), ["score 4: a6 n=5 sum=5"]);
-    let rebuild = map.rebuild();
-    assert!(map.fill(rebuild));
+    map.finish(seed);
+    map.run(Replay);
     assert_eq!(map.row("a4"), "a4 n=3 sum=3 by 1");
 }
 
@@ -167,49 +139,62 @@ fn a_backfill_waits_for_events_from_before_the_feature() {
     let mut map = Payments::new().bound();
     map.pay("a1", 0);
     assert_eq!(map.add_sum(), ["score 2: a1 n=0 sum=null"]);
-    assert_eq!(map.step(BackfillStep::Barrier).unwrap_err().class, Class::Unavailable);
+    let mut seed = map.begin_backfill(Seed);
+    assert!(map.holds_up(&mut seed));
     map.score(2, Ok(0.1));
-    map.backfill();
+    map.finish(seed);
     assert_eq!(map.pay("a2", 0), ["score 3: a2 n=1 sum=1"]);
 }
 
 #[test]
 fn a_row_under_a_write_is_filled_later_and_one_that_was_recreated_is_left_alone() {
     let mut map = extended();
-    let rebuild = map.rebuild();
-    map.activate(rebuild);
-    let (first, again) = (map.rebuild(), map.rebuild());
+    map.run(Seed);
+    let mut replay = map.begin_backfill(Replay);
     map.request(remove("a1"));
     map.pay("a1", -5_000);
     let mut map = map.bound();
     map.pay("a2", 7);
-    assert!(!map.fill(first));
+    assert!(map.holds_up(&mut replay));
     map.score(1, Ok(0.2));
-    assert!(map.fill(again));
+    map.finish(replay);
     assert_eq!([map.row("a1"), map.row("a2")], ["a1 n=null sum=null", "a2 n=1 sum=1 by 1"]);
     assert_eq!(map.integer("a2", "time"), Some(WALL + 7));
 }
 
 #[test]
 fn steps_of_an_outdated_job_are_refused() {
-    let mut map = extended();
-    let window_states = map.rebuild().window_states().unwrap();
-    map.pay("a3", 0);
-    map.rebuild();
-    assert_eq!(map.step(window_states).unwrap_err().class, Class::Conflict);
-    let activate = map.batch(BackfillStep::Activate);
-    map.apply(payments(&rolling(&[COUNT, SUM, &COUNT.replace("'n'", "'m'")])));
-    assert_eq!(map.input(activate), ["conflict"]);
+    for steps in [0, 1] {
+        let mut map = extended();
+        let mut seed = map.begin_backfill(Seed);
+        (0..steps).for_each(|_| map.step(&mut seed));
+        map.apply(payments(&rolling(&[COUNT, SUM, &COUNT.replace("'n'", "'m'")])));
+        map.step(&mut seed);
+        assert!(matches!(seed.end, Some(PassEnd::Interrupted(_))));
+    }
 }
 
 #[test]
 fn a_job_that_starts_over_counts_nothing_twice() {
     let mut map = extended();
-    let window_states = map.rebuild().window_states().unwrap();
-    map.step(window_states).unwrap();
+    let mut seed = map.begin_backfill(Seed);
+    map.step(&mut seed);
     map.backfill();
-    assert!(matches!(map.step(BackfillStep::Barrier), Ok(WorkReply::Backfill { is_ready: true, .. })));
     assert_eq!(map.pay("a3", 0), ["a3 n=2 sum=2"]);
+}
+
+#[test]
+fn late_rows_get_an_added_feature_in_time_order() {
+    let mut map = Payments::new();
+    for (row, ms) in [("a1", 0), ("a2", -1_000), ("a3", -5_000)] {
+        map.pay(row, ms);
+    }
+    map.add_sum();
+    map.backfill();
+    assert_eq!(
+        ["a1", "a2", "a3"].map(|row| map.row(row)),
+        ["a1 n=0 sum=2", "a2 n=0 sum=1", "a3 n=null sum=0"]
+    );
 }
 
 #[test]
@@ -256,10 +241,8 @@ fn a_feature_that_refuses_every_write_can_be_retired() {
     assert_eq!(map.pay("a3", 0), ["invalid"]);
     map.apply(payments(""));
     assert_eq!(map.pay("a3", 999_999), ["a3 n=null sum=null"], "it is no event");
-    assert!(
-        matches!(map.step(BackfillStep::Barrier), Ok(WorkReply::Backfill { is_ready: true, .. })),
-        "nothing awaits a backfill"
-    );
+    let definition = &map.bench.core.state.window_states.definitions[&PAYMENTS];
+    assert_eq!(definition.ready, definition.layout.series(), "nothing awaits a backfill");
 }
 
 #[test]

@@ -111,8 +111,10 @@ fn a_backfill_fails_if_it_refuses_every_row_or_its_features_are_retired() {
         let tally = JobTally { done, refused: 5, ..JobTally::default() };
         let part =
             |partition| JobPart { partition: PartitionId(partition), tally, refusal: None, failure: None };
-        let finished = (0..bench.catalog.partition_count).map(part).collect();
-        bench.apply(Command::JobProgress { job: JobId(id), round: 0, finished, at: Timestamp(0) });
+        for round in 0..2 {
+            let finished = (0..bench.catalog.partition_count).map(part).collect();
+            bench.apply(Command::JobProgress { job: JobId(id), round, finished, at: Timestamp(0) });
+        }
         assert_eq!(bench.catalog.job(JobId(id)).unwrap().state, expected);
     }
     bench.apply(backfill("sum"));

@@ -5,6 +5,7 @@ mod definitions;
 mod events;
 mod forget;
 mod order;
+mod passes;
 mod precedence;
 mod reads;
 mod replay;
@@ -203,7 +204,7 @@ impl Payments {
                 Some(record) => self.shown(record),
                 None => if outcome.applied { "applied" } else { "not applied" }.into(),
             },
-            Effect::WorkReply(_, Ok(reply)) => super::bench::work_line(*reply).into(),
+            Effect::WorkReply(_, Ok(reply)) => super::bench::work_line(reply).into(),
             Effect::Reply { answer: Err(error), .. } | Effect::WorkReply(_, Err(error)) => {
                 error.class.name().into()
             }

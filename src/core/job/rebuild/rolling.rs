@@ -1,0 +1,110 @@
+//! The window states of a map's own entity. They share a log with their rows, so a barrier separates the rows from the journal.
+
+use std::{collections::BTreeMap, sync::Arc};
+
+use embergrid_base::{
+    row::RowRef,
+    types::{Key, Result, Timestamp},
+};
+
+use super::swap::fold_and_swap;
+use crate::{
+    catalog::JobPart,
+    expr::{Source, StepBudget},
+    job::{
+        pace::Turn,
+        pass::Target,
+        replay::{
+            events::{StreamEvent, event_time, stream_name},
+            streams::Streams,
+        },
+    },
+    partition::{JobWork, Rebuild, WorkReply, created, entity_of},
+    rolling::{Plan, WindowState},
+    store::Record,
+};
+
+/// Rebuilds the series that were added to the rolling features, and makes them ready. `added` names the columns of the job.
+pub(in crate::job) async fn backfill(target: &Target<'_>, added: &[String]) -> Result<JobPart> {
+    let rebuild = Arc::new(Rebuild { ids: vec![target.map.map.id], max_bytes: target.pass.budget });
+    let Some(rows) = Rows::read(target, &rebuild).await? else { return Ok(JobPart::new(target.partition)) };
+    let (part, failures) = rows.swap().await?;
+    target.submit(JobWork::Activate).await?;
+    let failures =
+        failures.into_iter().map(|(column, count)| (&rows.plan.schema.columns()[column].name, count));
+    for (feature, count) in failures.filter(|(feature, _)| added.contains(feature)) {
+        target.pass.host.count_window_errors(feature, count);
+    }
+    Ok(part)
+}
+
+/// The number of rows on which the `where` of a feature has failed, by its column.
+type Failures = BTreeMap<usize, u64>;
+
+/// The rows of a partition that were created before its journal was opened.
+struct Rows<'a> {
+    target: &'a Target<'a>,
+    rebuild: &'a Arc<Rebuild>,
+    plan: &'a Plan,
+    rows: Vec<Record>,
+    /// The live window states, sorted by entity.
+    states: Vec<Record>,
+    now: Timestamp,
+}
+
+impl<'a> Rows<'a> {
+    /// None if there is nothing to rebuild.
+    async fn read(target: &'a Target<'a>, rebuild: &'a Arc<Rebuild>) -> Result<Option<Self>> {
+        let Some(plan) = &target.map.rolling else { return Ok(None) };
+        let WorkReply::Reached(opened) = target.submit(JobWork::OpenJournal(rebuild.clone())).await? else {
+            return Ok(None);
+        };
+        let (mut rows, mut states) = (target.rows()?, target.records(target.map.map.id.window_states())?);
+        rows.retain(|row| created(plan, row) <= opened.0 as i64);
+        states.sort_unstable_by(|one, other| one.key().cmp(other.key()));
+        Ok(Some(Rows { target, rebuild, plan, rows, states, now: target.pass.time().await? }))
+    }
+
+    async fn swap(&self) -> Result<(JobPart, Failures)> {
+        let (mut streams, mut turn) = (Streams::new(0, self.target.pass.budget), Turn::default());
+        loop {
+            let (mut part, mut failures) = (JobPart::new(self.target.partition), Failures::new());
+            for row in &self.rows {
+                let steps = StepBudget::for_row();
+                part.count(row.key(), self.add_event(row, &steps, &mut streams, &mut failures));
+                turn.spend(steps.spent()).await;
+            }
+            fold_and_swap(self.target, self.rebuild, streams.drain()).await?;
+            if !streams.begin_next_pass() {
+                return Ok((part, failures));
+            }
+        }
+    }
+
+    fn add_event(
+        &self,
+        record: &Record,
+        steps: &StepBudget,
+        streams: &mut Streams,
+        failures: &mut Failures,
+    ) -> Result<()> {
+        let (key, row) =
+            (Key::from_packed(record.key())?, RowRef::trusted(&self.plan.schema, record.value())?);
+        let entity = entity_of(&key)?;
+        let stream = &stream_name(None, entity.packed());
+        streams.keep(stream);
+        let (time, source) = (event_time(self.plan, row, self.now)?, Source::row(row, key.payload(), steps));
+        let failed = &mut |column| *failures.entry(column).or_default() += 1;
+        let packed = &self.plan.event(&source, time, self.is_outlier(&entity, time), failed)?;
+        streams.add_event(StreamEvent { stream, is_label: false, key: record.key(), packed });
+        Ok(())
+    }
+
+    /// A row does not say whether its time is unconfirmed, but the live window state does (protocol rule 31).
+    fn is_outlier(&self, entity: &Key, time: Timestamp) -> bool {
+        let found = self.states.binary_search_by_key(&entity.packed(), Record::key).ok();
+        found
+            .and_then(|at| WindowState(self.states[at].value()).outliers_since())
+            .is_some_and(|since| since <= time.0)
+    }
+}

@@ -1,0 +1,75 @@
+//! Folds streams into window states, and catches up with the journal until the primary has swapped them.
+
+use std::sync::Arc;
+
+use embergrid_base::types::Result;
+
+use crate::{
+    job::{
+        pace::{BATCH_BYTES, Turn},
+        pass::Target,
+        replay::streams::Stream,
+    },
+    partition::{JobWork, Rebuild, RebuiltState, WorkReply},
+    rolling::{Event, Events, Layout, WindowState},
+    store::Record,
+};
+
+/// The bytes of journalled events that the primary folds for one batch. The allowance doubles with each further attempt, so a hot
+/// entity cannot outrun the job.
+const ALLOWANCE: usize = 2 << 10;
+
+/// A window state that awaits its swap.
+struct Folded<'a> {
+    rebuilt: RebuiltState,
+    layout: &'a Layout,
+}
+
+pub(super) async fn fold_and_swap(
+    target: &Target<'_>,
+    rebuild: &Arc<Rebuild>,
+    streams: Vec<Stream>,
+) -> Result<()> {
+    let (map, mut batch, mut bytes, mut turn) = (target.map.map.id, Vec::new(), 0, Turn::default());
+    for mut stream in streams {
+        let id = stream.section.map_or(map, |number| map.section(number));
+        let Some((_, plan)) = target.map.plans().find(|(of, _)| *of == id) else { continue };
+        stream.sort();
+        let events = stream.events().map(|(_, event)| event).collect();
+        let state = fold(&plan.layout, &Record::of(&stream.entity, &[]), events, &mut turn).await;
+        bytes += state.size();
+        batch.push(Folded { rebuilt: RebuiltState { id, state, offset: 0 }, layout: &plan.layout });
+        if batch.len() >= target.pass.batch_rows || bytes >= BATCH_BYTES {
+            swap(target, rebuild, std::mem::take(&mut batch)).await?;
+            bytes = 0;
+        }
+    }
+    swap(target, rebuild, batch).await
+}
+
+async fn swap(target: &Target<'_>, rebuild: &Arc<Rebuild>, mut batch: Vec<Folded<'_>>) -> Result<()> {
+    let (mut allowance, mut turn) = (0, Turn::default());
+    while !batch.is_empty() {
+        let states = batch.iter().map(|folded| folded.rebuilt.clone()).collect();
+        let reply = target.submit(JobWork::Swap { rebuild: rebuild.clone(), states, allowance }).await?;
+        let WorkReply::Behind(behind) = reply else { return Err(reply.unexpected()) };
+        for (mut folded, journalled) in std::mem::take(&mut batch).into_iter().zip(behind) {
+            let Some(journalled) = journalled else { continue };
+            let events = Events(&journalled).collect();
+            folded.rebuilt.state = fold(folded.layout, &folded.rebuilt.state, events, &mut turn).await;
+            folded.rebuilt.offset += journalled.len();
+            batch.push(folded);
+        }
+        allowance = ALLOWANCE.max(2 * allowance);
+    }
+    Ok(())
+}
+
+async fn fold(layout: &Layout, before: &Record, events: Vec<Event<'_>>, turn: &mut Turn) -> Record {
+    let mut state = before.value().to_vec();
+    for event in events {
+        state = WindowState(&state).fold(layout, event);
+        turn.spend(state.len() as u64).await;
+    }
+    Record::of(before.key(), &state)
+}

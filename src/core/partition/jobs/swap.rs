@@ -1,0 +1,100 @@
+//! Swaps rebuilt window states for the live ones, each in one entry (protocol rule 36).
+
+use std::sync::Arc;
+
+use embergrid_base::{
+    mutant::Mutant,
+    types::{MapId, Result, RowVersion},
+};
+use smallvec::{SmallVec, smallvec};
+
+use super::results::Stored;
+use crate::{
+    partition::{
+        Barrier, Change, Definition, MapView, Rebuild, WindowChange, WorkReply, replica::window_states::Fold,
+        write::WritePath,
+    },
+    rolling::{Event, Events, Layout, WindowState},
+    store::Record,
+};
+
+/// A window state that a job has folded.
+#[derive(Clone, Debug)]
+pub struct RebuiltState {
+    /// The map or the section that keeps it.
+    pub(crate) id: MapId,
+    /// Under the key of its entity.
+    pub(crate) state: Record,
+    /// The bytes of the entity's journal that the job has taken into account.
+    pub(crate) offset: usize,
+}
+
+impl WritePath<'_> {
+    pub(super) fn open_journal(&mut self, known: &MapView, rebuild: &Arc<Rebuild>) -> Result<Stored> {
+        self.check_barrier(known, Barrier::Definition)?;
+        let definition = self.log.head.definition(known.map.id)?;
+        if definition.ready == definition.layout.series() {
+            return Ok(Stored::default());
+        }
+        self.log.maintenance.journals.open(rebuild);
+        Ok(Stored { reply: WorkReply::Reached(RowVersion(self.log.head.seq.0)), ..Stored::default() })
+    }
+
+    pub(super) fn swap(
+        &mut self,
+        known: &MapView,
+        rebuild: &Arc<Rebuild>,
+        states: &[RebuiltState],
+        mut allowance: usize,
+    ) -> Result<Stored> {
+        self.amendable(known)?;
+        // A window state with a stale time would soon be dropped as idle.
+        self.log.env.now.wall.known()?;
+        let definitions: Vec<_> =
+            states.iter().map(|state| self.log.head.definition(state.id)).collect::<Result<_>>()?;
+        let (mut changes, mut behind) = (SmallVec::new(), Vec::new());
+        for (RebuiltState { id, state, offset }, definition) in states.iter().zip(&definitions) {
+            let missing = self.log.maintenance.journals.of(rebuild)?.since(*id, state.key(), *offset);
+            let missing = if Mutant::BackfillMissesEvents.is_on() { &[] } else { missing };
+            behind.push((missing.len() > allowance).then(|| missing.to_vec()));
+            if let Some(left) = allowance.checked_sub(missing.len()) {
+                allowance = left;
+                let state = with_events(&definition.layout, state, Events(missing));
+                let change = WindowChange::Backfill;
+                self.admit_replacement(*id, definition, &state, change);
+                changes.push(Change::Window { map: *id, change: change(state) });
+            }
+        }
+        Ok(Stored { reply: WorkReply::Behind(behind), ..Stored::new(changes) })
+    }
+
+    pub(super) fn activate(&self, known: &MapView) -> Result<Stored> {
+        let map = self.amendable(known)?.map.id;
+        let layout = self.log.head.definition(map)?.layout.clone();
+        let definition = Arc::new(Definition { ready: layout.series(), layout });
+        Ok(Stored::new(smallvec![Change::Define { map, definition }]))
+    }
+
+    /// Lets later writes read a window state that the next entry stores. Events that wait for their scores follow that entry in the
+    /// log, but those writes count them already.
+    pub(super) fn admit_replacement(
+        &mut self,
+        id: MapId,
+        definition: &Arc<Definition>,
+        state: &Record,
+        change: fn(Record) -> WindowChange,
+    ) {
+        let WritePath { log, table, .. } = self;
+        let queue = log.head.entities.queue(id, state.key()).into_iter().flatten();
+        let queued = queue.filter_map(|op| Some(Event(table.write(*op)?.event.as_ref()?.event.value())));
+        let ahead = change(with_events(&definition.layout, state, queued));
+        let latest = log.head.entities.latest(&log.state.store, id, state.key());
+        log.head.entities.admit(id, Fold::new(latest, ahead, definition.clone()));
+    }
+}
+
+fn with_events<'a>(layout: &Layout, state: &Record, events: impl Iterator<Item = Event<'a>>) -> Record {
+    events.fold(state.clone(), |state, event| {
+        Record::of(state.key(), &WindowState(state.value()).fold(layout, event))
+    })
+}

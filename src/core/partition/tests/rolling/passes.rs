@@ -1,0 +1,139 @@
+//! Runs the passes of jobs on the bench, one request at a time, so that tests can write in between.
+
+use std::{
+    future::{poll_fn, ready},
+    pin::Pin,
+    task::{Context, Poll, Waker},
+};
+
+use embergrid_base::types::{Backoff, Now, PartitionId};
+use parking_lot::Mutex;
+
+use super::*;
+use crate::{
+    binding::{Compiled, Scores},
+    catalog::{Job, JobPart, JobStage, JobTask},
+    job::{EventPage, EventQuery, Host, Pass, PassEnd, Pending, tests::Recorder},
+    partition::{JobBatch, JobWork, MapView, Origin, WorkReply},
+    store::{Reader, TableReader},
+};
+
+/// A pass under way.
+pub(super) struct Running {
+    host: Arc<Relay>,
+    future: Pin<Box<dyn Future<Output = PassEnd>>>,
+    pub(super) end: Option<PassEnd>,
+}
+
+struct Relay {
+    reader: Reader,
+    map: Arc<MapView>,
+    now: Mutex<Now>,
+    request: Mutex<Option<JobWork>>,
+    reply: Mutex<Option<Result<WorkReply>>>,
+    report: Mutex<Option<JobPart>>,
+}
+
+impl Host for Relay {
+    fn now(&self) -> Now {
+        *self.now.lock()
+    }
+
+    fn sleep(&self, _: &mut Backoff) -> Pending<'_, ()> {
+        self.now.lock().mono_us += 1_000_000;
+        Box::pin(ready(Ok(())))
+    }
+
+    fn reader(&self, _: PartitionId) -> Result<Reader> {
+        Ok(self.reader.clone())
+    }
+
+    fn submit(&self, _: PartitionId, _: Arc<MapView>, work: JobWork) -> Pending<'_, WorkReply> {
+        *self.request.lock() = Some(work);
+        Box::pin(poll_fn(|_| self.reply.lock().take().map_or(Poll::Pending, Poll::Ready)))
+    }
+
+    fn pull_events(&self, _: PartitionId, query: EventQuery) -> Pending<'_, EventPage> {
+        Box::pin(ready(
+            query.page(&self.map, self.reader.read_table(PAYMENTS, TableReader::rows, || 0).unwrap()),
+        ))
+    }
+
+    fn read_rows<'a>(&'a self, _: &'a [(MapId, Key)]) -> Pending<'a, Vec<Option<Record>>> {
+        Box::pin(ready(Ok(Vec::new())))
+    }
+
+    fn rows_per_batch(&self, _: &Compiled) -> Result<usize> {
+        unreachable!()
+    }
+
+    fn score(&self, _: &MapView, _: &Arc<Compiled>, _: &[Record]) -> Result<Vec<(Record, Result<Scores>)>> {
+        unreachable!()
+    }
+
+    fn report(&self, part: JobPart) {
+        *self.report.lock() = Some(part);
+    }
+}
+
+impl Running {
+    /// Computes up to the next request, or to the end.
+    fn advance(&mut self) {
+        while self.end.is_none() && self.host.request.lock().is_none() {
+            if let Poll::Ready(end) = self.future.as_mut().poll(&mut Context::from_waker(Waker::noop())) {
+                self.end = Some(end);
+            }
+        }
+    }
+}
+
+impl Payments {
+    /// Begins a pass, and hands in its first request. Unless that barrier holds it up, it has then read its rows.
+    pub(super) fn begin(&mut self, task: JobTask, stage: JobStage) -> Running {
+        let (reader, map, now) =
+            (self.bench.core.reader(), self.view().maps[&PAYMENTS].clone(), self.bench.now().into());
+        let host = Arc::new(Relay {
+            reader,
+            map,
+            now,
+            request: None.into(),
+            reply: None.into(),
+            report: None.into(),
+        });
+        let any = Recorder::with_any_job(&self.bench, "payments").1;
+        let pass = Pass {
+            host: host.clone(),
+            job: Arc::new(Job { task, stage, ..Job::clone(&any.job) }),
+            budget: 32 << 10,
+            ..any
+        };
+        let mut running = Running { host, future: Box::pin(pass.run(vec![PartitionId(0)])), end: None };
+        running.advance();
+        self.step(&mut running);
+        running
+    }
+
+    /// Hands the next request of a pass to the primary.
+    pub(super) fn step(&mut self, pass: &mut Running) {
+        let Some(work) = pass.host.request.lock().take() else { return };
+        let batch = JobBatch { origin: Origin::default(), map: pass.host.map.clone(), work };
+        let reply = self.effects(Input::Job(batch)).into_iter().find_map(|effect| match effect {
+            Effect::WorkReply(_, reply) => Some(reply),
+            _ => None,
+        });
+        *pass.host.reply.lock() = Some(reply.unwrap());
+        pass.advance();
+    }
+
+    /// Whether a pass is still under way after more steps than a few rows take.
+    pub(super) fn holds_up(&mut self, pass: &mut Running) -> bool {
+        (0..20).for_each(|_| self.step(pass));
+        pass.end.is_none()
+    }
+
+    pub(super) fn finish(&mut self, mut pass: Running) -> JobPart {
+        (0..1_000).for_each(|_| self.step(&mut pass));
+        assert_eq!(pass.end, Some(PassEnd::Done));
+        pass.host.report.lock().take().unwrap()
+    }
+}
