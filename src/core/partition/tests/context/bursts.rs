@@ -3,7 +3,7 @@
 use embergrid_base::types::Epoch;
 
 use super::*;
-use crate::partition::{Read, RowId};
+use crate::partition::{JobBatch, JobWork, Origin, Read, RowId};
 
 impl Payments {
     /// The read of a payment at another primary of this partition, which is never delivered.
@@ -158,4 +158,19 @@ fn a_full_target_answers_no_read_that_it_could_not_count() {
     map.settle();
     map.inquire_during(1..=6);
     assert_eq!(map.pay("b1", &[]), ["b1 n=0 sales=1"]);
+}
+
+#[test]
+fn the_pending_events_of_a_forgotten_entity_begin_its_next_window_state() {
+    let mut map = Payments::new(&[ROLLING, SALES]);
+    map.pay("a1", &[]);
+    let delivery = map.append("b1");
+    assert_eq!(map.counted(), Some(2));
+    let entities = vec![Key::new(KeyRef::Bytes(b"s"), None).unwrap()];
+    let work = JobWork::Forget { ids: vec![PAYMENTS.section(0)], entities, idle_since: None };
+    let view = map.bench.core.view().maps[&PAYMENTS].clone();
+    map.input(Input::Job(JobBatch { origin: Origin::default(), map: view, work }));
+    assert_eq!(map.counted(), Some(1));
+    map.receive(delivery);
+    assert_eq!(map.counted(), Some(1));
 }
