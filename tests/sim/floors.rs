@@ -75,7 +75,7 @@ pub(crate) const ROLLOUTS: [(&str, u64); 4] =
 pub(crate) const PROCESSORS: [(&str, u64); 2] = [("updated_rows", 10_000), ("updates_cut", 1_000)];
 
 /// The same in a map with context.
-const CONTEXT: [(&str, u64); 17] = [
+const CONTEXT: [(&str, u64); 18] = [
     ("promotions", 250),
     ("handed_over", 400),
     ("fills", 1_000),

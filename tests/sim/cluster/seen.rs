@@ -192,7 +192,7 @@ impl Seen {
     }
 
     /// All counts by name, without the trace.
-    pub(crate) fn each(&mut self) -> [(&'static str, &mut u64); 108] {
+    pub(crate) fn each(&mut self) -> [(&'static str, &mut u64); 109] {
         [
             ("steps", &mut self.steps),
             ("operations", &mut self.operations),
