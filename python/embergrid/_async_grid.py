@@ -14,6 +14,7 @@ import pyarrow as pa
 from . import _label_columns, _schema, _scoring, _settings
 from ._async_map import AsyncMap
 from ._binding import AsyncBinding
+from ._comparison import Comparison, to_comparison
 from ._explanation import Explanation
 from ._frames import Frame, NumpyFrame, listed, wrap
 from ._model import ModelVersion, Score, move_alias
@@ -286,6 +287,10 @@ class AsyncGrid:
     async def job(self, job: int) -> Job:
         """See `Grid.job`."""
         return to_job(await self._session.call("GetJob", job=job))
+
+    async def backtest_report(self, job: int) -> Comparison:
+        """See `Grid.backtest_report`."""
+        return to_comparison(await self._session.call("BacktestReport", job=job))
 
     async def pause_job(self, job: int) -> Job:
         """See `Grid.pause_job`."""

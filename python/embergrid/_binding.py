@@ -56,7 +56,9 @@ class AsyncBinding:
     ) -> Comparison:
         """See `Binding.backtest`."""
         options = {"baseline": baseline, "where": where, "label": label, "score": score, "threshold": threshold}
-        return to_comparison(await self._call("Backtest", model=model, file=self._text(file), **options))
+        job = (await self._call("Backtest", model=model, file=self._text(file), **options))["job"]
+        await self._session.run((await self._session.client()).wait_for_job(job))
+        return to_comparison(await self._session.call("BacktestReport", job=job))
 
     async def canary(self, percent: float, *, by: str | None = None, revision: int | None = None) -> Applied:
         """See `Binding.canary`."""
@@ -150,7 +152,9 @@ class Binding:
         score: str | None = None,
         threshold: float | None = None,
     ) -> Comparison:
-        """Runs a candidate on stored rows, and changes nothing. It has no timeout.
+        """Runs a candidate on stored rows, and changes none. It has no timeout.
+
+        It is a job, which continues if this call is interrupted: see `Grid.backtest_report`.
 
         Args:
             model: Tests the stable revision with this model. By default: the candidate, or else the stable revision.

@@ -9,6 +9,7 @@ from typing import Any, Literal
 from . import _settings
 from ._async_grid import AsyncGrid
 from ._binding import Binding
+from ._comparison import Comparison
 from ._explanation import Explanation
 from ._map import Map
 from ._node import LocalNode
@@ -392,6 +393,10 @@ class Grid:
     def job(self, job: int) -> Job:
         """The state and the progress of the job with this id."""
         return complete(self._grid.job(job))
+
+    def backtest_report(self, job: int) -> Comparison:
+        """Waits for the backtest with this id, as in `embergrid job list`. It raises as `Binding.backtest` does."""
+        return complete(self._grid.backtest_report(job))
 
     def pause_job(self, job: int) -> Job:
         """Pauses a job."""

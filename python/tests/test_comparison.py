@@ -143,7 +143,7 @@ def test_intervals_equal_a_jackknife_over_entities(report, rows):
         assert [*report.quality.metrics.loc[name, ["difference", "low", "high"]]] == close([whole, *expected])
 
 
-def test_a_slow_backtest_continues_over_several_rounds(tested, rows):
+def test_a_slow_backtest_continues_over_several_pages(tested, rows):
     report = tested.backtest(file=spec("tested", "new", model="echo@2"), label="fraud is true")
     assert_describes(report, rows)
     assert (report.rows, report.quality.sampled) == (600, 600)
@@ -201,7 +201,9 @@ def test_a_shadow_compares_the_decisions_of_another_binding(grid, create, name, 
     stored.put_all(rows[:200])
     assert_describes(compare_until(binding, lambda report: report.compared == 200), rows[:200])
     live = requests.get(f"http://{address}/v1/bindings/{name}/compare?since=1h").json()
-    backtest = requests.post(f"http://{address}/v1/bindings/{name}/backtest", json={}).json()
+    job = requests.post(f"http://{address}/v1/bindings/{name}/backtest", json={}).json()["job"]
+    backtest = requests.get(f"http://{address}/v1/jobs/{job}/report").json()
+    assert grid.backtest_report(job).rows == backtest["rows"]
     assert all(live[field] == backtest[field] for field in ("rows", "skipped", "scores", "decisions", "rules"))
     assert binding.compare(since=3600).rows == 200
 

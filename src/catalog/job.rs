@@ -79,6 +79,8 @@ pub struct Job {
     pub(super) refused_earlier: u64,
     /// The first reported reason for refusing a row.
     pub refusal: Option<String>,
+    /// The [result](JobPart::result) of a backtest that has ended.
+    pub result: Option<String>,
     /// Rises when its partitions start over: for its next stage, to replay rows that were loaded meanwhile, or to repeat updates
     /// that a partition has lost.
     pub round: u32,
@@ -108,6 +110,19 @@ pub enum JobTask {
         /// Whether it replaces the windows of all rows.
         recompute: bool,
     },
+    /// A comparison of two revisions of a binding on the stored rows.
+    Backtest {
+        /// The binding's name.
+        binding: String,
+        /// The administrative request, as JSON.
+        request: String,
+        /// The revisions and models that it has resolved to. The job fails if they change.
+        identity: String,
+        /// The model under test, unless the binding runs it already.
+        other_model: Option<String>,
+        /// The partition whose primary adds up the results of all.
+        home: PartitionId,
+    },
     /// An update of each row, exactly once (protocol rule 83).
     Update {
         /// The update.
@@ -133,6 +148,8 @@ pub enum RowUpdate {
 pub enum JobStage {
     /// Each partition scores its rows.
     Score,
+    /// One node has each partition test its rows.
+    Backtest,
     /// Each partition updates its rows.
     Update,
     /// Each partition brings the live window states up to the added features.
@@ -152,6 +169,7 @@ impl JobStage {
         match self {
             JobStage::Score => "score",
             JobStage::Update => "update",
+            JobStage::Backtest => "backtest",
             JobStage::Seed => "seed",
             JobStage::Replay => "replay",
         }
@@ -184,6 +202,8 @@ pub struct JobPart {
     pub refusal: Option<String>,
     /// The reason why the whole job must fail, if the partition has found one.
     pub failure: Option<String>,
+    /// The result of the whole job, as JSON. No erasure reaches the catalog, so it must not quote rows.
+    pub result: Option<String>,
 }
 
 impl JobPart {
@@ -192,7 +212,7 @@ impl JobPart {
 
     /// A partition with no rows counted yet.
     pub fn new(partition: PartitionId) -> Self {
-        JobPart { partition, tally: JobTally::default(), refusal: None, failure: None }
+        JobPart { partition, tally: JobTally::default(), refusal: None, failure: None, result: None }
     }
 
     /// Counts the row of a packed key as done, or as refused with this error.
@@ -210,11 +230,14 @@ impl JobPart {
 impl JobTask {
     /// The actions on a map that its user needs grants for. The progress of a job reveals how many rows match its condition.
     pub fn actions<'a>(
-        &self,
+        &'a self,
         map: &'a str,
         has_condition: bool,
     ) -> impl Iterator<Item = Action<'a>> + use<'a> {
         let on_rows = match *self {
+            JobTask::Backtest { ref other_model, .. } => {
+                return std::iter::once(Action::Read(map)).chain(other_model.as_deref().map(Action::Predict));
+            }
             JobTask::Score { includes_decided, .. } => {
                 (has_condition || includes_decided).then_some(Action::Read(map))
             }
@@ -234,6 +257,11 @@ impl Job {
     /// Whether it is a backfill.
     pub fn is_backfill(&self) -> bool {
         matches!(self.task, JobTask::Backfill { .. })
+    }
+
+    /// Whether it is a backtest.
+    pub fn is_backtest(&self) -> bool {
+        self.stage == JobStage::Backtest
     }
 
     /// Whether it is an update.
@@ -256,7 +284,8 @@ impl Job {
 
     /// Whether the job has work to do in a partition.
     pub fn is_open(&self, partition: PartitionId) -> bool {
-        self.state == JobState::Running && !self.finished.contains(&partition)
+        let runs_elsewhere = matches!(self.task, JobTask::Backtest { home, .. } if home != partition);
+        self.state == JobState::Running && !self.finished.contains(&partition) && !runs_elsewhere
     }
 
     /// Whether a partition is finished. Not known after the job has ended.

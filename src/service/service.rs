@@ -34,8 +34,6 @@ pub struct Service {
     pub(super) throttle: Arc<Throttle>,
     pub(super) traffic: RecentTraffic,
     pub(super) audit_file: Option<PathBuf>,
-    /// Held by the backtest that this node coordinates, which bounds the memory of samples.
-    pub(super) backtest_turn: Arc<tokio::sync::Mutex<()>>,
     /// Whether clients are shown a certificate that the cluster's authority has not signed.
     pub(super) has_operators_certificate: bool,
     pub(super) connectors: Option<Arc<dyn ConnectorHost>>,

@@ -70,7 +70,6 @@ impl Service {
             lookups: Lookups::default(),
             traffic,
             audit_file,
-            backtest_turn: Arc::default(),
             window_turns: Default::default(),
             throttle: Arc::default(),
             has_operators_certificate,

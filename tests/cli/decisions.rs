@@ -99,6 +99,8 @@ fn a_backtest_of_rules_prints_tables() {
     let mut backtest =
         embergrid(&["--addr", &node.address, "binding", "backtest", "policy", "--label", "is_fraud"]);
     let text = String::from_utf8(backtest.output().unwrap().stdout).unwrap();
+    assert_eq!(node.run(&["job", "list"]).json()["jobs"][0]["backtest"], true);
+    assert_eq!(node.run(&["job", "report", "1"]).json()["changed"], 2);
     for line in [
         "policy: 2 rows, 0 skipped, 2 compared, 2 with another outcome",
         "decision review approve 2",

@@ -3,17 +3,17 @@
 use std::time::Duration;
 
 use embergrid_api::{
-    admin::{AdminCall, Backtest, Canary, Compare, Rollback, Shadow},
+    admin::{AdminCall, Backtest, BacktestReport, Canary, Compare, PauseJob, ResumeJob, Rollback, Shadow},
     report::comparison::{Baseline, Comparison},
 };
-use embergrid_client::Client;
-use embergrid_core::catalog::GuardCounts;
+use embergrid_client::{Client, Result};
+use embergrid_core::catalog::{Command, GuardCounts, JobTask, NewJob};
 use serde_json::Value;
 
 use crate::{
     jobs_failover::over,
     nodes::{Cluster, soon},
-    scoring::{model, patients, text},
+    scoring::{model, patients, screening, text},
 };
 
 const BINDING: &str = "screening-malignant";
@@ -32,6 +32,10 @@ async fn write(client: &Client, rows: &[(i64, Value)], total: u64) -> Comparison
         }
     })
     .await
+}
+
+async fn run(client: &Client, backtest: Backtest) -> Result<Comparison> {
+    soon(client.call(BacktestReport { job: client.call(backtest).await?.job })).await
 }
 
 async fn control(cluster: &Cluster, client: &Client, action: impl AdminCall) {
@@ -72,7 +76,13 @@ async fn shadows_and_backtests_add_up_over_the_nodes() {
     let labelled = Backtest { label: Some("diagnosis = 'malignant'".into()), ..backtest() };
     let refused = client.call(Backtest { threshold: Some(f64::NAN), ..labelled.clone() }).await.unwrap_err();
     assert!(refused.message.starts_with("`threshold`"), "{refused}");
-    let stored = client.call(labelled).await.unwrap();
+    let stored = run(&client, labelled).await.unwrap();
+    let error = stored.candidate.error.unwrap();
+    let refused =
+        run(&client, Backtest { label: Some("1 / (__key - 7) > 0".into()), ..backtest() }).await.unwrap_err();
+    assert!(error.contains("zero") && refused.message.contains("the label of row"), "{error}, {refused}");
+    let kept = format!("{:?}", cluster.grid(0).catalog().jobs());
+    assert!(!kept.contains("zero"), "an error may quote its row: {kept}");
     assert_eq!((stored.rows, stored.scores, stored.quality.unwrap().sampled), (100, live.scores, 90));
 
     control(
@@ -86,19 +96,54 @@ async fn shadows_and_backtests_add_up_over_the_nodes() {
         GuardCounts { compared: 50, failed: 5, served: 50, served_failed: 5, ..GuardCounts::default() };
     assert_eq!([1, 2].map(|step| guard_counts(&cluster, step)), [GuardCounts::default(), step]);
     for (baseline, served_by_candidate) in [(Baseline::Served, 45), (Baseline::Stable, 0)] {
-        let report = client.call(Backtest { baseline, ..backtest() }).await.unwrap();
+        let report = run(&client, Backtest { baseline, ..backtest() }).await.unwrap();
         assert_eq!((report.rows, report.skipped), (150, served_by_candidate));
     }
     for (file, served_by_it) in [(fails_on_tenths, 45), (stable, 0)] {
         let options = Backtest { file: Some(file), ..backtest() };
-        assert_eq!(client.call(options).await.unwrap().skipped, served_by_it);
+        assert_eq!(run(&client, options).await.unwrap().skipped, served_by_it);
     }
 
     control(&cluster, &client, Rollback { binding: BINDING.into(), revision: None, only_candidate: false })
         .await;
     over(&client, client.start_job("screening", BINDING, Some("__key <= 30")).await.unwrap().job).await;
     for (baseline, scored_by_job) in [(Baseline::Served, 30), (Baseline::Stable, 0)] {
-        let report = client.call(Backtest { baseline, ..backtest() }).await.unwrap();
+        let report = run(&client, Backtest { baseline, ..backtest() }).await.unwrap();
         assert_eq!((report.rows, report.skipped), (150, scored_by_job));
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_backtest_outlives_a_pause_and_the_node_that_was_to_run_it() {
+    let mut cluster = Cluster::found(3).await;
+    let client = cluster.client(0).await;
+    screening(&client).await;
+    let map = client.map("screening").await.unwrap();
+    map.put_all(patients()[..50].iter().map(|(id, row)| (*id, row))).await.unwrap();
+    let backtest = Backtest { binding: BINDING.into(), baseline: Baseline::Stable, ..Default::default() };
+    let expected = run(&client, backtest).await.unwrap();
+
+    // The same job again. It cannot begin before the failover.
+    let first = cluster.grid(0).catalog().jobs().last().unwrap().clone();
+    let follower = (1..3).find(|node| cluster.grid(0).leader() != Some(cluster.grid(*node).me())).unwrap();
+    let mut new = NewJob::new("screening", first.task.clone(), first.started_at);
+    let JobTask::Backtest { home, .. } = &mut new.task else { panic!("{first:?}") };
+    *home = cluster.grid(0).partitions().find(|at| cluster.grid(follower).is_here(*at)).unwrap();
+    cluster.kill(follower);
+    let (grid, job) = (cluster.grid(0), first.id.0 + 1);
+    let pause = async {
+        grid.follow().wait_for(|catalog| catalog.jobs().len() == 2).await.map(drop).unwrap();
+        client.call(PauseJob { job }).await
+    };
+    let (started, paused) = tokio::join!(grid.propose(Command::StartJob(new)), pause);
+    started.unwrap();
+    // On a starved machine the job may be done before the pause.
+    if paused.is_ok() {
+        let refused = client.call(BacktestReport { job }).await.unwrap_err();
+        assert_eq!(refused.message, format!("job {job} is paused"));
+        client.call(ResumeJob { job }).await.unwrap();
+    }
+    let report = soon(client.call(BacktestReport { job })).await.unwrap();
+    assert_eq!((report.rows, report.scores), (expected.rows, expected.scores));
+    assert_eq!(client.job(job).await.unwrap().done, Some(expected.rows));
 }

@@ -85,11 +85,10 @@ pub struct Compare {
     pub since: Option<String>,
 }
 
-/// A candidate compared with what was served on stored rows, and judged by a label. Nothing is stored.
+/// Starts a job that compares a candidate with what was served on stored rows, and judges both by a label. It changes no row.
 ///
-/// Without `model` and `file`, it tests the binding's candidate, or else its stable revision. It is `invalid` if no row is
-/// left to compare or the label is null in every row, and a `conflict` if the binding changes meanwhile. It stops when the
-/// call is cancelled.
+/// Without `model` and `file`, it tests the binding's candidate, or else its stable revision. `BacktestReport` has the result. The
+/// grant `read` is enough to see and control one's own backtests.
 #[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Backtest {
@@ -113,6 +112,17 @@ pub struct Backtest {
     /// A score of at least this value predicts the positive class; 0.5 by default.
     #[serde(serialize_with = "keep_non_finite")]
     pub threshold: Option<f64>,
+}
+
+/// The report of a backtest. It waits while the job is running.
+///
+/// It is `invalid` if no row was left to compare or the label is null in every row, and a `conflict` if the binding changed meanwhile,
+/// or the job is paused or cancelled.
+#[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct BacktestReport {
+    /// The job's id.
+    pub job: u32,
 }
 
 /// Compares the writes of the last 24 hours, or with `where` stored rows, with the reference.

@@ -59,7 +59,8 @@ calls! {
     Promote(binding)           -> Applied,            Once,       Binding(&[Admin]),          200 POST "/v1/bindings/{binding}/promote";
     Rollback(binding)          -> Applied,            Once,       Binding(&[Admin]),          200 POST "/v1/bindings/{binding}/rollback";
     Compare(binding)           -> Comparison,         Read,       Binding(&[Read]),           200 GET "/v1/bindings/{binding}/compare";
-    Backtest(binding)          -> Comparison,         Read,       Binding(&[Read]),           200 POST "/v1/bindings/{binding}/backtest";
+    Backtest(binding)          -> Job,                Once,       Binding(&[Read]),           202 POST "/v1/bindings/{binding}/backtest";
+    BacktestReport(job)        -> Comparison,         Read,       Job(&[Read]),               200 GET "/v1/jobs/{job}/report";
     Drift(binding)             -> DriftReport,        Read,       Binding(&[Read]),           200 GET "/v1/bindings/{binding}/drift";
     SetDriftReference(binding) -> DriftReference,     Idempotent, Binding(&[Admin, Read]),    200 PUT "/v1/bindings/{binding}/reference";
 

@@ -23,6 +23,9 @@ pub struct Job {
     pub user: Option<String>,
     /// The binding that scores the rows; empty for a backfill or an update.
     pub binding: String,
+    /// Whether it is a backtest of that binding, and stores nothing; absent if not.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub backtest: bool,
     /// Whether it also replaces the scores behind decisions; absent if not.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub include_decided: bool,
@@ -82,7 +85,7 @@ impl Job {
     }
 }
 
-/// Recent jobs on the maps that the caller administers.
+/// Recent jobs on the maps that the caller administers, and its own backtests.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct JobList {
     /// Oldest first.

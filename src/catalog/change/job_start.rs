@@ -8,8 +8,8 @@ use super::{
     take,
 };
 use crate::{
-    Catalog, Job, JobStage, JobState, JobTally, JobTask, MAX_CONDITION_BYTES, MAX_JOBS, MAX_RUNNING_JOBS,
-    Map, NewJob, RowUpdate,
+    Catalog, Job, JobStage, JobState, JobTally, JobTask, MAX_BACKTEST_BYTES, MAX_CONDITION_BYTES, MAX_JOBS,
+    MAX_RUNNING_JOBS, Map, NewJob, RowUpdate,
 };
 use embergrid_base::types::{BindingId, Error, JobId, Result, unversioned};
 use embergrid_definitions::expr::is_same_sql;
@@ -27,6 +27,11 @@ pub(crate) fn start(catalog: &mut Catalog, mut new: NewJob) -> Change {
             let binding = check_scoring(catalog, &map, binding)?;
             add(catalog, new, &[JobStage::Score], Some(binding))
         }
+        JobTask::Backtest { request, .. } if request.len() > MAX_BACKTEST_BYTES => {
+            Err(Error::invalid(format!("the backtest has more than {MAX_BACKTEST_BYTES} bytes"))
+                .hint("add the file with `embergrid binding shadow`, and test that candidate"))
+        }
+        JobTask::Backtest { .. } => add(catalog, new, &[JobStage::Backtest], None),
         JobTask::Update { update, .. } => {
             check_update(catalog, &map, update, condition)?;
             add(catalog, new, &[JobStage::Update], None)
@@ -38,7 +43,9 @@ pub(crate) fn start(catalog: &mut Catalog, mut new: NewJob) -> Change {
 }
 
 fn add(catalog: &mut Catalog, new: NewJob, stages: &[JobStage], binding: Option<BindingId>) -> Change {
-    check_limit("unfinished jobs", active(catalog).count(), MAX_RUNNING_JOBS)?;
+    // Backtests have limits of their own: any reader may start them, and must not displace the jobs of administrators.
+    let is_alike = |job: &&Arc<Job>| job.is_backtest() == (stages == [JobStage::Backtest]);
+    check_limit("unfinished jobs", active(catalog).filter(is_alike).count(), MAX_RUNNING_JOBS)?;
     let (id, map) = (JobId(take(&mut catalog.next.job, "job")?), catalog.map(&new.map)?);
     let job = Job {
         id,
@@ -61,6 +68,7 @@ fn add(catalog: &mut Catalog, new: NewJob, stages: &[JobStage], binding: Option<
         tally: JobTally::default(),
         refused_earlier: 0,
         refusal: None,
+        result: None,
         round: if stages == [JobStage::Update] { jobs::round_of_updates(catalog) } else { 0 },
         finished: BTreeSet::new(),
         ran_ms: 0,
@@ -68,8 +76,8 @@ fn add(catalog: &mut Catalog, new: NewJob, stages: &[JobStage], binding: Option<
     };
     catalog.jobs.insert(id, Arc::new(job));
     // Beyond the limit there is always an ended job to forget, because the limit for active jobs is lower.
-    let oldest = catalog.jobs.values().find(|job| job.state.is_over()).map(|job| job.id);
-    if let Some(oldest) = oldest.filter(|_| catalog.jobs.len() > MAX_JOBS) {
+    let oldest = catalog.jobs.values().filter(is_alike).find(|job| job.state.is_over()).map(|job| job.id);
+    if let Some(oldest) = oldest.filter(|_| catalog.jobs().filter(is_alike).count() > MAX_JOBS) {
         catalog.jobs.remove(&oldest);
     }
     jobs::entered(catalog, id)

@@ -84,6 +84,7 @@ fn set_state(catalog: &mut Catalog, id: JobId, state: JobState, at: Timestamp) -
     if job.state.is_over() {
         return Err(Error::conflict(format!("job {id} is {}", job.state)).hint(match job.task {
             JobTask::Score { .. } => "start another: `embergrid job score MAP --binding NAME`",
+            JobTask::Backtest { .. } => "start another: `embergrid binding backtest NAME`",
             JobTask::Backfill { .. } => "start another: `embergrid job backfill MAP`",
             JobTask::Update { .. } => {
                 "another job would update the finished rows again, unless its condition excludes them"
@@ -118,6 +119,7 @@ pub(super) fn progress(
     for part in parts {
         if job.finished.insert(part.partition) {
             job.tally += part.tally;
+            job.result = job.result.take().or_else(|| part.result.clone());
             // A row error that made a partition fail replaces any earlier one, so that the job shows its cause.
             job.refusal.take_if(|_| part.failure.is_some() && part.refusal.is_some());
             job.refusal = job.refusal.take().or_else(|| part.refusal.as_deref().map(JobPart::truncated));

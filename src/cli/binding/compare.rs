@@ -1,4 +1,4 @@
-//! `embergrid binding compare` and `backtest`
+//! `embergrid binding compare` and `backtest`, and `embergrid job report`
 
 use std::path::PathBuf;
 
@@ -8,6 +8,8 @@ use super::comparison_text;
 use crate::{
     command_env::{CommandEnv, read_text},
     failure::Result,
+    interrupt::Interrupt,
+    job::{check_outcome, follow},
 };
 use embergrid_api::{
     admin,
@@ -26,9 +28,10 @@ pub(super) struct Compare {
 }
 
 /// Run a candidate on stored rows, compare it with the stored results, and evaluate both against a label.
-/// Nothing is stored.
+/// It changes no row.
 ///
-/// Without --model and --file it tests the binding's candidate, or else its stable revision.
+/// Without --model and --file it tests the binding's candidate, or else its stable revision. It is a job, which continues if this
+/// command ends: `embergrid job report` then has the result.
 #[derive(Debug, Args)]
 #[command(
     after_help = "Example:\n  embergrid binding backtest fraud --model payments@2 --label \"is_fraud is true\""
@@ -74,7 +77,23 @@ impl Backtest {
         let file = file.as_deref().map(read_text).transpose()?;
         let request =
             admin::Backtest { binding: name, model, file, baseline, condition, label, score, threshold };
-        print(env, &env.connect().await?.call(request).await?)
+        let (interrupt, client) = (Interrupt::listen()?, env.connect().await?);
+        let job = follow(env, client.clone(), client.call(request).await?, interrupt).await?;
+        if job.state.is_over() { Report { job: job.job }.run(env).await } else { check_outcome(&job) }
+    }
+}
+
+/// Print the report of a backtest, when its job has ended.
+#[derive(Debug, Args)]
+#[command(after_help = "Example:\n  embergrid job report 1")]
+pub(crate) struct Report {
+    /// The job's id.
+    job: u32,
+}
+
+impl Report {
+    pub(crate) async fn run(self, env: &CommandEnv) -> Result {
+        print(env, &env.connect().await?.call(admin::BacktestReport { job: self.job }).await?)
     }
 }
 

@@ -13,6 +13,8 @@ mod list;
 mod revisions;
 mod rollout;
 
+pub(super) use compare::Report;
+
 /// Manage bindings: a binding scores each row written to a map with a model.
 #[derive(Debug, Args)]
 #[command(after_help = "Example:\n  embergrid binding apply cluster/screening.binding.toml")]

@@ -36,6 +36,7 @@ enum Command {
     Update(update::Update),
     List(list::List),
     Show(show::Show),
+    Report(crate::binding::Report),
     Pause(pause::Pause),
     Resume(resume::Resume),
     Cancel(cancel::Cancel),
@@ -49,6 +50,7 @@ impl Job {
             Command::Update(command) => command.run(env).await,
             Command::List(command) => command.run(env).await,
             Command::Show(command) => command.run(env).await,
+            Command::Report(command) => command.run(env).await,
             Command::Pause(command) => command.run(env).await,
             Command::Resume(command) => command.run(env).await,
             Command::Cancel(command) => command.run(env).await,
@@ -60,7 +62,9 @@ impl Job {
 pub(super) fn text(job: &report::Job) -> String {
     let condition = job.condition.as_ref().map(|condition| format!(" where {condition}")).unwrap_or_default();
     let reason = job.reason.as_ref().map(|reason| format!(" ({reason})")).unwrap_or_default();
-    let (task, done) = if !job.binding.is_empty() {
+    let (task, done) = if job.backtest {
+        (format!("backtests {} on {}{condition}", job.binding, job.map), "read")
+    } else if !job.binding.is_empty() {
         let decided = if job.include_decided { ", decided rows too" } else { "" };
         (format!("scores {} under {}{condition}{decided}", job.map, job.binding), "scored")
     } else if job.is_update() {

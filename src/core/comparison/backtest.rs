@@ -2,8 +2,6 @@
 
 use std::sync::Arc;
 
-use serde::{Deserialize, Serialize};
-
 use super::{Case, Contender, Evaluated, Pairing, Point, Sample, Summary, quality, summary::Exclusion};
 use crate::{
     binding::preview,
@@ -16,11 +14,11 @@ use crate::{
 use embergrid_api::{
     admin,
     report::comparison::{Baseline, Comparison},
-    resource::rollout::CandidateSource,
+    resource::{Json, rollout::CandidateSource},
 };
 use embergrid_base::{
     row::RowRef,
-    types::{Error, KeyRef, MapId, Result, Timestamp, shown_name},
+    types::{Error, KeyRef, Result, Timestamp, shown_name},
 };
 
 const DEFAULT_THRESHOLD: f64 = 0.5;
@@ -48,10 +46,6 @@ struct Label {
     score: Option<usize>,
     threshold: f64,
 }
-
-/// The revisions and models that the options of a backtest have resolved to. All its parts must agree on them.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct BacktestIdentity(MapId, [(Option<u32>, Option<String>); 2]);
 
 impl Backtest {
     /// Compiles a backtest, with this value for `now()`.
@@ -108,17 +102,10 @@ impl Backtest {
         Ok(())
     }
 
-    /// The map that it reads.
-    pub fn map(&self) -> MapId {
-        self.filter.map()
-    }
-
-    /// Its revisions and models.
-    pub fn identity(&self) -> BacktestIdentity {
-        BacktestIdentity(
-            self.map(),
-            [&self.stable, &self.pairing.candidate].map(|side| (side.revision, side.model())),
-        )
+    /// The map, the revisions and the models that its options have resolved to. All its parts must agree on them.
+    pub fn identity(&self) -> String {
+        let sides = [&self.stable, &self.pairing.candidate].map(|side| (side.revision, side.model()));
+        Json::of(&(self.filter.map(), sides)).to_string()
     }
 
     /// The case of a stored row, unless it is left out. `summary` counts every row that satisfies the condition.

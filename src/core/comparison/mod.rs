@@ -17,7 +17,7 @@ mod summary;
 mod tests;
 mod timeline;
 
-pub use backtest::{Backtest, BacktestIdentity};
+pub use backtest::Backtest;
 pub use pairing::{Case, Contender, Evaluated, Pairing};
 pub use sample::{MAX_SAMPLE_ROWS, Point, Sample};
 pub use summary::{Summary, Traffic};

@@ -2,7 +2,7 @@
 
 use std::{pin::Pin, sync::Arc};
 
-use embergrid_base::types::{Backoff, Key, MapId, Now, PartitionId, Result};
+use embergrid_base::types::{Backoff, Error, Key, MapId, Now, PartitionId, Result};
 
 use super::{EventPage, EventQuery};
 use crate::{
@@ -38,6 +38,10 @@ pub trait Host: Send + Sync {
         binding: &Arc<Compiled>,
         rows: &[Record],
     ) -> Result<Vec<(Record, Result<Scores>)>>;
+    /// Runs the stage of a backtest for its home partition. It measures the CPU time of real models, so only a node can.
+    fn backtest<'a>(&'a self, _pass: &'a super::Pass, _home: PartitionId) -> Pending<'a, JobPart> {
+        Box::pin(async { Err(Error::internal("this host runs no backtests")) })
+    }
     /// Reports a finished partition to the catalog.
     fn report(&self, part: JobPart);
     /// Logs a warning about the job.

@@ -62,6 +62,7 @@ impl Pass {
         let target = || self.target(partitions[0]);
         let part = match self.job.stage {
             JobStage::Score => score(&target()?).await?,
+            JobStage::Backtest => self.host.backtest(self, partitions[0]).await?,
             JobStage::Update => update(&target()?).await?,
             JobStage::Seed => seed(&target()?).await?,
             JobStage::Replay => return replay(self, partitions).await,
@@ -84,10 +85,7 @@ impl Pass {
     }
 
     /// Repeats a step while its error is transient. An error that stays the same for [`STALL_SECONDS`] is not.
-    pub(super) async fn retry<T, F: Future<Output = Result<T>>>(
-        &self,
-        mut step: impl FnMut() -> F,
-    ) -> Result<T> {
+    pub async fn retry<T, F: Future<Output = Result<T>>>(&self, mut step: impl FnMut() -> F) -> Result<T> {
         let (mut backoff, mut stall) = (RETRY, None::<(Error, u64)>);
         loop {
             let error = match step().await {

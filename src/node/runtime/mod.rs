@@ -62,7 +62,6 @@ mod users;
 
 pub use backup::{BackupCursor, BackupPage, Block};
 pub use clock::Clock;
-pub use comparison::{BatchSize, Tested};
 pub use congestion::Queue;
 pub use connection::Connection;
 pub use deploy::{Deployed, IncomingFiles, Package};

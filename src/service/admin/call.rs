@@ -5,7 +5,7 @@ use std::sync::Arc;
 use crate::{Caller, Service, access::Act};
 use embergrid_api::admin::{Access, AdminCall, CallInfo, Effect, MapGrant};
 use embergrid_base::types::{Error, JobId, Result, shown_name};
-use embergrid_core::catalog::{Action, Catalog, Need};
+use embergrid_core::catalog::{Action, Catalog, Job, Need};
 
 /// The handler of an administrative call. Only [`Service::call`] runs it.
 pub trait Handle<C: AdminCall> {
@@ -58,6 +58,11 @@ impl Service {
 }
 
 impl Caller {
+    /// Whether the job is a backtest of this caller, who then needs no grant `admin` to see and control it.
+    pub(super) fn owns_backtest(&self, job: &Job) -> bool {
+        job.is_backtest() && job.owner == self.id() && self.may(Action::Read(&job.map_name))
+    }
+
     /// Checks the grants that the table names for a call on `subject`, and records a refusal.
     ///
     /// # Errors
@@ -82,7 +87,9 @@ impl Caller {
                 check_owner(grants, catalog.binding(subject).map(|binding| &binding.spec.map))
             }
             Access::Job(grants) => {
-                check_owner(grants, catalog.job(job_id(subject)?).map(|job| &job.map_name))
+                let job = catalog.job(job_id(subject)?);
+                let is_own = job.as_ref().is_ok_and(|job| self.owns_backtest(job));
+                check_owner(if is_own { &[MapGrant::Read] } else { grants }, job.map(|job| &job.map_name))
             }
         }
     }

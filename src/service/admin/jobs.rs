@@ -77,7 +77,10 @@ impl Handle<StartUpdate> for Service {
 
 impl Handle<ListJobs> for Service {
     async fn handle(&self, cx: &mut Context, _: ListJobs) -> Result<JobList> {
-        let jobs = cx.catalog.jobs().filter(|job| cx.caller.may(Action::Define(&job.map_name)));
+        let jobs = cx
+            .catalog
+            .jobs()
+            .filter(|job| cx.caller.may(Action::Define(&job.map_name)) || cx.caller.owns_backtest(job));
         Ok(JobList { jobs: join_all(jobs.map(|job| self.describe_job(&cx.caller, job))).await })
     }
 }
@@ -136,7 +139,7 @@ impl Service {
     }
 
     /// Starts a job for the caller, and concludes the call.
-    pub(super) async fn start_job(&self, cx: &mut Context, new: NewJob) -> Result<Job> {
+    pub(crate) async fn start_job(&self, cx: &mut Context, new: NewJob) -> Result<Job> {
         for action in new.task.actions(&new.map, new.condition.is_some()) {
             cx.check(Need::Direct(action))?;
         }
@@ -211,6 +214,7 @@ fn task(task: JobTask, may_read: bool) -> Job {
             Job { binding, include_decided: includes_decided, ..Job::default() }
         }
         JobTask::Backfill { features, recompute } => Job { features, recompute, ..Job::default() },
+        JobTask::Backtest { binding, .. } => Job { binding, backtest: true, ..Job::default() },
         JobTask::Update { update, decides_again } => {
             let job = Job { decide_again: decides_again, ..Job::default() };
             match update {

@@ -12,7 +12,7 @@ use embergrid_api::{
         rollout::{CandidateSource, RolloutAction},
     },
 };
-use embergrid_base::types::{Class, Error, Result};
+use embergrid_base::types::{Error, Result};
 use embergrid_core::{
     binding::admit,
     catalog::{Action, Binding, GuardVerdict, Need, RULE_ORDER, Response, kind_named},
@@ -97,7 +97,7 @@ impl Service {
         action: RolloutAction,
         revision: Option<u32>,
     ) -> Result<Applied> {
-        let (catalog, call) = (cx.catalog.clone(), cx.info.audit_name);
+        let catalog = cx.catalog.clone();
         let binding = catalog.binding(name)?.clone();
         cx.act.set_subject(format!("binding {name}, revision {}: {action}", binding.newest_revision()));
         let (service, caller, now) = (self.clone(), cx.caller.clone(), self.grid.time_of_day());
@@ -109,7 +109,7 @@ impl Service {
             check_revision(&binding, revision)?;
 
             if let RolloutAction::Shadow(source) = &action {
-                caller.check_candidate(call, &binding, source)?;
+                caller.check_candidate(&binding, source)?;
             }
             let adds_candidate = matches!(action, RolloutAction::Shadow(_));
             let command = binding.command(action, now);
@@ -126,12 +126,7 @@ impl Service {
             }
             Ok((command, report, detail::revisions(&after, &binding.name)))
         });
-        let preview = preview.await;
-        if preview.as_ref().is_err_and(|error| error.class == Class::Denied) {
-            // The check of the grant has recorded its refusal.
-            cx.act.discard();
-        }
-        let (command, report, revisions) = preview?;
+        let (command, report, revisions) = preview.await?;
         // No retry: after a guard's rollback, the user's would hit the stable revision.
         if let Response::Outdated = self.grid.propose(command).await? {
             return Err(outdated(name, "has just changed"));
@@ -146,16 +141,17 @@ impl Caller {
         kind_named(BindingSpec::KIND)?.disclose(name, spec, &|action| self.may(action))
     }
 
-    /// Checks the grant `predict` for a candidate whose model the binding does not run yet.
+    /// Checks the grant `predict` for a candidate whose model the binding does not run yet, and returns that model.
     pub(crate) fn check_candidate(
         &self,
-        call: &'static str,
         binding: &Binding,
         source: &CandidateSource,
-    ) -> Result<()> {
+    ) -> Result<Option<String>> {
         let spec = binding.candidate_spec(source)?;
         let other = spec.model_name().filter(|model| Some(*model) != binding.spec.model_name());
-        other.map_or(Ok(()), |model| self.check(call, Action::Predict(model)))
+        other
+            .map(|model| self.require(Need::Direct(Action::Predict(model))).map(|()| model.to_owned()))
+            .transpose()
     }
 }
 

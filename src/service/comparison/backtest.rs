@@ -1,109 +1,68 @@
-//! The coordinator of a backtest: it asks the primaries round by round, and adds up their pages.
+//! Backtests: the start of their jobs, and their reports.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
-use super::round::{Page, Round};
-use crate::{Caller, Context, Handle, Service, audit::detail, gather::gather, query::within_time_limit};
+use crate::{Context, Handle, Service, audit::detail, query::within_time_limit};
 use embergrid_api::{
-    admin::{self, AdminCall},
-    report::comparison::Comparison,
-    resource::rollout::CandidateSource,
+    admin::{self, BacktestReport},
+    report::{comparison::Comparison, job::Job},
+    resource::{Json, rollout::CandidateSource},
 };
-use embergrid_base::types::{Digest, Key, PartitionId, Result};
-use embergrid_control::try_blocking;
+use embergrid_base::types::{Digest, Error, JobId, PartitionId, Result};
 use embergrid_core::{
-    catalog::Action,
-    comparison::{Backtest, MAX_SAMPLE_ROWS, Point, Sample, Summary},
+    catalog::{Action, Catalog, JobState, JobTask, Need, NewJob},
+    comparison::Backtest,
 };
-use embergrid_node::runtime::Grid;
-
-const CALL: &str = admin::Backtest::INFO.audit_name;
-/// The fraction of the node's memory limit (1/n) that the sample may take.
-const SAMPLE_PART: u64 = 16;
-
-/// The results so far.
-struct Progress {
-    /// The partitions that have rows left.
-    unfinished: BTreeSet<PartitionId>,
-    /// The last keys of those that have a page.
-    positions: BTreeMap<PartitionId, Key>,
-    summary: Summary,
-    sample: Sample,
-}
-
-impl Progress {
-    fn new(partitions: impl Iterator<Item = PartitionId>, sample: Sample) -> Self {
-        Progress {
-            unfinished: partitions.collect(),
-            positions: BTreeMap::new(),
-            summary: Summary::default(),
-            sample,
-        }
-    }
-
-    fn add(&mut self, partition: PartitionId, Page { tested, position }: Page) {
-        self.summary.merge(&tested.summary);
-        self.sample.extend(tested.points);
-        if let Some(position) = position {
-            self.positions.insert(partition, position);
-        } else {
-            self.positions.remove(&partition);
-            self.unfinished.remove(&partition);
-        }
-    }
-}
 
 impl Handle<admin::Backtest> for Service {
-    async fn handle(&self, cx: &mut Context, request: admin::Backtest) -> Result<Comparison> {
-        within_time_limit(self.limits, self.backtest_in_turn(&cx.caller, request)).await
-    }
-}
-
-impl Service {
-    /// A node coordinates one backtest at a time, and others wait.
-    async fn backtest_in_turn(&self, caller: &Caller, request: admin::Backtest) -> Result<Comparison> {
-        // The turn comes first, because a compiled candidate is far larger than its request.
-        let turn = self.backtest_turn.clone().lock_owned().await;
-        let (catalog, now) = (self.grid.catalog(), self.grid.cluster_time());
+    async fn handle(&self, cx: &mut Context, request: admin::Backtest) -> Result<Job> {
+        let (catalog, now) = (cx.catalog.clone(), self.grid.cluster_time().known()?);
         let stable = catalog.binding(&request.binding)?;
-        let may_read = || caller.check_indirect(CALL, Action::Read(&stable.spec.map));
-        may_read()?;
-        if let Some(source) = CandidateSource::from_parts(request.model.as_deref(), request.file.clone())? {
-            caller.check_candidate(CALL, stable, &source)?;
-        }
-        self.grid.adopt(catalog.version).await?;
-        self.grid.view().check_not_restoring()?;
-        let backtest = Backtest::compile(&catalog, &request, now)?;
-        caller.note_scan(CALL, &stable.spec.map, || {
-            let mut details =
-                vec![format!("binding {}", stable.name), detail::rows(request.condition.as_deref())];
-            details.extend(request.model.as_deref().and_then(|model| detail::model(&catalog, model)));
-            details.extend(request.file.as_ref().map(|file| format!("file {}", Digest::of(file.as_bytes()))));
-            details.join("; ")
-        });
-        let mut round = Round { request, now, identity: backtest.identity(), positions: BTreeMap::new() };
-
-        let mut progress = Progress::new(self.grid.partitions(), Sample::new(sample_rows(&self.grid)));
-
-        while !progress.unfinished.is_empty() {
-            round.positions = progress.positions.clone();
-            let partitions = progress.unfinished.clone();
-            let add = |partition, page: Option<Page>| {
-                page.into_iter().for_each(|page| progress.add(partition, page))
-            };
-            gather(&self.grid, &round, partitions, add).await?;
-            may_read()?;
-        }
-
-        let report = try_blocking("failed to compute the report", move || {
-            let _turn = turn;
-            backtest.report(&progress.summary, progress.sample)
-        });
-        report.await
+        let other_model = match CandidateSource::from_parts(request.model.as_deref(), request.file.clone())? {
+            Some(source) => cx.caller.check_candidate(stable, &source)?,
+            None => None,
+        };
+        let task = JobTask::Backtest {
+            binding: stable.name.clone(),
+            request: Json::of(&request).to_string(),
+            identity: Backtest::compile(&catalog, &request, now)?.identity(),
+            other_model,
+            home: PartitionId(fastrand::u16(..catalog.partition_count)),
+        };
+        cx.act.add_details(detail::job_request(
+            &catalog,
+            &stable.spec.map,
+            None,
+            request.condition.as_deref(),
+            now,
+        ));
+        cx.act.add_details(request.model.and_then(|model| detail::model(&catalog, &model)));
+        cx.act.add_details(request.file.map(|file| format!("file {}", Digest::of(file.as_bytes()))));
+        self.start_job(
+            cx,
+            NewJob { condition: request.condition, ..NewJob::new(&stable.spec.map, task, now) },
+        )
+        .await
     }
 }
 
-fn sample_rows(grid: &Grid) -> usize {
-    let limit = grid.memory().get(&grid.me()).and_then(|memory| memory.limit).unwrap_or(u64::MAX);
-    MAX_SAMPLE_ROWS.min((limit / SAMPLE_PART) as usize / size_of::<Point>())
+impl Handle<BacktestReport> for Service {
+    async fn handle(&self, cx: &mut Context, BacktestReport { job }: BacktestReport) -> Result<Comparison> {
+        let (id, mut catalogs) = (JobId(job), self.grid.follow());
+        if !cx.catalog.job(id)?.is_backtest() {
+            return Err(Error::invalid(format!("job {id} is no backtest, and has no report")));
+        }
+        let has_stopped = |now: &Arc<Catalog>| !now.job(id).is_ok_and(|job| job.state == JobState::Running);
+        let stopped = async {
+            catalogs.wait_for(has_stopped).await.map_err(|_| Error::shutting_down())?.job(id).cloned()
+        };
+        let job = within_time_limit(self.limits, stopped).await?;
+        // The grant may have been revoked during the wait.
+        cx.check(Need::Indirect(Action::Read(&job.map_name)))?;
+        let missing = || {
+            Error::conflict(format!("job {id} is {}", job.state))
+                .hint(format!("see `embergrid job show {id}`"))
+        };
+        self.grid.backtest_report(id, job.result.as_deref().ok_or_else(missing)?).await
+    }
 }

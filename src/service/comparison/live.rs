@@ -64,7 +64,8 @@ impl Handle<Compare> for Service {
     }
 }
 
-pub(super) fn serve(grid: &Grid, net: &Net) {
+/// Answers other nodes from now on.
+pub(crate) fn serve(grid: &Grid, net: &Net) {
     let grid = grid.downgrade();
     net.answer(move |_, request: ShadowSummary| {
         let grid = grid.upgrade();

@@ -66,6 +66,7 @@ fn samples() -> Vec<(&'static str, Value, &'static str)> {
         ("StartUpdate", json!({ "map": MAP }), ""),
         ("ListJobs", none(), "users"),
         ("GetJob", job(), "definer"),
+        ("BacktestReport", job(), "reader both"),
         ("PauseJob", job(), "definer"),
         ("ResumeJob", job(), "definer"),
         ("CancelJob", job(), "definer"),
@@ -124,11 +125,7 @@ async fn walk(is_authorized: impl AsyncFn(&str, &CallInfo, &Value, Option<&Acces
         }
     }
     let lines = guarded.stop().await;
-    // A backtest that starts is audited as a scan.
-    let is_call = |line: &&Value| {
-        CALLS.iter().any(|call| line["call"] == call.audit_name)
-            && (line["call"] != "Admin/Backtest" || line["outcome"] != "done")
-    };
+    let is_call = |line: &&Value| CALLS.iter().any(|call| line["call"] == call.audit_name);
     let records = lines.iter().filter(is_call).map(|line| {
         (line["user"].as_str().unwrap(), line["call"].as_str().unwrap(), line["outcome"] != "denied")
     });

@@ -3,6 +3,7 @@
 use embergrid_base::types::Class;
 use embergrid_client::{
     AccessToken, Subscribe,
+    admin::{Backtest, BacktestReport, CancelJob},
     wire::{ClientFrame, v1},
 };
 use embergrid_control::FirstAdministrator;
@@ -194,4 +195,28 @@ async fn post(address: &str, path: &str, token: &AccessToken, row: &Value) -> Va
     let (status, answer) = http::request_with(address, "POST", path, &headers, &row.to_string()).await;
     assert_eq!(status, 200, "{answer}");
     serde_json::from_str(&answer).unwrap()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_backtest_belongs_to_its_user_and_its_report_to_the_readers() {
+    let guarded = Guarded::start().await;
+    let client = guarded.client(&admin()).await;
+    screening(&client).await;
+    let user =
+        async |name: &str, grant: &str| guarded.client(&client.add_user(name, [grant]).await.unwrap()).await;
+    let owner = user("owner", "read:screening").await;
+    let job = owner.call(Backtest { binding: BINDING.into(), ..Default::default() }).await.unwrap();
+    assert_eq!((job.backtest, job.started_by.as_deref()), (true, Some("owner")));
+    for (user, reads, controls) in [
+        (owner, true, true),
+        (user("other", "read:screening").await, true, false),
+        (user("definer", "admin:screening").await, false, true),
+    ] {
+        let report = user.call(BacktestReport { job: job.job }).await;
+        assert_eq!(report.is_err_and(|error| error.class == Class::Denied), !reads);
+        let cancelled = user.call(CancelJob { job: job.job }).await;
+        assert_eq!(cancelled.unwrap_err().class, if controls { Class::Conflict } else { Class::Denied });
+        assert_eq!(user.jobs().await.unwrap().len(), usize::from(controls));
+    }
+    guarded.stop().await;
 }

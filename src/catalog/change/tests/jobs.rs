@@ -30,6 +30,7 @@ fn part(partition: u16, done: u64, refused: u64, passed: u64) -> JobPart {
         tally: JobTally { done, refused, passed, ..JobTally::default() },
         refusal,
         failure: None,
+        result: None,
     }
 }
 

@@ -1,61 +1,131 @@
-//! The batches of a backtest, which run on the score pool at the priority of jobs.
+//! One page of a backtest, at the primary of its partition. Its batches run on the score pool, at the priority of jobs.
 
-use std::{sync::Arc, time::Duration};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use serde::{Deserialize, Serialize};
 
 use super::batch::{BatchSize, compare, measured};
 use crate::{runtime::Grid, scoring::Models};
-use embergrid_base::types::Result;
+use embergrid_api::resource::Json;
+use embergrid_base::types::{Error, JobId, Key, PartitionId, Result, RowVersion};
 use embergrid_core::{
+    catalog::{Catalog, Job, JobTask},
     comparison::{Backtest, Point, Summary},
-    store::Record,
+    query::ScanCursor,
+    store::{Record, TableReader},
 };
+use embergrid_net::{Call, Lane};
 
 /// The CPU time that a batch should take, because the pool cannot preempt it.
 const BATCH_TIME: Duration = Duration::from_millis(1);
+/// A page takes no further batch after this time or so many rows, which bound its call and its size.
+const PAGE_US: u64 = 1_000_000;
+const PAGE_ROWS: u64 = 1 << 15;
 
-/// The results of a backtest on some rows.
-#[derive(Debug, Default, Serialize, Deserialize)]
-pub struct Tested {
-    /// Their summary.
-    pub summary: Summary,
-    /// The scores of those with a label.
-    pub points: Vec<Point>,
+/// Asks for the next page of a partition.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct TestPage {
+    pub(crate) job: JobId,
+    pub(crate) partition: PartitionId,
+    /// The position of the page before (protocol rule 84).
+    pub(crate) after: Option<Key>,
+    /// Tests only the row of this version.
+    pub(crate) only: Option<RowVersion>,
 }
 
-impl Tested {
+impl Call for TestPage {
+    const NAME: &'static str = "job.test_page";
+    const LANE: Lane = Lane::Bulk;
+    type Answer = Page;
+}
+
+/// The source of a row's error.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub(crate) enum Source {
+    /// The condition or the label, whose error ends the backtest.
+    Selection,
+    Baseline,
+    Candidate,
+}
+
+/// The results of consecutive rows of one partition.
+#[derive(Default, Serialize, Deserialize)]
+pub(crate) struct Page {
+    pub(crate) rows: u64,
+    pub(crate) summary: Summary,
+    /// The scores of the rows with a label.
+    pub(crate) points: Vec<Point>,
+    /// One error of each source, with its row.
+    pub(crate) errors: BTreeMap<Source, (RowVersion, Error)>,
+    /// Its last key; none if the partition has no more rows.
+    pub(crate) position: Option<Key>,
+}
+
+/// Compiles the backtest of a job. Fails if its request no longer means the same revisions and models.
+pub(crate) fn compile_backtest(catalog: &Catalog, job: &Job) -> Result<Backtest> {
+    let JobTask::Backtest { request, identity, .. } = &job.task else {
+        return Err(Error::internal("the job is no backtest"));
+    };
+    let backtest = Backtest::compile(catalog, &Json::parse_str(request)?, job.started_at)?;
+    let changed = Error::conflict("the binding or its candidate has changed during the backtest");
+    if backtest.identity() == *identity { Ok(backtest) } else { Err(changed.hint("run it again")) }
+}
+
+impl TestPage {
+    pub(crate) async fn run(self, grid: &Grid) -> Result<Page> {
+        let (shared, node) = (&grid.inner.shared, grid.clone());
+        let (backtest, mut cursor) = shared.in_background(move || self.open(&node)).await??;
+        let (mut page, mut size, until_us) =
+            (Page::default(), BatchSize::default(), grid.mono_us() + PAGE_US);
+        loop {
+            let rows: Vec<_> = cursor.by_ref().take(size.rows()).collect();
+            let last = rows.last().filter(|_| cursor.remaining() > 0);
+            page.position = last.map(|row| Key::from_packed(row.key())).transpose()?;
+            let (node, backtest, count) = (shared.clone(), backtest.clone(), rows.len());
+            let work = move || {
+                let (added, cost) = measured(|| page.add(&node.models, &backtest, rows));
+                added.map(|()| (page, BatchSize::after(count, cost, BATCH_TIME)))
+            };
+            (page, size) = shared.in_background(work).await??;
+            if page.position.is_none() || page.rows >= PAGE_ROWS || grid.mono_us() >= until_us {
+                return Ok(page);
+            }
+        }
+    }
+
+    fn open(&self, grid: &Grid) -> Result<(Arc<Backtest>, ScanCursor)> {
+        let catalog = grid.catalog();
+        let job =
+            catalog.job(self.job).map_err(|_| Error::unavailable("a node does not know the job yet"))?;
+        let mut rows = grid.read_table(job.map, self.partition, TableReader::rows)?;
+        rows.retain(|row| self.only.is_none_or(|version| row.row_version() == version));
+        Ok((Arc::new(compile_backtest(&catalog, job)?), ScanCursor::new(rows, self.after.as_ref())))
+    }
+}
+
+impl Page {
     fn add(&mut self, models: &Models, backtest: &Backtest, rows: Vec<Record>) -> Result<()> {
-        let pairing = &backtest.pairing;
+        let (pairing, mut cases) = (&backtest.pairing, Vec::new());
         // A model that this node lacks must not count as one that fails on the rows.
         for binding in pairing.baseline.iter().chain([&pairing.candidate]).flat_map(|side| &side.binding) {
             models.require(&binding.model.load_key)?;
         }
-        let cases = rows.into_iter().filter_map(|row| backtest.select(row, &mut self.summary).transpose());
-        let cases = cases.collect::<Result<Vec<_>>>()?;
+        self.rows += rows.len() as u64;
+        for row in rows {
+            match (row.row_version(), backtest.select(row, &mut self.summary)) {
+                (_, Ok(case)) => cases.extend(case),
+                (_, Err(error)) if error.is_transient() => return Err(error),
+                (version, Err(error)) => drop(self.errors.insert(Source::Selection, (version, error))),
+            }
+        }
         compare(models, pairing, &cases, &mut self.summary, |case, results| {
-            self.points.extend(backtest.point(case, results));
+            let (source, error) = match results {
+                [Err(error), _] => (Source::Baseline, error),
+                [_, Err(error)] => (Source::Candidate, error),
+                _ => return self.points.extend(backtest.point(case, results)),
+            };
+            self.errors.entry(source).or_insert_with(|| (case.record.row_version(), error.clone()));
         });
         Ok(())
-    }
-}
-
-impl Grid {
-    /// Adds a batch of rows to `tested`. Also returns the size for the next batch.
-    ///
-    /// # Errors
-    /// Those of [`Backtest::select`]; `unavailable` if a model is not loaded on this node.
-    pub async fn backtest_batch(
-        &self,
-        backtest: Arc<Backtest>,
-        rows: Vec<Record>,
-        mut tested: Tested,
-    ) -> Result<(Tested, BatchSize)> {
-        let (shared, count) = (self.inner.shared.clone(), rows.len());
-        let work = move || {
-            let (added, cost) = measured(|| tested.add(&shared.models, &backtest, rows));
-            added.map(|()| (tested, BatchSize::after(count, cost, BATCH_TIME)))
-        };
-        self.inner.shared.in_background(work).await?
     }
 }

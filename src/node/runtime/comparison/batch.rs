@@ -16,7 +16,7 @@ const MAX_ROWS: u128 = 256;
 
 /// Adaptive batch size: the rows that take about a target time, judging by the batch before. It starts at one.
 #[derive(Clone, Copy, Debug)]
-pub struct BatchSize(usize);
+pub(super) struct BatchSize(usize);
 
 impl Default for BatchSize {
     fn default() -> Self {
@@ -26,7 +26,7 @@ impl Default for BatchSize {
 
 impl BatchSize {
     /// The number of rows: 1 to 256.
-    pub fn rows(self) -> usize {
+    pub(super) fn rows(self) -> usize {
         self.0
     }
 

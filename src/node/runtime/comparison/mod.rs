@@ -4,6 +4,5 @@ mod backtest;
 mod batch;
 mod shadow;
 
-pub use backtest::Tested;
-pub use batch::BatchSize;
+pub(super) use backtest::{Page, Source, TestPage, compile_backtest};
 pub(super) use shadow::Shadows;

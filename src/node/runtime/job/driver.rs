@@ -13,7 +13,7 @@ use tokio::{runtime::Handle, sync::Notify, time::sleep};
 
 use super::host::NodeHost;
 use crate::runtime::Grid;
-use embergrid_base::types::{Error, PartitionId, Result};
+use embergrid_base::types::{Error, JobId, PartitionId, Result};
 use embergrid_core::{
     catalog::{Catalog, Job, JobState},
     job::{Pass, PassEnd},
@@ -42,7 +42,10 @@ pub(in crate::runtime) async fn run(grid: Grid) {
                 |at| catalog.configuration(at).and_then(|held| held.primary_node()) == Some(grid.me());
             let (id, open) =
                 (job.id, Vec::from_iter(grid.partitions().filter(|at| job.is_open(*at) && leads(*at))));
-            if !open.is_empty() && busy.insert(id) {
+            // One backtest at a time bounds the memory of samples.
+            let is_backtest = |id: &JobId| catalog.job(*id).is_ok_and(|job| job.is_backtest());
+            let is_queued = job.is_backtest() && busy.iter().any(is_backtest);
+            if !open.is_empty() && !is_queued && busy.insert(id) {
                 let host = NodeHost { grid: grid.clone(), job: job.clone(), finished: Default::default() };
                 sweeps.push(sweep(Arc::new(host), open).map(move |()| id).boxed());
             }

@@ -5,13 +5,13 @@ use std::sync::Arc;
 use futures_util::FutureExt;
 use parking_lot::Mutex;
 
-use super::remote;
+use super::{backtest, remote};
 use crate::{runtime::Grid, scoring::Batch};
 use embergrid_base::types::{Backoff, Error, Key, MapId, Now, PartitionId, Result};
 use embergrid_core::{
     binding::{Compiled, Scores},
     catalog::{Command, Job, JobPart},
-    job::{EventPage, EventQuery, Host, Pending},
+    job::{EventPage, EventQuery, Host, Pass, Pending},
     partition::{JobWork, MapView, WorkReply},
     store::{Reader, Record},
 };
@@ -88,6 +88,10 @@ impl Host for NodeHost {
             Batch::gather(binding.clone(), model, inputs, |row, error| results.push((row, Err(error))));
         results.extend(shared.run_batch(batch, shared.clock.mono_us()));
         Ok(results)
+    }
+
+    fn backtest<'a>(&'a self, pass: &'a Pass, home: PartitionId) -> Pending<'a, JobPart> {
+        backtest::run(&self.grid, pass, home).boxed()
     }
 
     fn report(&self, mut part: JobPart) {

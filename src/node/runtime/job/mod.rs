@@ -1,5 +1,6 @@
 //! Runs [jobs](embergrid_core::job): every node processes the partitions that it leads.
 
+mod backtest;
 mod driver;
 mod host;
 mod remote;

@@ -1,11 +1,14 @@
-//! The reads of a replay from the primaries of other partitions: events, and the rows of static lookups.
+//! The reads of jobs from the primaries of other partitions: events, the rows of static lookups, and the pages of backtests.
 
 use std::{collections::BTreeMap, time::Duration};
 
 use serde::{Deserialize, Serialize};
 
 use super::unknown_map;
-use crate::runtime::Grid;
+use crate::runtime::{
+    Grid,
+    comparison::{Page, TestPage},
+};
 use embergrid_base::types::{Key, MapId, NodeId, PartitionId, Result};
 use embergrid_core::{
     job::{EventPage, EventQuery},
@@ -46,6 +49,11 @@ impl Call for ReadRows {
 /// Registers the handlers of the calls. They do not keep the node alive.
 pub(in crate::runtime) fn answer(grid: &Grid, net: &Net) {
     let weak = grid.downgrade();
+    net.answer(move |_, test: TestPage| {
+        let grid = weak.upgrade();
+        async move { test.run(&grid?).await }
+    });
+    let weak = grid.downgrade();
     net.answer(move |_, pull: PullEvents| {
         let grid = weak.upgrade();
         async move { pull.run(&grid?).await }
@@ -69,6 +77,16 @@ impl PullEvents {
         let page =
             move || self.query.page(&map, node.read_table(map.map.id, self.partition, TableReader::rows)?);
         grid.inner.shared.in_background(page).await?
+    }
+}
+
+impl TestPage {
+    /// Asks whichever node leads the partition.
+    pub(super) async fn send(self, grid: &Grid) -> Result<Page> {
+        match primary(grid, self.partition)? {
+            node if node == grid.me() => self.run(grid).await,
+            node => grid.call_node(node, &self, CALL_TIMEOUT).await,
+        }
     }
 }
 

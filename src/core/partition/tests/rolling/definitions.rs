@@ -109,8 +109,7 @@ fn a_backfill_fails_if_it_refuses_every_row_or_its_features_are_retired() {
     for (id, done, expected) in [(1, 0, JobState::Failed), (2, 1, JobState::Done)] {
         bench.apply(backfill("sum"));
         let tally = JobTally { done, refused: 5, ..JobTally::default() };
-        let part =
-            |partition| JobPart { partition: PartitionId(partition), tally, refusal: None, failure: None };
+        let part = |partition| JobPart { tally, ..JobPart::new(PartitionId(partition)) };
         for round in 0..2 {
             let finished = (0..bench.catalog.partition_count).map(part).collect();
             bench.apply(Command::JobProgress { job: JobId(id), round, finished, at: Timestamp(0) });

@@ -36,7 +36,7 @@ fn start(recompute: bool) -> Command {
 
 fn report(round: u32, failure: Option<&str>) -> Command {
     let (tally, failure) = (JobTally::default(), failure.map(str::to_owned));
-    let finished = vec![JobPart { partition: PartitionId(0), tally, refusal: None, failure }];
+    let finished = vec![JobPart { partition: PartitionId(0), tally, refusal: None, failure, result: None }];
     Command::JobProgress { job: JobId(1), round, finished, at: Timestamp(0) }
 }
 

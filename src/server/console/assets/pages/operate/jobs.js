@@ -34,8 +34,8 @@ export function Jobs() {
     <//>`;
 }
 
-function task({ binding, update, processor, where, decide_again, include_decided, started_by, reason, refusal }) {
-  const what = binding ? `score by ${binding}` : processor ? `run ${processor}` : update != null ? html`update <code>${update}</code>` : "backfill";
+function task({ binding, backtest, update, processor, where, decide_again, include_decided, started_by, reason, refusal }) {
+  const what = binding ? `${backtest ? "backtest of" : "score by"} ${binding}` : processor ? `run ${processor}` : update != null ? html`update <code>${update}</code>` : "backfill";
   return html`${what}${where && html` where <code>${where}</code>`}${decide_again && ", and decide again"}${include_decided && ", decided rows too"}${[started_by && `started by ${started_by}`, reason, refusal].map((text) => text && html`<div class="muted">${text}</div>`)}`;
 }
 
@@ -44,13 +44,13 @@ function progress({ map, state, done, total, refused, kept_for_decisions: kept, 
   return html`<${Meter} share=${state === "done" ? 1 : done / (total || 1)} />${count(done)} of ${count(total)}${refused > 0 && `, ${count(refused)} refused`}${kept > 0 && `, ${count(kept)} not rescored because they have a decision`}${uncounted > 0 && `, ${count(uncounted)} with a change that rolling features ignore`}`;
 }
 
-function actions({ job, map, state }) {
+function actions({ job, map, state, backtest }) {
   const action = (verb, label, text, tone) => html`
-    <${Action} small grant="admin:${map}" label=${label} tone=${tone} title="${label.split(" ")[0]} job ${job}?" text=${text}
+    <${Action} small grant=${backtest ? [] : `admin:${map}`} label=${label} tone=${tone} title="${label.split(" ")[0]} job ${job}?" text=${text}
       command=${() => cli(`job ${verb}`, [job])} run=${async () => void (await post(path`jobs/${job}/${verb}`))} />`;
   return [
-    state === "running" && action("pause", "Pause", "It keeps its position."),
-    state === "paused" && action("resume", "Resume", "It continues from its position."),
+    state === "running" && action("pause", "Pause", backtest ? "It will start over." : "It keeps its position."),
+    state === "paused" && action("resume", "Resume", backtest ? "It starts over." : "It continues from its position."),
     ["running", "paused"].includes(state) && action("cancel", "Cancel job", "It cannot be resumed. The rows that it has changed stay changed, and the others stay as they are.", "danger"),
   ];
 }
