@@ -229,7 +229,7 @@ impl Record {
     }
 
     /// The packed bytes.
-    pub(crate) fn bytes(&self) -> &[u8] {
+    pub fn bytes(&self) -> &[u8] {
         &self.0
     }
 
