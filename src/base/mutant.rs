@@ -366,6 +366,12 @@ mutants! {
     ReplayEndsAfterOnePass,
     /// Rule 67: a replay that is no recompute fills in missed windows.
     ReplayFillsMissed,
+    /// Rule 91: the journal of a rebuild lacks the events from other partitions.
+    RebuildMissesDeliveries,
+    /// Rule 91: a rebuild folds a journalled event although it has read it from its row.
+    RebuildCountsTwice,
+    /// Rule 91: a rebuild does not wait for the delivery of the events that it has read.
+    RebuildOvertakesDeliveries,
 
     // Sources and sinks.
     /// Rule 70: a record is applied although it is at or below the watermark.

@@ -84,6 +84,8 @@ pub struct Job {
     /// Rises when its partitions start over: for its next stage, to replay rows that were loaded meanwhile, or to repeat updates
     /// that a partition has lost.
     pub round: u32,
+    /// The sum of the generations of all partitions when a rebuild last started over.
+    pub(super) generations: u32,
     /// The partitions that are finished in this round. Cleared when the job ends.
     pub(super) finished: BTreeSet<PartitionId>,
     /// Its running time up to the last pause, in milliseconds.
@@ -123,6 +125,15 @@ pub enum JobTask {
         /// The partition whose primary adds up the results of all.
         home: PartitionId,
     },
+    /// Live window states, from the rows (protocol rule 91).
+    Rebuild {
+        /// The names of their entities, such as `merchant`.
+        entities: Vec<String>,
+        /// The window states.
+        scope: crate::RebuildScope,
+        /// Whether it goes on although rows have expired within a window.
+        force: bool,
+    },
     /// An update of each row, exactly once (protocol rule 83).
     Update {
         /// The update.
@@ -152,6 +163,10 @@ pub enum JobStage {
     Backtest,
     /// Each partition updates its rows.
     Update,
+    /// Each node rebuilds the window states of sections from the events of all partitions.
+    RebuildContext,
+    /// Each partition rebuilds the window states of the map's own entity.
+    RebuildRolling,
     /// Each partition brings the live window states up to the added features.
     Seed,
     /// Each node computes the context of its rows from the events of all partitions.
@@ -161,7 +176,7 @@ pub enum JobStage {
 impl JobStage {
     /// Whether one pass takes all partitions of a node, because it reads those of the other nodes.
     pub fn spans_node(self) -> bool {
-        self == JobStage::Replay
+        matches!(self, JobStage::Replay | JobStage::RebuildContext)
     }
 
     /// The name in messages and in JSON.
@@ -170,6 +185,8 @@ impl JobStage {
             JobStage::Score => "score",
             JobStage::Update => "update",
             JobStage::Backtest => "backtest",
+            JobStage::RebuildContext => "context",
+            JobStage::RebuildRolling => "rolling",
             JobStage::Seed => "seed",
             JobStage::Replay => "replay",
         }
@@ -242,7 +259,7 @@ impl JobTask {
                 (has_condition || includes_decided).then_some(Action::Read(map))
             }
             JobTask::Backfill { recompute, .. } => recompute.then_some(Action::Read(map)),
-            JobTask::Update { .. } => Some(Action::Update(map)),
+            JobTask::Update { .. } | JobTask::Rebuild { .. } => Some(Action::Update(map)),
         };
         std::iter::once(Action::Define(map)).chain(on_rows)
     }
@@ -262,6 +279,11 @@ impl Job {
     /// Whether it is a backtest.
     pub fn is_backtest(&self) -> bool {
         self.stage == JobStage::Backtest
+    }
+
+    /// Whether it is a rebuild.
+    pub fn is_rebuild(&self) -> bool {
+        matches!(self.task, JobTask::Rebuild { .. })
     }
 
     /// Whether it is an update.

@@ -34,6 +34,7 @@ mod output;
 mod processor;
 mod purge;
 mod quantity;
+mod rebuild_scope;
 mod recovery;
 #[cfg(test)]
 mod reference;
@@ -78,6 +79,7 @@ pub use output::{OutputRole, OutputSignature};
 pub use processor::{Invocation, ProcessorVersion, Processors};
 pub use purge::Purge;
 pub use quantity::{Location, Quantity};
+pub use rebuild_scope::RebuildScope;
 pub use recovery::{Divergence, FormerHolder, GenerationStart, Keep, Offer};
 pub use resource::{
     ChangeSet, Definition, KindInfo, MAX_APPLIED_RESOURCES, Need, ResourceKind, kind_named, kinds,

@@ -40,6 +40,8 @@ pub struct Map {
     pub rolling: Option<Rolling>,
     /// Its labels, context and computed columns.
     pub enrichment: Enrichment,
+    /// Whether a rebuild may have moved the events of rows to the entities that they had by then.
+    pub was_rebuilt: bool,
     /// When its rows expire.
     pub expiry: Expiry,
     /// Whether an earlier definition had a `ttl` or a `max_idle`.

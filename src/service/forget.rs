@@ -57,23 +57,8 @@ impl Service {
         value: &str,
     ) -> Result<u64> {
         caller.check("Grid/Forget", Action::Update(&map.map.name))?;
-        let (own, mut kinds) = window_states_by_entity(map)?;
-        let name = name.unwrap_or(own);
-        let Some(ids) = kinds.remove(name) else {
-            let names: Vec<_> = kinds.into_keys().collect();
-            let message =
-                format!("the map `{}` has no windows of the entity `{}`", map.map.name, shown_name(name));
-            return Err(Error::invalid(message).hint(format!("its entities are `{}`", names.join("`, `"))));
-        };
-        if let Some(schema) = map.map.schema().filter(|_| name == own) {
-            require_affinity(schema, &Key::of_entity(value.as_bytes())?)?;
-        }
-        let sections = map.enricher.iter().flat_map(|enricher| &enricher.sections);
-        let mut windows = sections.filter(|section| section.name == name && section.windows().is_some());
-        if let Some(kind) = windows.find_map(|section| section.key_kind()) {
-            check_entity(name, kind, value.as_bytes())?;
-        }
-        let key = Key::new(KeyRef::Bytes(value.as_bytes()), None)?;
+        let name = name.unwrap_or(window_states_by_entity(map)?.0);
+        let (ids, key) = (window_states_of(map, name)?, entity_key(map, name, value)?);
         let partition = self.grid.partition_of(&key);
         forget(&self.grid, map.map.id, Entities::One(ids, key), [partition]).await
     }
@@ -91,8 +76,33 @@ impl Service {
     }
 }
 
+/// The window states of the entity with this name.
+pub(crate) fn window_states_of(map: &MapView, name: &str) -> Result<WindowStateIds> {
+    let mut kinds = window_states_by_entity(map)?.1;
+    kinds.remove(name).ok_or_else(|| {
+        let names: Vec<_> = kinds.into_keys().collect();
+        let message =
+            format!("the map `{}` has no windows of the entity `{}`", map.map.name, shown_name(name));
+        Error::invalid(message).hint(format!("its entities are `{}`", names.join("`, `")))
+    })
+}
+
+/// The key of the window states of one value of an entity, which must have its type.
+pub(crate) fn entity_key(map: &MapView, name: &str, value: &str) -> Result<Key> {
+    let own = window_states_by_entity(map)?.0;
+    if let Some(schema) = map.map.schema().filter(|_| name == own) {
+        require_affinity(schema, &Key::of_entity(value.as_bytes())?)?;
+    }
+    let sections = map.enricher.iter().flat_map(|enricher| &enricher.sections);
+    let mut windows = sections.filter(|section| section.name == name && section.windows().is_some());
+    if let Some(kind) = windows.find_map(|section| section.key_kind()) {
+        check_entity(name, kind, value.as_bytes())?;
+    }
+    Ok(Key::new(KeyRef::Bytes(value.as_bytes()), None)?)
+}
+
 /// The name of a map's own entity, and its window states by the name of their entity. Retired sections count: they may still have some.
-fn window_states_by_entity(view: &MapView) -> Result<(&str, BTreeMap<&str, WindowStateIds>)> {
+pub(crate) fn window_states_by_entity(view: &MapView) -> Result<(&str, BTreeMap<&str, WindowStateIds>)> {
     let map = &view.map;
     let schema = map.schema().filter(|_| map.rolling.is_some());
     let Some(own) = schema.and_then(|schema| schema.columns().get(schema.affinity()?)) else {

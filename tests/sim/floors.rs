@@ -75,7 +75,7 @@ pub(crate) const ROLLOUTS: [(&str, u64); 4] =
 pub(crate) const PROCESSORS: [(&str, u64); 2] = [("updated_rows", 10_000), ("updates_cut", 1_000)];
 
 /// The same in a map with context.
-const CONTEXT: [(&str, u64); 18] = [
+const CONTEXT: [(&str, u64); 21] = [
     ("promotions", 250),
     ("handed_over", 400),
     ("fills", 1_000),
@@ -89,6 +89,9 @@ const CONTEXT: [(&str, u64); 18] = [
     ("promised", 1_500_000),
     ("promised_added", 300_000),
     ("reversals", 2_000),
+    ("replayed_events", 500_000),
+    ("recomputed", 5_000),
+    ("rebuilt_states", 2_000),
     ("seeded", 25_000),
     ("early_replies", 6_000),
     ("events_after_reset", 2_000),

@@ -36,6 +36,22 @@ pub struct StartBackfill {
     pub expected: Option<MapIdentity>,
 }
 
+/// Starts a job that rebuilds live window states from the stored rows, while writes go on. No row changes.
+#[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct StartRebuild {
+    /// The map's name.
+    pub map: String,
+    /// An `entity` in the schema, such as `merchant`. By default all, or the affinity column if there are `values`.
+    pub entity: Option<String>,
+    /// Up to 1,000 values of that entity; all by default.
+    #[serde(default)]
+    pub values: Vec<String>,
+    /// Rebuilds although rows may have expired within a window. Their events are then lost.
+    #[serde(default)]
+    pub force: bool,
+}
+
 /// Starts a job that runs a SQL update or a processor on each stored row, exactly once.
 ///
 /// It takes either `update` or `processor`, and either `where` or `all`.

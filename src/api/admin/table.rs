@@ -72,6 +72,7 @@ calls! {
 
     StartScoring(map)          -> Job,                Once,       Map(&[Admin]),              202 POST "/v1/maps/{map}/jobs/score";
     StartBackfill(map)         -> Job,                Idempotent, Map(&[Admin]),              202 POST "/v1/maps/{map}/jobs/backfill";
+    StartRebuild(map)          -> Job,                Once,       Map(&[Admin, Update]),      202 POST "/v1/maps/{map}/jobs/rebuild";
     StartUpdate(map)           -> Job,                Once,       Map(&[Admin, Update]),      202 POST "/v1/maps/{map}/jobs/update";
     ListJobs()                 -> JobList,            Read,       Any,                        200 GET "/v1/jobs";
     GetJob(job)                -> Job,                Read,       Job(&[Admin]),              200 GET "/v1/jobs/{job}";

@@ -38,6 +38,12 @@ pub struct Job {
     /// Whether a backfill replaces the windows of all rows; absent if not.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub recompute: bool,
+    /// The entities whose live windows a rebuild replaces, such as `merchant`; absent for other jobs.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub rebuilds: Vec<String>,
+    /// The number of values that a rebuild is limited to; absent if it takes all.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub values: Option<usize>,
     /// The SQL update of an update job, which is empty without the grant `read`; absent for other jobs.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub update: Option<String>,

@@ -11,7 +11,7 @@ use crate::{
     Catalog, Job, JobStage, JobState, JobTally, JobTask, MAX_BACKTEST_BYTES, MAX_CONDITION_BYTES, MAX_JOBS,
     MAX_RUNNING_JOBS, Map, NewJob, RowUpdate,
 };
-use embergrid_base::types::{BindingId, Error, JobId, Result, unversioned};
+use embergrid_base::types::{BindingId, Error, JobId, MapId, Result, unversioned};
 use embergrid_definitions::expr::is_same_sql;
 
 pub(crate) fn start(catalog: &mut Catalog, mut new: NewJob) -> Change {
@@ -32,6 +32,7 @@ pub(crate) fn start(catalog: &mut Catalog, mut new: NewJob) -> Change {
                 .hint("add the file with `embergrid binding shadow`, and test that candidate"))
         }
         JobTask::Backtest { .. } => add(catalog, new, &[JobStage::Backtest], None),
+        JobTask::Rebuild { scope, .. } => start_rebuild(catalog, &map, &scope.ids.clone(), new),
         JobTask::Update { update, .. } => {
             check_update(catalog, &map, update, condition)?;
             add(catalog, new, &[JobStage::Update], None)
@@ -70,6 +71,7 @@ fn add(catalog: &mut Catalog, new: NewJob, stages: &[JobStage], binding: Option<
         refusal: None,
         result: None,
         round: if stages == [JobStage::Update] { jobs::round_of_updates(catalog) } else { 0 },
+        generations: jobs::round_of_updates(catalog),
         finished: BTreeSet::new(),
         ran_ms: 0,
         since: Some(new.at),
@@ -186,6 +188,29 @@ fn start_backfill(catalog: &mut Catalog, map: &Map, asked: &[String], confirms: 
     let earlier = earlier.map(|job| job.id);
     jobs::fail(catalog, |job| Some(job.id) == earlier, "a later backfill has taken over");
     Ok(started)
+}
+
+/// A map has one rebuild at a time: an earlier one could swap in what it has read before a correction.
+fn start_rebuild(catalog: &mut Catalog, map: &Map, ids: &[MapId], new: NewJob) -> Change {
+    if ids.is_empty() || ids.iter().any(|id| id.owner() != map.id) {
+        return Err(Error::conflict(format!("the map `{}` has changed during the request", map.name))
+            .hint("try again"));
+    }
+    if let Some(twin) = active(catalog).find(|job| job.map == map.id && job.is_rebuild()) {
+        return Err(conflict(
+            twin,
+            format!("rebuilds windows of `{}` already: it is {}", map.name, twin.state),
+        ));
+    }
+    let context = ids.iter().any(|id| *id != map.id).then_some(JobStage::RebuildContext);
+    let stages =
+        Vec::from_iter(context.into_iter().chain(ids.contains(&map.id).then_some(JobStage::RebuildRolling)));
+    let (response, _) = add(catalog, new, &stages, None)?;
+    let is_first = context.is_some() && !map.was_rebuilt;
+    if is_first {
+        catalog.stored.maps.insert(map.id, Arc::new(Map { was_rebuilt: true, ..map.clone() }));
+    }
+    Ok((response, is_first))
 }
 
 fn check_recompute(map: &Map) -> Result<()> {

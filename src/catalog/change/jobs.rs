@@ -10,6 +10,11 @@ use embergrid_base::types::{Error, JobId, MapId, Result, SchemaId, Timestamp};
 /// updated. Their positions were lost with them, so no row is updated twice (protocol rule 83).
 pub(super) fn follow_generations(catalog: &mut Catalog) {
     let round = round_of_updates(catalog);
+    // A rebuild may have read rows that are gone, or have lost its window states (protocol rule 91).
+    for job in jobs_mut(catalog, |job| job.is_rebuild() && job.generations != round) {
+        next_round(job);
+        (job.stage, job.generations) = (job.stages[0], round);
+    }
     for job in jobs_mut(catalog, |job| job.is_update() && job.round != round) {
         next_round(job);
         job.round = round;
@@ -85,6 +90,7 @@ fn set_state(catalog: &mut Catalog, id: JobId, state: JobState, at: Timestamp) -
         return Err(Error::conflict(format!("job {id} is {}", job.state)).hint(match job.task {
             JobTask::Score { .. } => "start another: `embergrid job score MAP --binding NAME`",
             JobTask::Backtest { .. } => "start another: `embergrid binding backtest NAME`",
+            JobTask::Rebuild { .. } => "start another: `embergrid job rebuild MAP`",
             JobTask::Backfill { .. } => "start another: `embergrid job backfill MAP`",
             JobTask::Update { .. } => {
                 "another job would update the finished rows again, unless its condition excludes them"

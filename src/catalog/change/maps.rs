@@ -68,6 +68,7 @@ fn add(catalog: &mut Catalog, file: &MapFile) -> Result<()> {
         rolling: file.rolling.clone(),
         enrichment: file.enrichment.clone(),
         expiry: file.expiry,
+        was_rebuilt: false,
         had_expiry: false,
     };
     map.enrichment.ready = map.level();

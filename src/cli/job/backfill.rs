@@ -18,7 +18,7 @@ pub(super) struct Backfill {
     /// The map's name.
     map: String,
     /// Also replace the windows of all rows, served ones included, with those of a replay in time order. Lookups, scores and
-    /// live window states stay.
+    /// live window states stay: `job rebuild` replaces the latter.
     #[arg(long)]
     recompute: bool,
     /// Do not ask for confirmation before replacing served windows.

@@ -14,6 +14,7 @@ mod cancel;
 mod list;
 mod pause;
 mod progress;
+mod rebuild;
 mod resume;
 mod score;
 mod show;
@@ -33,6 +34,7 @@ pub(super) struct Job {
 enum Command {
     Score(score::Score),
     Backfill(backfill::Backfill),
+    Rebuild(rebuild::Rebuild),
     Update(update::Update),
     List(list::List),
     Show(show::Show),
@@ -47,6 +49,7 @@ impl Job {
         match self.command {
             Command::Score(command) => command.run(env).await,
             Command::Backfill(command) => command.run(env).await,
+            Command::Rebuild(command) => command.run(env).await,
             Command::Update(command) => command.run(env).await,
             Command::List(command) => command.run(env).await,
             Command::Show(command) => command.run(env).await,
@@ -72,6 +75,10 @@ pub(super) fn text(job: &report::Job) -> String {
         let with: String = texts.map(|text| format!(" with {text}")).collect();
         let again = if job.decide_again { ", and decides again" } else { "" };
         (format!("updates {}{with}{condition}{again}", job.map), "done")
+    } else if !job.rebuilds.is_empty() {
+        let values =
+            job.values.map(|values| format!(" ({} named)", count(values as u64))).unwrap_or_default();
+        (format!("rebuilds the live windows of {} by {}{values}", job.map, job.rebuilds.join(", ")), "read")
     } else if job.recompute {
         (format!("recomputes the windows of {}", job.map), "done")
     } else if job.features.is_empty() {

@@ -39,6 +39,7 @@ fn map() -> Map {
         rolling: None,
         enrichment: Default::default(),
         expiry: Default::default(),
+        was_rebuilt: false,
         had_expiry: false,
     }
 }

@@ -8,7 +8,7 @@ use super::{EventPage, EventQuery};
 use crate::{
     binding::{Compiled, Scores},
     catalog::JobPart,
-    partition::{JobWork, MapView, WorkReply},
+    partition::{Barrier, JobWork, MapView, WorkReply},
     store::{Reader, Record},
 };
 
@@ -25,6 +25,9 @@ pub trait Host: Send + Sync {
     fn reader(&self, partition: PartitionId) -> Result<Reader>;
     /// Hands work to such a partition at once, before the result is polled.
     fn submit(&self, partition: PartitionId, map: Arc<MapView>, work: JobWork) -> Pending<'_, WorkReply>;
+    /// Waits for a barrier of a partition, at whichever node leads it.
+    fn barrier(&self, partition: PartitionId, map: MapId, barrier: Barrier) -> Pending<'_, WorkReply>;
+
     /// One page of a partition's events, from whichever node leads it.
     fn pull_events(&self, partition: PartitionId, query: EventQuery) -> Pending<'_, EventPage>;
     /// The rows under these keys, in their order, from whichever nodes have them.

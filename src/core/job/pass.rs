@@ -7,7 +7,7 @@ use embergrid_base::{
     types::{Backoff, Class, Error, MapId, PartitionId, Result, RowVersion, Timestamp},
 };
 
-use super::{Host, replay::replay, score::score, seed::seed, update::update};
+use super::{Host, rebuild::rebuild, replay::replay, score::score, seed::seed, update::update};
 use crate::{
     catalog::{Job, JobPart, JobStage},
     partition::{Amendment, Barrier, JobWork, MapView, Rebase, View, WorkReply},
@@ -64,6 +64,7 @@ impl Pass {
             JobStage::Score => score(&target()?).await?,
             JobStage::Backtest => self.host.backtest(self, partitions[0]).await?,
             JobStage::Update => update(&target()?).await?,
+            JobStage::RebuildContext | JobStage::RebuildRolling => return rebuild(self, partitions).await,
             JobStage::Seed => seed(&target()?).await?,
             JobStage::Replay => return replay(self, partitions).await,
         };

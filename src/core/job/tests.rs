@@ -15,7 +15,7 @@ use crate::{
     binding::{Compiled, Score, ScoreValue, Scores},
     catalog::{Command, JobPart, JobStage, JobTask, NewJob, RowUpdate},
     partition::{
-        Input, JobWork, MapView, View, WorkReply,
+        Barrier, Input, JobWork, MapView, View, WorkReply,
         tests::bench::{Bench, card},
     },
     store::{Reader, Record},
@@ -92,6 +92,10 @@ impl Host for Recorder {
             log.awaited.push(log.submitted.len());
             log.errors.pop().map_or(Ok(reply), Err)
         })
+    }
+
+    fn barrier(&self, partition: PartitionId, map: MapId, barrier: Barrier) -> Pending<'_, WorkReply> {
+        self.submit(partition, self.view.maps[&map].clone(), JobWork::Barrier(barrier))
     }
 
     fn pull_events(&self, _: PartitionId, query: EventQuery) -> Pending<'_, EventPage> {

@@ -80,6 +80,7 @@ pub use upkeep::eviction::{Evicted, Eviction};
 pub use view::{Cutover, MapView, View, drift::NewLabel, redaction::redact_error};
 pub use write::invocation::{ProcessorOutput, ProcessorTask, RowEdit};
 
+pub(crate) use jobs::journal::journalled;
 pub(crate) use replica::{
     packed::Packer,
     window_states::{created, entity_of},

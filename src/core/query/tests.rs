@@ -37,6 +37,7 @@ fn map(key: &str) -> Map {
         rolling: None,
         enrichment: file.enrichment,
         expiry: file.expiry,
+        was_rebuilt: false,
         had_expiry: false,
     }
 }

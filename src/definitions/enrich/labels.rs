@@ -137,7 +137,7 @@ impl Rewrite<'_> {
 
     fn other_time(&self, column: usize) -> Error {
         Error::invalid(format!("`{}` already has another time, which never changes", self.name(column)))
-            .hint("to take the label back, set it to false; to correct the times of labels, load the rows into a new map")
+            .hint("to take the label back, set it to false; to correct the times of labels, remove their rows, load them again, and run `embergrid job rebuild`")
     }
 
     fn check_stated(&self, column: usize, time: Timestamp) -> Result<()> {

@@ -71,6 +71,13 @@ impl<'a> Event<'a> {
         self.0.get(KIND + 1 + label_bytes..).unwrap_or_default()
     }
 
+    /// Whether two events of one row stand for the same change of it, in at least one series.
+    pub fn overlaps(self, other: Event<'_>, series: usize) -> bool {
+        let change = |event: Event<'_>| event.label().map(|label| (label.from, label.until));
+        let mut samples = self.samples().zip(other.samples()).take(series);
+        change(self) == change(other) && samples.any(|(one, other)| one.is_some() && other.is_some())
+    }
+
     /// The sample of each series, without end: a series that was added after the event skips it.
     pub(super) fn samples(self) -> impl Iterator<Item = Option<&'a [u8]>> {
         let mut rest = self.packed_samples();

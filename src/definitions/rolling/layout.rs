@@ -56,8 +56,12 @@ impl Layout {
 
     /// For how many milliseconds a window state is kept after its last change: until no event on time can read anything of it.
     pub fn retention_ms(&self) -> i64 {
-        let longest = self.series.iter().filter_map(|series| series.windows_ms.last().copied()).max();
-        longest.map_or(0, |longest| longest.saturating_add(self.lateness_ms)).saturating_add(MAX_AHEAD_MS)
+        self.reach_ms().saturating_add(MAX_AHEAD_MS)
+    }
+
+    /// The longest window plus the lateness, in milliseconds; 0 without features.
+    pub fn reach_ms(&self) -> i64 {
+        self.series.iter().map(|series| series.reach_ms(self.lateness_ms)).max().unwrap_or(0)
     }
 }
 

@@ -213,6 +213,9 @@ fn task(task: JobTask, may_read: bool) -> Job {
         JobTask::Score { binding, includes_decided } => {
             Job { binding, include_decided: includes_decided, ..Job::default() }
         }
+        JobTask::Rebuild { entities, scope, .. } => {
+            Job { rebuilds: entities, values: scope.entities(), ..Job::default() }
+        }
         JobTask::Backfill { features, recompute } => Job { features, recompute, ..Job::default() },
         JobTask::Backtest { binding, .. } => Job { binding, backtest: true, ..Job::default() },
         JobTask::Update { update, decides_again } => {

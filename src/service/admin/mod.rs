@@ -6,6 +6,7 @@ mod describe;
 mod jobs;
 mod models;
 mod processors;
+mod rebuild;
 mod resources;
 mod rollouts;
 mod security;

@@ -63,6 +63,7 @@ fn samples() -> Vec<(&'static str, Value, &'static str)> {
         ("StartScoring", json!({ "map": MAP, "binding": "nobody", "include_decided": true }), "binder"),
         ("StartBackfill", json!({ "map": MAP }), "definer"),
         ("StartBackfill", json!({ "map": MAP, "recompute": true }), "binder"),
+        ("StartRebuild", json!({ "map": MAP }), ""),
         ("StartUpdate", json!({ "map": MAP }), ""),
         ("ListJobs", none(), "users"),
         ("GetJob", job(), "definer"),

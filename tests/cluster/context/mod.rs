@@ -5,6 +5,7 @@ mod backfill;
 mod bursts;
 mod interfaces;
 mod lost;
+mod rebuild;
 
 use std::{collections::BTreeMap, ops::Range, time::Duration};
 

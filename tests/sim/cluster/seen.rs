@@ -125,6 +125,8 @@ pub(crate) struct Seen {
     pub(crate) replayed_events: u64,
     /// Served rows that a recompute has changed.
     pub(crate) recomputed: u64,
+    /// Window states that a rebuild has swapped.
+    pub(crate) rebuilt_states: u64,
     /// Replies that may not have waited for their delivery.
     pub(crate) early_replies: u64,
     /// Events of partitions in a later generation than their first.
@@ -270,6 +272,7 @@ impl Seen {
             ("seeded", &mut self.seeded),
             ("replayed_events", &mut self.replayed_events),
             ("recomputed", &mut self.recomputed),
+            ("rebuilt_states", &mut self.rebuilt_states),
             ("early_replies", &mut self.early_replies),
             ("events_after_reset", &mut self.events_after_reset),
             ("refused_when_full", &mut self.refused_when_full),

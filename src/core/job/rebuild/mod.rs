@@ -1,4 +1,51 @@
-//! Rebuilds live window states from rows, while writes go on (protocol rule 36).
+//! Rebuilds live window states from rows, while writes go on (protocol rules 36 and 91).
 
+mod context;
 pub(super) mod rolling;
 mod swap;
+
+use embergrid_base::types::{Class, Error, PartitionId, Result, RowVersion};
+
+use super::Pass;
+use crate::{
+    catalog::{JobPart, JobStage, JobTask},
+    partition::{Barrier, Rebuild, WorkReply},
+};
+
+/// Runs either stage of a rebuild.
+pub(super) async fn rebuild(pass: &Pass, open: &[PartitionId]) -> Result<()> {
+    let JobTask::Rebuild { scope, .. } = &pass.job.task else {
+        return Err(Error::internal("the job is no rebuild"));
+    };
+    let (mut scope, is_rolling) = (scope.clone(), pass.job.stage == JobStage::RebuildRolling);
+    scope.ids.retain(|id| (*id == pass.job.map) == is_rolling);
+    let rebuild = Rebuild { scope, is_backfill: false, max_bytes: pass.budget };
+    let result = match is_rolling {
+        true => rolling::rebuild(&pass.target(open[0])?, rebuild).await,
+        false => context::rebuild(pass, open, rebuild).await,
+    };
+    match result {
+        Err(expired) if expired.class == Class::Invalid => {
+            pass.host.report(JobPart { failure: Some(expired.to_string()), ..JobPart::new(open[0]) });
+            Ok(())
+        }
+        result => result,
+    }
+}
+
+/// Fails as `invalid` if the rows that were read from a partition may lack events, unless the job is forced.
+async fn check_unexpired(pass: &Pass, source: PartitionId) -> Result<()> {
+    if let JobTask::Rebuild { scope, force: false, .. } = &pass.job.task {
+        for id in &scope.ids {
+            barrier(pass, source, Barrier::Unexpired(*id)).await?;
+        }
+    }
+    Ok(())
+}
+
+async fn barrier(pass: &Pass, source: PartitionId, barrier: Barrier) -> Result<RowVersion> {
+    match pass.retry(|| pass.host.barrier(source, pass.job.map, barrier)).await? {
+        WorkReply::Reached(version) => Ok(version),
+        other => Err(other.unexpected()),
+    }
+}

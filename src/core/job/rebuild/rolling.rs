@@ -7,9 +7,9 @@ use embergrid_base::{
     types::{Key, Result, Timestamp},
 };
 
-use super::swap::fold_and_swap;
+use super::{check_unexpired, swap::fold_and_swap};
 use crate::{
-    catalog::JobPart,
+    catalog::{JobPart, RebuildScope},
     expr::{Source, StepBudget},
     job::{
         pace::Turn,
@@ -26,7 +26,8 @@ use crate::{
 
 /// Rebuilds the series that were added to the rolling features, and makes them ready. `added` names the columns of the job.
 pub(in crate::job) async fn backfill(target: &Target<'_>, added: &[String]) -> Result<JobPart> {
-    let rebuild = Arc::new(Rebuild { ids: vec![target.map.map.id], max_bytes: target.pass.budget });
+    let scope = RebuildScope::new(vec![target.map.map.id], &[]);
+    let rebuild = Arc::new(Rebuild { scope, is_backfill: true, max_bytes: target.pass.budget });
     let Some(rows) = Rows::read(target, &rebuild).await? else { return Ok(JobPart::new(target.partition)) };
     let (part, failures) = rows.swap().await?;
     target.submit(JobWork::Activate).await?;
@@ -36,6 +37,17 @@ pub(in crate::job) async fn backfill(target: &Target<'_>, added: &[String]) -> R
         target.pass.host.count_window_errors(feature, count);
     }
     Ok(part)
+}
+
+/// Rebuilds all series, and reports the partition.
+pub(super) async fn rebuild(target: &Target<'_>, rebuild: Rebuild) -> Result<()> {
+    let (rebuild, mut part) = (Arc::new(rebuild), JobPart::new(target.partition));
+    if let Some(rows) = Rows::read(target, &rebuild).await? {
+        check_unexpired(target.pass, target.partition).await?;
+        part = rows.swap().await?.0;
+    }
+    target.pass.host.report(part);
+    Ok(())
 }
 
 /// The number of rows on which the `where` of a feature has failed, by its column.
@@ -61,6 +73,7 @@ impl<'a> Rows<'a> {
         };
         let (mut rows, mut states) = (target.rows()?, target.records(target.map.map.id.window_states())?);
         rows.retain(|row| created(plan, row) <= opened.0 as i64);
+        states.retain(|state| rebuild.scope.contains(target.map.map.id, state.key()));
         states.sort_unstable_by(|one, other| one.key().cmp(other.key()));
         Ok(Some(Rows { target, rebuild, plan, rows, states, now: target.pass.time().await? }))
     }
@@ -69,6 +82,11 @@ impl<'a> Rows<'a> {
         let (mut streams, mut turn) = (Streams::new(0, self.target.pass.budget), Turn::default());
         loop {
             let (mut part, mut failures) = (JobPart::new(self.target.partition), Failures::new());
+            // A window state goes if no row has an event for it.
+            for state in if self.rebuild.is_backfill { &[] } else { &self.states[..] } {
+                streams.keep(&stream_name(None, state.key()));
+                turn.spend(0).await;
+            }
             for row in &self.rows {
                 let steps = StepBudget::for_row();
                 part.count(row.key(), self.add_event(row, &steps, &mut streams, &mut failures));
@@ -91,6 +109,9 @@ impl<'a> Rows<'a> {
         let (key, row) =
             (Key::from_packed(record.key())?, RowRef::trusted(&self.plan.schema, record.value())?);
         let entity = entity_of(&key)?;
+        if !self.rebuild.scope.contains(self.target.map.map.id, entity.packed()) {
+            return Ok(());
+        }
         let stream = &stream_name(None, entity.packed());
         streams.keep(stream);
         let (time, source) = (event_time(self.plan, row, self.now)?, Source::row(row, key.payload(), steps));

@@ -1,8 +1,8 @@
 //! Folds streams into window states, and catches up with the journal until the primary has swapped them.
 
-use std::sync::Arc;
+use std::{collections::HashMap, sync::Arc};
 
-use embergrid_base::types::Result;
+use embergrid_base::{mutant::Mutant, types::Result};
 
 use crate::{
     job::{
@@ -10,8 +10,8 @@ use crate::{
         pass::Target,
         replay::streams::Stream,
     },
-    partition::{JobWork, Rebuild, RebuiltState, WorkReply},
-    rolling::{Event, Events, Layout, WindowState},
+    partition::{JobWork, Rebuild, RebuiltState, RowId, WorkReply, journalled},
+    rolling::{Event, Layout, WindowState},
     store::Record,
 };
 
@@ -23,6 +23,8 @@ const ALLOWANCE: usize = 2 << 10;
 struct Folded<'a> {
     rebuilt: RebuiltState,
     layout: &'a Layout,
+    /// The events of the rows, until they are compared with the journal.
+    pulled: Option<Stream>,
 }
 
 pub(super) async fn fold_and_swap(
@@ -38,7 +40,11 @@ pub(super) async fn fold_and_swap(
         let events = stream.events().map(|(_, event)| event).collect();
         let state = fold(&plan.layout, &Record::of(&stream.entity, &[]), events, &mut turn).await;
         bytes += state.size();
-        batch.push(Folded { rebuilt: RebuiltState { id, state, offset: 0 }, layout: &plan.layout });
+        batch.push(Folded {
+            rebuilt: RebuiltState { id, state, offset: 0 },
+            layout: &plan.layout,
+            pulled: Some(stream),
+        });
         if batch.len() >= target.pass.batch_rows || bytes >= BATCH_BYTES {
             swap(target, rebuild, std::mem::take(&mut batch)).await?;
             bytes = 0;
@@ -48,21 +54,43 @@ pub(super) async fn fold_and_swap(
 }
 
 async fn swap(target: &Target<'_>, rebuild: &Arc<Rebuild>, mut batch: Vec<Folded<'_>>) -> Result<()> {
+    // The primary folds nothing at first, because only the job can tell which events it has.
     let (mut allowance, mut turn) = (0, Turn::default());
     while !batch.is_empty() {
         let states = batch.iter().map(|folded| folded.rebuilt.clone()).collect();
         let reply = target.submit(JobWork::Swap { rebuild: rebuild.clone(), states, allowance }).await?;
         let WorkReply::Behind(behind) = reply else { return Err(reply.unexpected()) };
-        for (mut folded, journalled) in std::mem::take(&mut batch).into_iter().zip(behind) {
-            let Some(journalled) = journalled else { continue };
-            let events = Events(&journalled).collect();
+        for (mut folded, packed) in std::mem::take(&mut batch).into_iter().zip(behind) {
+            let Some(packed) = packed else { continue };
+            let events = unseen(&packed, folded.pulled.take().as_ref(), folded.layout);
             folded.rebuilt.state = fold(folded.layout, &folded.rebuilt.state, events, &mut turn).await;
-            folded.rebuilt.offset += journalled.len();
+            folded.rebuilt.offset += packed.len();
             batch.push(folded);
         }
         allowance = ALLOWANCE.max(2 * allowance);
     }
     Ok(())
+}
+
+/// The journalled events that were not read from their rows. A row was read at one moment, so all of its events after the first such
+/// one are new too.
+fn unseen<'a>(packed: &'a [u8], pulled: Option<&Stream>, layout: &Layout) -> Vec<Event<'a>> {
+    let mut seen: HashMap<_, _> =
+        journalled(packed).filter_map(|(row, _)| Some((row?, Vec::new()))).collect();
+    for (key, event) in
+        pulled.filter(|_| !Mutant::RebuildCountsTwice.is_on()).into_iter().flat_map(Stream::events)
+    {
+        seen.entry(RowId::of(key)).and_modify(|events| events.push(event));
+    }
+    let mut unseen = Vec::new();
+    for (row, event) in journalled(packed) {
+        let read = row.and_then(|row| seen.get_mut(&row));
+        if !read.as_ref().is_some_and(|read| read.iter().any(|read| read.overlaps(event, layout.series()))) {
+            read.into_iter().for_each(Vec::clear);
+            unseen.push(event);
+        }
+    }
+    unseen
 }
 
 async fn fold(layout: &Layout, before: &Record, events: Vec<Event<'_>>, turn: &mut Turn) -> Record {

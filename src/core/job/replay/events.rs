@@ -1,23 +1,29 @@
-//! The events of stored rows, and the pages in which a replay pulls them from other partitions.
+//! The events of stored rows, and the pages in which a job pulls them from other partitions.
 //!
 //! ```text
 //! for each event   the lengths of the three fields below (4 each), 1 for a label or else 0,
 //!                  the name of its stream, the packed key of its row, the packed event
 //! ```
 
-use std::ops::{Range, RangeInclusive};
+use std::{
+    collections::BTreeSet,
+    ops::{Range, RangeInclusive},
+};
 
 use embergrid_base::{
     row::RowRef,
-    types::{Error, Key, MapId, Result, SchemaId, Timestamp},
+    types::{Error, Key, MapId, PartitionId, Result, SchemaId, Timestamp},
 };
 use serde::{Deserialize, Serialize};
 use smallvec::SmallVec;
 use xxhash_rust::xxh3::xxh3_64;
 
+use super::streams::Streams;
 use crate::{
+    catalog::{JobPart, JobTally, RebuildScope},
     enrich::SectionEvent,
     expr::{Source, StepBudget, TURN_STEPS},
+    job::{Pass, pace::yield_now},
     partition::MapView,
     query::ScanCursor,
     rolling::Plan,
@@ -117,65 +123,116 @@ impl<'a> StreamEvent<'a> {
     }
 }
 
-/// The events that one pass of a replay needs.
+/// Selects events by their series and their window states.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(in crate::job) enum Wanted {
+    /// For a replay: the series that were added up to here.
+    Ready(SchemaId),
+    /// For a rebuild: the series that each row has sent to some window states of some partitions. A seed may yet send the others.
+    Sent { scope: RebuildScope, targets: BTreeSet<PartitionId>, level: SchemaId },
+}
+
+/// The events that one pass of a job needs.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct EventQuery {
     /// The map.
     pub map: MapId,
-    /// The series that were added up to here.
-    pub(in crate::job) ready: SchemaId,
+    wanted: Wanted,
     /// The hashes of the names of the streams.
-    pub(in crate::job) hashes: RangeInclusive<u64>,
-    pub(in crate::job) now: Timestamp,
+    hashes: RangeInclusive<u64>,
+    now: Timestamp,
     /// The last key of the page before.
-    pub(in crate::job) after: Option<Key>,
+    after: Option<Key>,
 }
 
 /// Some events of one partition.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct EventPage {
     packed: Vec<u8>,
     /// The key after which the next page begins; none after the last page.
-    pub(in crate::job) last_key: Option<Key>,
+    last_key: Option<Key>,
+    /// Its rows. One on which an expression fails is refused, and is no event.
+    tally: JobTally,
+    refusal: Option<String>,
+}
+
+/// Adds the events of a partition to the streams, and counts its rows. The query may narrow with each page.
+pub(in crate::job) async fn pull(
+    pass: &Pass,
+    source: PartitionId,
+    wanted: &Wanted,
+    now: Timestamp,
+    streams: &mut Streams,
+) -> Result<JobPart> {
+    let (mut part, mut after) = (JobPart::new(source), None);
+    loop {
+        yield_now().await;
+        let query =
+            EventQuery { map: pass.job.map, wanted: wanted.clone(), hashes: streams.hashes(), now, after };
+        let page = pass.retry(|| pass.host.pull_events(source, query.clone())).await?;
+        let mut rest = &page.packed[..];
+        while let Some(event) = StreamEvent::unpack(&mut rest) {
+            if matches!(wanted, Wanted::Sent { .. }) {
+                streams.keep(event.stream);
+            }
+            streams.add_event(event);
+        }
+        part.tally += page.tally;
+        (part.refusal, after) = (part.refusal.take().or(page.refusal), page.last_key);
+        if after.is_none() {
+            return Ok(part);
+        }
+    }
 }
 
 impl EventQuery {
-    /// One page of the events of a partition, given all of its rows.
-    ///
-    /// Pages are in scan order, so a position stays valid at another replica, and no row is in two pages.
+    /// One page of the events of a partition, given all of its rows. Pages are in scan order, so a position stays valid at another
+    /// replica, and no row is in two pages.
     ///
     /// # Errors
     /// `unavailable` if `view` is older than the query or than a row.
     pub fn page(&self, view: &MapView, rows: Vec<Record>) -> Result<EventPage> {
         let behind = || Error::unavailable("this node does not know the map's latest definition yet");
-        let schema =
-            view.map.schema().filter(|_| view.map.enrichment.ready >= self.ready).ok_or_else(behind)?;
-        let (mut page, mut spent) = (Vec::new(), 0);
+        let (Wanted::Ready(level) | Wanted::Sent { level, .. }) = self.wanted;
+        let schema = view.map.schema().filter(|_| view.map.level() >= level).ok_or_else(behind)?;
+        let (mut page, mut spent) = (EventPage::default(), 0);
         for (count, record) in (1..).zip(ScanCursor::new(rows, self.after.as_ref())) {
             let (row, steps) =
                 (RowRef::trusted(schema, record.value()).map_err(|_| behind())?, StepBudget::for_row());
             let key = Key::from_packed(record.key())?;
-            // A row on which an expression fails is no event. The replay of its own partition reports it.
-            let events =
-                section_events(view, (&key, row), &steps, SchemaId(0)..self.ready, self.now, &mut drop)
-                    .unwrap_or_default();
-            StreamEvent::each(view, record.key(), &events, |event| {
+            let events = self.events(view, (&key, row), &steps);
+            page.tally.count(&mut page.refusal, record.key(), events.as_ref().err());
+            StreamEvent::each(view, record.key(), &events.unwrap_or_default(), |event| {
                 if self.hashes.contains(&xxh3_64(event.stream)) {
-                    event.pack(&mut page);
+                    event.pack(&mut page.packed);
                 }
             });
             spent += steps.spent();
-            if count >= PAGE_ROWS || page.len() >= PAGE_BYTES || spent >= PAGE_STEPS {
-                return Ok(EventPage { packed: page, last_key: Some(Key::from_packed(record.key())?) });
+            if count >= PAGE_ROWS || page.packed.len() >= PAGE_BYTES || spent >= PAGE_STEPS {
+                return Ok(EventPage { last_key: Some(key), ..page });
             }
         }
-        Ok(EventPage { packed: page, last_key: None })
+        Ok(page)
     }
-}
 
-impl EventPage {
-    pub(in crate::job) fn events(&self) -> impl Iterator<Item = StreamEvent<'_>> {
-        let mut rest = &self.packed[..];
-        std::iter::from_fn(move || StreamEvent::unpack(&mut rest))
+    fn events(
+        &self,
+        view: &MapView,
+        (key, row): (&Key, RowRef<'_>),
+        steps: &StepBudget,
+    ) -> Result<Vec<SectionEvent>> {
+        let Some(enricher) = &view.enricher else { return Ok(Vec::new()) };
+        let upto = |level| section_events(view, (key, row), steps, SchemaId(0)..level, self.now, &mut drop);
+        match &self.wanted {
+            Wanted::Ready(level) => upto(*level),
+            Wanted::Sent { scope, targets, .. } => {
+                let mut events = upto(enricher.progress_of(row).sent)?;
+                events.retain(|SectionEvent { section, entity, .. }| {
+                    targets.contains(&enricher.partition_of(entity))
+                        && scope.contains(self.map.section(*section), entity.packed())
+                });
+                Ok(events)
+            }
+        }
     }
 }

@@ -9,16 +9,13 @@ use embergrid_base::{
 
 use super::{
     completion::Gaps,
-    events::{EventQuery, StreamEvent, event_time, section_events, stream_name},
+    events::{StreamEvent, Wanted, event_time, pull, section_events, stream_name},
     streams::{Action, Streams},
 };
 use crate::{
     enrich::Section,
     expr::{Source, StepBudget},
-    job::{
-        Pass,
-        pace::{Turn, yield_now},
-    },
+    job::{Pass, pace::Turn},
     partition::{MapView, ReplayMode, created, entity_of},
     rolling::{Plan, WindowState},
     store::Record,
@@ -99,8 +96,9 @@ impl WindowReplay {
             }
             if self.streams.has(Option::is_some) {
                 self.sweep(Self::add_events).await;
+                let wanted = Wanted::Ready(self.view.map.enrichment.ready);
                 for partition in others {
-                    self.pull(pass, *partition).await?;
+                    pull(pass, *partition, &wanted, self.now, &mut self.streams).await?;
                 }
             }
             self.fold().await;
@@ -111,19 +109,6 @@ impl WindowReplay {
         let mut results: Vec<_> = self.starts.iter().rev().map(|start| self.rows.split_off(*start)).collect();
         results.reverse();
         Ok(results)
-    }
-
-    /// Adds the events of another partition. The query may narrow with each page.
-    async fn pull(&mut self, pass: &Pass, partition: PartitionId) -> Result<()> {
-        let (map, ready, mut after) = (self.view.map.id, self.view.map.enrichment.ready, None);
-        loop {
-            yield_now().await;
-            let query = EventQuery { map, ready, hashes: self.streams.hashes(), now: self.now, after };
-            let page = pass.retry(|| pass.host.pull_events(partition, query.clone())).await?;
-            page.events().for_each(|event| self.streams.add_event(event));
-            let Some(last_key) = page.last_key else { return Ok(()) };
-            after = Some(last_key);
-        }
     }
 
     /// Visits all rows, and refuses those on which that fails.

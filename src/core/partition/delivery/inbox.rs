@@ -138,6 +138,14 @@ impl Exchanges<'_> {
         for delivered in events.iter().filter(|event| event.number().is_above(&mark)) {
             let Some((section, entity, event)) = delivered.parts() else { continue };
             folds.push(((map.section(section), entity), event));
+            if !Mutant::RebuildMissesDeliveries.is_on() {
+                self.log.maintenance.journals.note(
+                    map.section(section),
+                    entity,
+                    Some(delivered.row()),
+                    event,
+                );
+            }
             self.log.maintenance.in_flight.note_delivery(map, from, delivered, seq);
         }
         Some(raised)

@@ -4,6 +4,7 @@ use embergrid_base::{
     row::{RowRef, enrichment::ContextStatus},
     types::{Error, JobId, MapId, Result, RowVersion},
 };
+use serde::{Deserialize, Serialize};
 
 use super::results::outdated;
 use crate::{
@@ -12,7 +13,7 @@ use crate::{
 };
 
 /// The condition of a barrier. While it does not hold, the reply is `unavailable`.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub enum Barrier {
     /// None: it only waits for the commit.
     Committed,
@@ -21,6 +22,8 @@ pub enum Barrier {
     Definition,
     /// The map's events up to the version of an earlier barrier are delivered.
     Delivered(RowVersion),
+    /// No row has expired that the windows of this map or section still count. Otherwise the reply is `invalid`.
+    Unexpired(MapId),
     /// The partition knows this update job, and has no batch of it under way.
     Idle(JobId),
 }
@@ -35,6 +38,7 @@ impl WritePath<'_> {
                     || known.enricher.as_ref().is_some_and(|enricher| self.has_older_writes(enricher)),
                 "writes from before the map's last change are still under way",
             ),
+            Barrier::Unexpired(id) => return self.check_unexpired(known, id),
             Barrier::Delivered(upto) => (
                 !self.log.maintenance.outbox.has_delivered(known.map.id, upto),
                 "events have not reached the partitions of their entities",

@@ -57,6 +57,6 @@ fn admit_drop(
     let empty = Record::of(entity, &[]);
     path.admit_replacement(map, definition, &empty, WindowChange::Restore);
     // A running rebuild starts over: it may hold events of rows that were removed since.
-    path.log.maintenance.journals.end(map);
+    path.log.maintenance.journals.end(map, entity);
     Some(Change::Window { map, change: WindowChange::Drop(empty) })
 }

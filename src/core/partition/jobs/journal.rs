@@ -1,4 +1,4 @@
-//! Journals: the events that reach window states while a job rebuilds them from rows (protocol rule 36).
+//! Journals: the events that reach window states while a job rebuilds them from rows (protocol rules 36 and 91).
 
 use std::{
     collections::BTreeMap,
@@ -7,13 +7,18 @@ use std::{
 
 use embergrid_base::types::{Error, MapId, Result};
 
-use crate::rolling::Events;
+use crate::{
+    catalog::RebuildScope,
+    partition::RowId,
+    rolling::{Event, Events},
+};
 
 /// The window states that a pass rebuilds. Its `Arc` identifies its journals, which end when the pass drops it.
 #[derive(Debug)]
 pub struct Rebuild {
-    /// The map or the [sections](MapId::section) that keep them.
-    pub(crate) ids: Vec<MapId>,
+    pub(crate) scope: RebuildScope,
+    /// Whether it replaces only the series that are not ready.
+    pub(crate) is_backfill: bool,
     /// The size at which a journal is dropped, so that the pass starts over.
     pub(crate) max_bytes: usize,
 }
@@ -40,21 +45,23 @@ impl Journals {
         journal.ok_or_else(|| Error::conflict("the events since the rows were read are no longer known"))
     }
 
-    /// Records an event that is appended to the log.
+    /// Records an event that is appended to the log. Only a delivered one names its row.
     #[inline]
-    pub(crate) fn note(&mut self, id: MapId, entity: &[u8], event: &[u8]) {
+    pub(crate) fn note(&mut self, id: MapId, entity: &[u8], row: Option<RowId>, event: &[u8]) {
         self.0.retain_mut(|journal| {
             let Some(rebuild) = journal.rebuild.upgrade() else { return false };
-            if rebuild.ids.contains(&id) {
-                journal.push(id, entity, event);
+            if rebuild.scope.contains(id, entity) {
+                journal.push(id, entity, &[&row.map_or(0, |row| row.0).to_le_bytes(), event].concat());
             }
             journal.bytes <= rebuild.max_bytes
         });
     }
 
     /// Makes the passes start over that rebuild a window state.
-    pub(crate) fn end(&mut self, id: MapId) {
-        self.0.retain(|journal| journal.rebuild.upgrade().is_some_and(|rebuild| !rebuild.ids.contains(&id)));
+    pub(crate) fn end(&mut self, id: MapId, entity: &[u8]) {
+        self.0.retain(|journal| {
+            journal.rebuild.upgrade().is_some_and(|rebuild| !rebuild.scope.contains(id, entity))
+        });
     }
 }
 
@@ -71,4 +78,12 @@ impl Journal {
     pub(super) fn since(&self, id: MapId, entity: &[u8], offset: usize) -> &[u8] {
         self.events.get(&(id, entity.to_vec())).and_then(|events| events.get(offset..)).unwrap_or_default()
     }
+}
+
+/// Unpacks events of a journal, each with its row if it names one.
+pub(crate) fn journalled(packed: &[u8]) -> impl Iterator<Item = (Option<RowId>, Event<'_>)> {
+    Events(packed).filter_map(|item| {
+        let (row, event) = item.0.split_first_chunk()?;
+        Some((Some(u64::from_le_bytes(*row)).filter(|row| *row != 0).map(RowId), Event(event)))
+    })
 }

@@ -94,7 +94,9 @@ impl WritePath<'_> {
         self.log.env.now.wall.known()?;
         self.check_restoring(known)?;
         let restore = |state| Change::Window { map, change: WindowChange::Restore(state) };
-        Ok(Stored::new(states.into_iter().map(restore).collect()))
+        // A backup does not say which rows had expired.
+        let marks = self.raise_expired(known, |_| known.map.may_have_lost_rows().then_some(i64::MAX));
+        Ok(Stored::new(states.into_iter().map(restore).chain(marks).collect()))
     }
 
     fn restored(&self, known: &MapView, map: MapId, rows: Vec<Record>) -> Result<Stored> {

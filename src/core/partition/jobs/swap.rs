@@ -1,4 +1,4 @@
-//! Swaps rebuilt window states for the live ones, each in one entry (protocol rule 36).
+//! Swaps rebuilt window states for the live ones, each in one entry (protocol rules 36 and 91).
 
 use std::sync::Arc;
 
@@ -8,13 +8,13 @@ use embergrid_base::{
 };
 use smallvec::{SmallVec, smallvec};
 
-use super::results::Stored;
+use super::{journal::journalled, results::Stored};
 use crate::{
     partition::{
         Barrier, Change, Definition, MapView, Rebuild, WindowChange, WorkReply, replica::window_states::Fold,
         write::WritePath,
     },
-    rolling::{Event, Events, Layout, WindowState},
+    rolling::{Event, Layout, WindowState},
     store::Record,
 };
 
@@ -33,7 +33,7 @@ impl WritePath<'_> {
     pub(super) fn open_journal(&mut self, known: &MapView, rebuild: &Arc<Rebuild>) -> Result<Stored> {
         self.check_barrier(known, Barrier::Definition)?;
         let definition = self.log.head.definition(known.map.id)?;
-        if definition.ready == definition.layout.series() {
+        if rebuild.is_backfill && definition.ready == definition.layout.series() {
             return Ok(Stored::default());
         }
         self.log.maintenance.journals.open(rebuild);
@@ -59,8 +59,9 @@ impl WritePath<'_> {
             behind.push((missing.len() > allowance).then(|| missing.to_vec()));
             if let Some(left) = allowance.checked_sub(missing.len()) {
                 allowance = left;
-                let state = with_events(&definition.layout, state, Events(missing));
-                let change = WindowChange::Backfill;
+                let state =
+                    with_events(&definition.layout, state, journalled(missing).map(|(_, event)| event));
+                let change = if rebuild.is_backfill { WindowChange::Backfill } else { WindowChange::Restore };
                 self.admit_replacement(*id, definition, &state, change);
                 changes.push(Change::Window { map: *id, change: change(state) });
             }

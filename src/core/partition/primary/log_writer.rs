@@ -364,7 +364,7 @@ impl LogWriter<'_> {
     pub(crate) fn note_appended(&mut self, change: &Change) {
         match change {
             Change::Window { map, change: WindowChange::Event(event) } => {
-                self.maintenance.journals.note(*map, event.key(), event.value())
+                self.maintenance.journals.note(*map, event.key(), None, event.value())
             }
             Change::Define { map, definition } => {
                 self.head.definitions.insert(*map, definition.clone());

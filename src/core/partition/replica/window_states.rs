@@ -41,7 +41,7 @@ pub enum WindowChange {
     Backfill(Record),
     /// The window state is dropped.
     Drop(Record),
-    /// The window state is replaced by this one from a backup.
+    /// The window state is replaced by this one from a backup or a rebuild.
     Restore(Record),
 }
 
@@ -157,9 +157,9 @@ impl WindowStates {
     }
 
     pub(crate) fn define(&mut self, map: MapId, definition: &Arc<Definition>, store: &mut Writer) {
-        store.change_maps(&[map.window_states()], &[]);
+        store.change_maps(&[map.window_states(), map.marks()], &[]);
         if map != map.owner() {
-            store.change_maps(&[map.outbox(), map.marks()], &[]);
+            store.change_maps(&[map.outbox()], &[]);
         }
         self.definitions.insert(map, definition.clone());
     }

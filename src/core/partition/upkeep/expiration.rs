@@ -4,8 +4,7 @@ use embergrid_base::{mutant::Mutant, types::Timestamp};
 
 use super::expiry_queue::Due;
 use crate::partition::{
-    Change, Effect,
-    primary::log_writer::NewEntry,
+    Effect,
     write::{WritePath, key_locks::MapKeyHash},
 };
 
@@ -36,7 +35,7 @@ impl Expiration<'_> {
             return;
         }
         if table.locks.is_free(MapKeyHash::of(due.map, hash)) || Mutant::ExpiresBusyRows.is_on() {
-            log.append(NewEntry::of(Change::Expire { map: due.map, old }), effects);
+            self.path.append_expiry(due.map, old, effects);
         } else {
             let at = Timestamp(now.0.saturating_add(LOCKED_RETRY_MS));
             log.maintenance.expiry.postpone(Due { at, ..due });

@@ -8,9 +8,7 @@ use std::collections::BTreeMap;
 use embergrid_base::types::MapId;
 
 use crate::{
-    partition::{
-        Change, Effect, View, primary::log_writer::NewEntry, replica::env::ReplicaEnv, write::WritePath,
-    },
+    partition::{Effect, View, replica::env::ReplicaEnv, write::WritePath},
     store::{Record, SHARDS, Writer},
 };
 
@@ -92,7 +90,7 @@ impl RowSweep {
                 && let Some(old) = path.evictable(map, &row)
                 && old.row_version() == row.row_version()
             {
-                path.log.append(NewEntry::of(Change::Expire { map, old }), effects);
+                path.append_expiry(map, old, effects);
             }
         }
         if self.idle.is_empty() {

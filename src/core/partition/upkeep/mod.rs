@@ -2,6 +2,7 @@
 
 pub(super) mod eviction;
 pub(super) mod expiration;
+pub(super) mod expired_events;
 pub(super) mod expiry_queue;
 pub(super) mod explaining;
 pub(super) mod idempotency_keys;

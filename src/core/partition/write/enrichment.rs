@@ -147,7 +147,7 @@ impl<'a, 'b> Enrichment<'a, 'b> {
         Err(Error::invalid(
             "the row awaits its replay, and this write changes its time, an entity or a value that context windows have counted",
         )
-        .hint("the live windows cannot be corrected: load the corrected history into a new map"))
+        .hint("run `embergrid job backfill` first; after the correction, `job rebuild` repairs the live windows and `job backfill --recompute` the rows"))
     }
 
     /// Marks the derived values of a new row as missing, until they are filled. Returns the sections that the row does not bring,

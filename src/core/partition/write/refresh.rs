@@ -101,9 +101,14 @@ impl Refresh {
             .iter()
             .flat_map(|enricher| enricher.windows())
             .filter(|(_, windows)| windows.on.is_none());
+        // A rebuild may have counted the row for any entity that it has had since its first.
+        let may_have_moved = |section: &Section| {
+            write.map.map.was_rebuilt && FirstEntities::of(write.before).has_left(section.number)
+        };
         let is_counting = |section: &Section| match write.keys(section).zip(write.entities(section)) {
             Some(([_, Some(read)], [_, present])) => {
-                self.first_entities.may_be_first(section.number, &read, present.as_ref())
+                may_have_moved(section)
+                    || self.first_entities.may_be_first(section.number, &read, present.as_ref())
             }
             _ => false,
         };

@@ -12,7 +12,7 @@ use embergrid_core::{
     binding::{Compiled, Scores},
     catalog::{Command, Job, JobPart},
     job::{EventPage, EventQuery, Host, Pass, Pending},
-    partition::{JobWork, MapView, WorkReply},
+    partition::{Barrier, JobWork, MapView, WorkReply},
     store::{Reader, Record},
 };
 
@@ -59,6 +59,10 @@ impl Host for NodeHost {
 
     fn submit(&self, partition: PartitionId, map: Arc<MapView>, work: JobWork) -> Pending<'_, WorkReply> {
         self.grid.inner.shared.submit_work(partition, map, work).boxed()
+    }
+
+    fn barrier(&self, partition: PartitionId, map: MapId, barrier: Barrier) -> Pending<'_, WorkReply> {
+        remote::AwaitBarrier { partition, map, barrier }.send(&self.grid).boxed()
     }
 
     fn pull_events(&self, partition: PartitionId, query: EventQuery) -> Pending<'_, EventPage> {

@@ -1,4 +1,4 @@
-//! The reads of jobs from the primaries of other partitions: events, the rows of static lookups, and the pages of backtests.
+//! The calls of jobs to the primaries of other partitions: barriers, events, the rows of static lookups, and the pages of backtests.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -9,9 +9,10 @@ use crate::runtime::{
     Grid,
     comparison::{Page, TestPage},
 };
-use embergrid_base::types::{Key, MapId, NodeId, PartitionId, Result};
+use embergrid_base::types::{Key, MapId, NodeId, PartitionId, Result, RowVersion};
 use embergrid_core::{
     job::{EventPage, EventQuery},
+    partition::{Barrier, JobWork, WorkReply},
     store::{Record, TableReader},
     worker::Primaries,
 };
@@ -33,6 +34,20 @@ impl Call for PullEvents {
     const NAME: &'static str = "job.pull_events";
     const LANE: Lane = Lane::Bulk;
     type Answer = EventPage;
+}
+
+/// Waits for a barrier of a partition.
+#[derive(Serialize, Deserialize)]
+pub(super) struct AwaitBarrier {
+    pub(super) partition: PartitionId,
+    pub(super) map: MapId,
+    pub(super) barrier: Barrier,
+}
+
+impl Call for AwaitBarrier {
+    const NAME: &'static str = "job.await_barrier";
+    const LANE: Lane = Lane::Bulk;
+    type Answer = RowVersion;
 }
 
 /// Asks for rows of partitions that the node leads.
@@ -57,6 +72,11 @@ pub(in crate::runtime) fn answer(grid: &Grid, net: &Net) {
     net.answer(move |_, pull: PullEvents| {
         let grid = weak.upgrade();
         async move { pull.run(&grid?).await }
+    });
+    let weak = grid.downgrade();
+    net.answer(move |_, barrier: AwaitBarrier| {
+        let grid = weak.upgrade();
+        async move { barrier.run(&grid?).await }
     });
     let weak = grid.downgrade();
     net.answer(move |_, read: ReadRows| std::future::ready(weak.upgrade().and_then(|grid| read.run(&grid))));
@@ -86,6 +106,23 @@ impl TestPage {
         match primary(grid, self.partition)? {
             node if node == grid.me() => self.run(grid).await,
             node => grid.call_node(node, &self, CALL_TIMEOUT).await,
+        }
+    }
+}
+
+impl AwaitBarrier {
+    /// Asks whichever node leads the partition.
+    pub(super) async fn send(self, grid: &Grid) -> Result<WorkReply> {
+        Ok(WorkReply::Reached(match primary(grid, self.partition)? {
+            node if node == grid.me() => self.run(grid).await?,
+            node => grid.call_node(node, &self, CALL_TIMEOUT).await?,
+        }))
+    }
+
+    async fn run(self, grid: &Grid) -> Result<RowVersion> {
+        match grid.submit_work(self.map, self.partition, JobWork::Barrier(self.barrier)).await? {
+            WorkReply::Reached(version) => Ok(version),
+            other => Err(other.unexpected()),
         }
     }
 }

@@ -107,7 +107,10 @@ pub(super) fn spontaneous(of: &Timeline, entry: &Entry) -> Verdict {
     // The oracles of rolling features and of context judge these.
     let is_upkeep = |change: &Change| {
         matches!(change, Change::Window { change: WindowChange::Backfill(_) | WindowChange::Drop(_), .. })
-            || matches!(change, Change::Window { change: WindowChange::Events(_), .. })
+            || matches!(
+                change,
+                Change::Window { change: WindowChange::Events(_) | WindowChange::Restore(_), .. }
+            )
             || is_hidden(change)
             || of.is_backfill(change)
     };
@@ -117,7 +120,9 @@ pub(super) fn spontaneous(of: &Timeline, entry: &Entry) -> Verdict {
         [Change::Catalog(_), defined @ ..] => defined.iter().all(|change| {
             matches!(change, Change::Define { .. } | Change::Remove { map: MapId::JOB_POSITIONS, .. })
         }),
-        [Change::Expire { old, .. }] => old.expires_at().is_some_and(|at| at <= entry.time),
+        [Change::Expire { old, .. }, marks @ ..] if marks.iter().all(is_hidden) => {
+            old.expires_at().is_some_and(|at| at <= entry.time)
+        }
         [Change::Scored { old, new, map }] => {
             old.row_version() == new.row_version()
                 && (old.unscored() || old.is_owed_reasons())

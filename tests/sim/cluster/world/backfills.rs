@@ -57,8 +57,10 @@ impl World {
     pub(super) fn run_jobs(&mut self, partition: PartitionId) -> Verdict {
         if partition.0 == 0 {
             self.start_backfill();
+            self.start_rebuild_at_times();
         }
-        let most_us = self.dice.one_of(&[1_000, 20_000, 200_000]);
+        // A rebuild takes many more steps.
+        let most_us = self.dice.one_of(&[1_000, 20_000, if self.is_rebuilding() { 40_000 } else { 200_000 }]);
         let pause_us = self.dice.between(100, most_us);
         self.after(pause_us, Event::Backfill(partition));
         let jobs =

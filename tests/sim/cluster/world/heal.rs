@@ -40,7 +40,25 @@ impl World {
         self.get_well()?;
         self.check_retention()?;
         self.check_purged()?;
-        self.check_end()
+        self.check_end()?;
+        self.repair_windows()
+    }
+
+    /// After the loss of entries, a rebuild makes the live windows equal to the rows (protocol rule 91).
+    fn repair_windows(&mut self) -> Verdict {
+        let mut partitions = (0..PARTITIONS).map(PartitionId);
+        if !self.plan.context || !partitions.clone().any(|partition| self.oracles.of(partition).is_waived()) {
+            return Ok(());
+        }
+        let until_us = self.now_us + PATIENCE_US;
+        self.start_rebuild();
+        while !self.is_rebuilding() && self.now_us < until_us {
+            self.step()?;
+        }
+        self.get_well()?;
+        partitions.try_for_each(|partition| {
+            self.oracles.check_rebuilt(&self.cores(partition).ok_or("a replica is missing")?)
+        })
     }
 
     /// Until nothing ails.
@@ -107,6 +125,9 @@ impl World {
         }
         if let Some(job) = self.open_updates().first() {
             return Some(format!("an update does not end: {job:?}"));
+        }
+        if self.is_rebuilding() {
+            return Some("the rebuild does not end".into());
         }
         if self.lacks_replay() {
             return Some("the seed or the replay does not end".into());

@@ -13,7 +13,7 @@ use embergrid_base::types::{
 use embergrid_core::binding::{Compiled, Scores};
 use embergrid_core::catalog::{Command, Job, JobPart, JobStage};
 use embergrid_core::job::{EventPage, EventQuery, Host, Pass, PassEnd, Pending};
-use embergrid_core::partition::{JobBatch, JobWork, MapView, Origin, View, WorkReply};
+use embergrid_core::partition::{Barrier, JobBatch, JobWork, MapView, Origin, View, WorkReply};
 use embergrid_core::store::{Reader, Record, TableReader};
 use embergrid_core::worker::Input;
 use parking_lot::Mutex;
@@ -52,6 +52,8 @@ struct Mail {
     primaries: BTreeMap<PartitionId, (Reader, u64)>,
     last_tag: u64,
     submitted: Vec<Input>,
+    /// The barriers for whichever nodes lead their partitions.
+    remote: Vec<(PartitionId, Input)>,
     /// By tag; none until it comes.
     replies: BTreeMap<u64, Option<Result<WorkReply>>>,
     reports: Vec<JobPart>,
@@ -93,6 +95,21 @@ impl Host for Mailbox {
         mail.submitted.push(Input::Job(partition, JobBatch { origin, map, work }));
         mail.replies.insert(origin.tag, None);
         self.wait(move |mail| mail.replies.get_mut(&origin.tag)?.take())
+    }
+
+    /// The call times out, because the other node may crash.
+    fn barrier(&self, partition: PartitionId, map: MapId, barrier: Barrier) -> Pending<'_, WorkReply> {
+        let until_us = self.now().mono_us + 1_000_000;
+        let view = self.0.lock().view.clone();
+        let mut reply = self.submit(partition, view.maps[&map].clone(), JobWork::Barrier(barrier));
+        let mail = &mut *self.0.lock();
+        mail.remote.extend(mail.submitted.pop().map(|input| (partition, input)));
+        Box::pin(poll_fn(move |cx| match reply.as_mut().poll(cx) {
+            Poll::Pending if self.now().mono_us > until_us => {
+                Poll::Ready(Err(Error::unavailable("no answer")))
+            }
+            poll => poll,
+        }))
     }
 
     fn pull_events(&self, partition: PartitionId, query: EventQuery) -> Pending<'_, EventPage> {
@@ -196,8 +213,9 @@ impl World {
     /// None if the pass is dropped: with its process, with its round, or as by a pause.
     fn poll_pass(&mut self, pass: &mut RunningPass) -> Option<Poll<PassEnd>> {
         let (node, incarnation) = pass.process;
-        let is_dropped =
-            !pass.job.is_update() && (!self.is_current(&pass.job) || (!self.is_calm && self.dice.percent(3)));
+        let is_dropped = !pass.job.is_update()
+            && (!self.is_current(&pass.job)
+                || (!self.is_calm && self.dice.percent(if pass.job.is_rebuild() { 1 } else { 3 })));
         if is_dropped || self.machine(node).incarnation() != Some(incarnation) {
             return None;
         }
@@ -215,6 +233,11 @@ impl World {
             (0..count).map(|_| pass.future.as_mut().poll(&mut Context::from_waker(Waker::noop())));
         let end = polls.find(Poll::is_ready).unwrap_or(Poll::Pending);
         for input in std::mem::take(&mut pass.host.0.lock().submitted) {
+            self.machine(node).process.as_mut()?.post(input);
+            self.wake(node);
+        }
+        for (partition, input) in std::mem::take(&mut pass.host.0.lock().remote) {
+            let node = self.primary_node(partition)?;
             self.machine(node).process.as_mut()?.post(input);
             self.wake(node);
         }

@@ -15,6 +15,7 @@ mod links;
 mod nodes;
 mod purges;
 mod reads;
+mod rebuilds;
 mod relay;
 mod replacement;
 mod rollouts;

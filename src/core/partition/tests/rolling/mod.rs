@@ -8,6 +8,7 @@ mod order;
 mod passes;
 mod precedence;
 mod reads;
+mod rebuild;
 mod replay;
 mod sections;
 mod snapshots;

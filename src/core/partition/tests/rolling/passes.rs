@@ -14,7 +14,7 @@ use crate::{
     binding::{Compiled, Scores},
     catalog::{Job, JobPart, JobStage, JobTask},
     job::{EventPage, EventQuery, Host, Pass, PassEnd, Pending, tests::Recorder},
-    partition::{JobBatch, JobWork, MapView, Origin, WorkReply},
+    partition::{Barrier, JobBatch, JobWork, MapView, Origin, WorkReply},
     store::{Reader, TableReader},
 };
 
@@ -51,6 +51,10 @@ impl Host for Relay {
     fn submit(&self, _: PartitionId, _: Arc<MapView>, work: JobWork) -> Pending<'_, WorkReply> {
         *self.request.lock() = Some(work);
         Box::pin(poll_fn(|_| self.reply.lock().take().map_or(Poll::Pending, Poll::Ready)))
+    }
+
+    fn barrier(&self, partition: PartitionId, _: MapId, barrier: Barrier) -> Pending<'_, WorkReply> {
+        self.submit(partition, self.map.clone(), JobWork::Barrier(barrier))
     }
 
     fn pull_events(&self, _: PartitionId, query: EventQuery) -> Pending<'_, EventPage> {

@@ -5,6 +5,7 @@
 
 mod bursts;
 mod lookups;
+mod rebuilt;
 mod replayed;
 mod rows;
 mod windows;
@@ -15,7 +16,7 @@ use std::sync::Arc;
 use embergrid_base::row::RowRef;
 use embergrid_base::types::{Generation, Key, PartitionId, Position};
 use embergrid_core::enrich::Enricher;
-use embergrid_core::partition::{Change, Core, Entry, Outcome, View};
+use embergrid_core::partition::{Change, Core, Entry, Outcome, View, WindowChange};
 use embergrid_core::store::Record;
 
 use super::{History, Oracles, Verdict, ensure, replicas};
@@ -152,6 +153,10 @@ impl Ledger {
         }
         let enricher = self.enricher.clone();
         let customers = grid::map_id(&self.view, purchases::CUSTOMERS);
+        let is_swap =
+            |change: &&Change| matches!(change, Change::Window { change: WindowChange::Restore(_), .. });
+        self.seen.rebuilt_states += entry.changes.iter().filter(is_swap).count() as u64;
+        self.events.is_rebuilt = self.seen.rebuilt_states > 0;
         for (map, old, new) in entry.changes.iter().filter_map(Change::row) {
             let key = Key::from_packed(old.or(new).unwrap().key()).unwrap();
             if map == customers {

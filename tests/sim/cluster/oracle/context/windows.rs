@@ -22,6 +22,8 @@ use crate::purchases::{DIGITS, SERIES, Series, integer, label_changes};
 /// The committed events of all series.
 #[derive(Default)]
 pub(super) struct Events {
+    /// Whether a rebuild has swapped a window state. It drops the events of rows that were lost.
+    pub(super) is_rebuilt: bool,
     /// By series and entity.
     lists: BTreeMap<(Series, i64), Vec<Event>>,
     /// When the reply to an entry was first sent after its delivery.
@@ -162,6 +164,9 @@ impl Events {
     /// Whether its target has folded it in an entry that is lost, or its mark has passed it for a later entry of the source that is
     /// lost: a reset may recover a copy whose last entries another primary had replaced.
     fn is_lost(&self, partitions: &[History], event: &Event) -> bool {
+        if self.is_rebuilt && !survives(partitions, event.source, event.position) {
+            return true;
+        }
         let folds = self.folds.get(&(event.source, event.target)).map_or(&[][..], Vec::as_slice);
         let has_it = |fold: &&Fold| fold.after < Some(event.position) && Some(event.position) <= fold.upto;
         let is_replaced =

@@ -34,8 +34,8 @@ export function Jobs() {
     <//>`;
 }
 
-function task({ binding, backtest, update, processor, where, decide_again, include_decided, started_by, reason, refusal }) {
-  const what = binding ? `${backtest ? "backtest of" : "score by"} ${binding}` : processor ? `run ${processor}` : update != null ? html`update <code>${update}</code>` : "backfill";
+function task({ binding, backtest, update, processor, rebuilds, where, decide_again, include_decided, started_by, reason, refusal }) {
+  const what = binding ? `${backtest ? "backtest of" : "score by"} ${binding}` : processor ? `run ${processor}` : update != null ? html`update <code>${update}</code>` : rebuilds ? `rebuild the windows by ${rebuilds.join(", ")}` : "backfill";
   return html`${what}${where && html` where <code>${where}</code>`}${decide_again && ", and decide again"}${include_decided && ", decided rows too"}${[started_by && `started by ${started_by}`, reason, refusal].map((text) => text && html`<div class="muted">${text}</div>`)}`;
 }
 

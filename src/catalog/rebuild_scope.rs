@@ -1,0 +1,36 @@
+//! The window states that a rebuild replaces (protocol rule 91).
+
+use std::collections::BTreeSet;
+
+use embergrid_base::types::{Key, MapId};
+use serde::{Deserialize, Serialize};
+use xxhash_rust::xxh3::xxh3_64;
+
+/// Some or all window states of a map.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RebuildScope {
+    /// The map or the [sections](MapId::section) that keep them.
+    pub ids: Vec<MapId>,
+    /// The hashes of the entities; empty for all. An entity may be a person, and no erasure reaches the catalog's log.
+    hashes: BTreeSet<u64>,
+}
+
+impl RebuildScope {
+    /// The most entities that a job can name.
+    pub const MAX_ENTITIES: usize = 1_000;
+
+    /// The window states of these entities, or of all if there are none.
+    pub fn new(ids: Vec<MapId>, entities: &[Key]) -> Self {
+        RebuildScope { ids, hashes: entities.iter().map(|entity| xxh3_64(entity.packed())).collect() }
+    }
+
+    /// The number of entities that it names; none if it has all.
+    pub fn entities(&self) -> Option<usize> {
+        (!self.hashes.is_empty()).then_some(self.hashes.len())
+    }
+
+    /// Whether it has the window state under this packed key.
+    pub fn contains(&self, id: MapId, entity: &[u8]) -> bool {
+        self.ids.contains(&id) && (self.hashes.is_empty() || self.hashes.contains(&xxh3_64(entity)))
+    }
+}

@@ -1,0 +1,98 @@
+//! High-water marks of the event times of expired rows, by which a rebuild knows that rows are missing (protocol rule 91).
+//!
+//! The settings of a map cannot tell: rows have their own TTLs, and a label may come just before its row expires. There is one mark for
+//! each column of event times, in the map's table of [marks](MapId::marks).
+
+use embergrid_base::{
+    row::RowRef,
+    types::{Error, MapId, Result, Timestamp},
+};
+
+use crate::{
+    partition::{
+        Change, Effect, MapView,
+        primary::log_writer::NewEntry,
+        producers::positions::{Monotonic, Positions},
+        write::WritePath,
+    },
+    store::Record,
+};
+
+/// The id of the mark of column 0. Lower ids are those of partitions.
+const FIRST_ID: u64 = 1 << 16;
+
+/// An event time, rounded up to seconds so that few expiries raise it.
+#[derive(Default)]
+struct Seconds(u64);
+
+impl Monotonic for Seconds {
+    fn is_above(&self, other: &Self) -> bool {
+        self.0 > other.0
+    }
+
+    fn pack(&self) -> impl AsRef<[u8]> {
+        self.0.to_le_bytes()
+    }
+
+    fn unpack(packed: &[u8]) -> Option<Self> {
+        Some(Seconds(u64::from_le_bytes(*packed.first_chunk()?)))
+    }
+}
+
+impl WritePath<'_> {
+    /// Appends the expiry of a row.
+    pub(super) fn append_expiry(&mut self, map: MapId, old: Record, effects: &mut Vec<Effect>) {
+        let marks = self.view.maps.get(&map).and_then(|view| {
+            let row = RowRef::trusted(&view.rolling.as_ref()?.schema, old.value()).ok()?;
+            Some(self.raise_expired(view, |column| row.i64(column)))
+        });
+        let mut entry = NewEntry::of(Change::Expire { map, old });
+        entry.changes.extend(marks.into_iter().flatten());
+        self.log.append(entry, effects);
+    }
+
+    /// The changes that raise the marks to the times of their columns, but not beyond the present.
+    pub(crate) fn raise_expired(
+        &self,
+        view: &MapView,
+        time_of: impl Fn(usize) -> Option<i64>,
+    ) -> Vec<Change> {
+        let mut columns = Vec::from_iter(view.plans().filter_map(|(id, _)| time_column(view, id)));
+        columns.sort_unstable();
+        columns.dedup();
+        let raise = |column: usize| {
+            let ms = u64::try_from(time_of(column)?.min(self.log.partition_time().0)).ok()?;
+            Some(
+                Positions(&self.log)
+                    .raise(view.map.id.marks(), FIRST_ID + column as u64, &Seconds(ms.div_ceil(1_000)))?
+                    .0,
+            )
+        };
+        columns.into_iter().filter_map(raise).collect()
+    }
+
+    /// Fails if a timely event could still count a row that has expired here, in the windows of a map or a section.
+    pub(crate) fn check_unexpired(&self, view: &MapView, id: MapId) -> Result<()> {
+        let behind = || Error::unavailable("this node does not know the map's latest definition yet");
+        let (column, definition) =
+            time_column(view, id).zip(self.log.head.definitions.get(&id)).ok_or_else(behind)?;
+        let Seconds(expired) = Positions(&self.log).get(id.marks(), FIRST_ID + column as u64);
+        let until = Timestamp(definition.layout.reach_ms().saturating_add_unsigned(expired * 1_000));
+        if until <= self.log.env.now.wall.known()? {
+            return Ok(());
+        }
+        Err(Error::invalid(format!(
+            "rows may have expired that the windows count until {until}; `--force` rebuilds without them"
+        )))
+    }
+}
+
+/// The column of the latest time at which a map or a section counts a row.
+fn time_column(view: &MapView, id: MapId) -> Option<usize> {
+    let created = view.rolling.as_ref()?.time;
+    if id == view.map.id {
+        return Some(created);
+    }
+    let mut sections = view.enricher.as_ref()?.sections.iter().filter_map(|section| section.windows());
+    Some(sections.find(|windows| windows.id == id)?.on.map_or(created, |label| label.time))
+}
