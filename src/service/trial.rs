@@ -63,12 +63,9 @@ pub(super) async fn check(
     map: &Map,
 ) -> Result<()> {
     let Some(schema) = map.schema() else { return Ok(()) };
-    if let Some(own) = &map.rolling {
-        Plan::compile(schema, map.key_kind, own)?.check_window_state_bytes()?;
-        for windows in map.enrichment.windows() {
-            let plan = Plan::compile(schema, map.key_kind, &windows.rolling(own))?;
-            if windows.on.is_some() { plan.over_labels() } else { plan }.check_window_state_bytes()?;
-        }
+    map.shape().own_plan()?.iter().try_for_each(Plan::check_window_state_bytes)?;
+    for windows in map.enrichment.windows() {
+        map.shape().section_plan(windows)?.check_window_state_bytes()?;
     }
     let Some(before) = before else { return Ok(()) };
     let added = map.features_added(Some(before));

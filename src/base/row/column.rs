@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::{BACKFILL, COUNTED, Kind, LABELS_SENT};
+use super::{BACKFILL, COUNTED, Kind, LABELS_SENT, ORIGIN_PREFIX};
 use crate::types::SchemaId;
 
 /// A named, typed column.
@@ -63,7 +63,11 @@ impl Column {
     /// Whether it is the grid's bookkeeping, which exports, tables and JSON rows leave out.
     #[inline]
     pub fn is_internal(&self) -> bool {
-        self.is_derived && (self.name == BACKFILL || self.name == COUNTED || self.name == LABELS_SENT)
+        self.is_derived
+            && (self.name == BACKFILL
+                || self.name == COUNTED
+                || self.name == LABELS_SENT
+                || self.name.starts_with(ORIGIN_PREFIX))
     }
 
     /// Lets it be null.

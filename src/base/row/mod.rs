@@ -82,6 +82,8 @@ pub const COUNTED: &str = "__counted";
 pub const AS_LABELLED: &str = "__as_labelled";
 /// The column of such a map that tells a reversal whether a window state is old enough to have its label.
 pub const LABELS_SENT: &str = "__labels_sent";
+/// The prefix of the column that says whose row the value of a `first` or `last` feature came from. The feature's name follows.
+pub const ORIGIN_PREFIX: &str = "__from_";
 /// The longest packed row, in bytes.
 pub const MAX_ROW_BYTES: usize = 1 << 20;
 /// The most columns of a schema, scores included.

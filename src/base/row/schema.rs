@@ -4,7 +4,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{
     AS_LABELLED, BACKFILL, CONTEXT, COUNTED, CREATED, Column, Kind, LABELS_SENT, MAX_COLUMNS, MAX_NAME_BYTES,
-    MAX_ROW_BYTES,
+    MAX_ROW_BYTES, ORIGIN_PREFIX,
     layout::{Layout, Slot, SlotSet},
 };
 use crate::types::{Error, Result, SchemaId, nearest, shown_name};
@@ -301,7 +301,7 @@ impl Schema {
 }
 
 fn validate(column: &Column) -> Result<()> {
-    let name = column.name.as_str();
+    let name = column.name.strip_prefix(ORIGIN_PREFIX).filter(|_| column.is_derived).unwrap_or(&column.name);
     let refuse = |why: String| Err(Error::invalid(format!("the column `{}` {why}", shown_name(name))));
     if name.is_empty() || name.len() > MAX_NAME_BYTES {
         return Err(Error::invalid(format!(

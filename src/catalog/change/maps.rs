@@ -22,8 +22,9 @@ pub(crate) fn apply(catalog: &mut Catalog, mut file: MapFile) -> Result<()> {
         *schema = with_features(schema, file.key_kind, rolling)?;
     }
     if let Some(schema) = file.schema.as_mut().filter(|_| !file.enrichment.is_empty()) {
-        *schema =
-            with_columns(schema, file.key_kind, &file.enrichment, &|name| Ok(catalog.map(name)?.shape()))?;
+        *schema = with_columns(schema, file.key_kind, file.rolling.as_ref(), &file.enrichment, &|name| {
+            Ok(catalog.map(name)?.shape())
+        })?;
     }
     match catalog.stored.map_ids.get(&file.map).and_then(|id| catalog.stored.maps.get(id)).cloned() {
         Some(map) => evolve(catalog, &map, &file),

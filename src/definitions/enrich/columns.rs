@@ -4,7 +4,7 @@ use embergrid_base::{
     row::{
         AS_LABELLED, BACKFILL, CONTEXT, COUNTED, Column, Kind, LABELS_SENT, Schema,
         enrichment::{Computed, Enrichment, Lookup, Section},
-        rolling_file::Feature,
+        rolling_file::{Feature, Rolling},
     },
     types::{
         Error, KeyKind, Result,
@@ -15,7 +15,10 @@ use embergrid_base::{
 use super::{MapShape, OtherMaps};
 use crate::{
     expr::{Expr, Scope},
-    rolling::feature_column,
+    rolling::{
+        feature_column,
+        origin::{copies_text, is_copy, origin_column},
+    },
 };
 
 /// The schema of a file, which has its rolling features, with the columns of its context and its computed columns.
@@ -26,6 +29,7 @@ use crate::{
 pub fn with_columns(
     schema: &Schema,
     key: Option<KeyKind>,
+    rolling: Option<&Rolling>,
     enrichment: &Enrichment,
     other: OtherMaps<'_, '_>,
 ) -> Result<Schema> {
@@ -51,8 +55,20 @@ pub fn with_columns(
     if enrichment.windows().any(|windows| windows.on.is_some()) {
         columns.extend([Column::derived(AS_LABELLED, Kind::Str), Column::derived(LABELS_SENT, Kind::Bytes)]);
     }
+    columns.extend(traced(schema, rolling, enrichment).map(origin_column));
     let (schema, failure) = with_computed(extended(schema, columns)?, key, &computed)?;
     failure.map_or(Ok(schema), Err)
+}
+
+/// The features whose values keep their [origins](crate::rolling::origin). Without other entities, a row's affinity says it all.
+fn traced<'a>(
+    schema: &Schema,
+    rolling: Option<&'a Rolling>,
+    enrichment: &'a Enrichment,
+) -> impl Iterator<Item = &'a Feature> {
+    let own = rolling.filter(|_| enrichment.windows().next().is_some()).into_iter().flat_map(Rolling::active);
+    let others = enrichment.windows().flat_map(|windows| windows.active());
+    own.filter(|feature| copies_text(feature, schema)).chain(others.filter(|feature| is_copy(feature)))
 }
 
 /// Refuses a feature that reads a context column or one that is computed from it, which the scope does not have yet.

@@ -19,7 +19,7 @@ use super::{
 };
 use crate::{
     expr::{Expr, Scope},
-    rolling::{Plan, feature_inputs},
+    rolling::feature_inputs,
 };
 
 /// A map as far as enrichment depends on it.
@@ -110,9 +110,8 @@ impl Compiler<'_> {
     }
 
     fn windows(&self, number: u8, windows: &definition::Windows) -> Result<Section> {
-        let rolling = self.map.rolling.ok_or_else(|| Error::invalid("the map has no [rolling] table"))?;
-        let entity = self.column_or_expression(&windows.entity)?;
-        let key = self.column_or_expression(windows.read_by.as_ref().unwrap_or(&windows.entity))?;
+        let entity = self.map.column_or_expression(&windows.entity)?;
+        let key = self.map.column_or_expression(windows.read_by.as_ref().unwrap_or(&windows.entity))?;
         // The columns that a retired section has read may be labels by now.
         if windows.active().next().is_some() {
             self.check_written(entity.columns().chain(key.columns()))?;
@@ -140,8 +139,7 @@ impl Compiler<'_> {
                 .ok_or_else(|| Error::invalid(format!("`{name}` is not a label of type bool")))
         };
         let on = windows.on.as_deref().map(label).transpose()?;
-        let plan = Plan::compile(self.schema, self.map.key, &windows.rolling(rolling))?;
-        let plan = Arc::new(if on.is_some() { plan.over_labels() } else { plan });
+        let plan = Arc::new(self.map.section_plan(windows)?);
         let kind = SectionKind::Windows(Windows {
             id: self.map.id.section(number),
             entity,
@@ -157,7 +155,7 @@ impl Compiler<'_> {
             return Err(Error::invalid(format!("the key of the map `{}` has an affinity", lookup.map))
                 .hint("a lookup finds a row by its key alone: look up a map without an affinity"));
         }
-        let key = self.column_or_expression(&lookup.key)?;
+        let key = self.map.column_or_expression(&lookup.key)?;
         self.check_written(key.columns())?;
         check_key(&key, lookup, other.key)?;
         let copy =
@@ -245,14 +243,6 @@ impl Compiler<'_> {
             column if column.is_generated() => Err(filled_by_grid(&column.name)),
             _ => self.map.enrichment.check_not_label(self.schema, at),
         })
-    }
-
-    /// The name of a column needs no quotes here, whatever its characters.
-    fn column_or_expression(&self, text: &str) -> Result<Expr> {
-        match self.schema.named(text).filter(|column| !column.is_generated()) {
-            Some(_) => self.parse(&format!("\"{}\"", text.replace('"', "\"\""))),
-            None => self.parse(text),
-        }
     }
 
     fn parse(&self, text: &str) -> Result<Expr> {

@@ -14,6 +14,7 @@ mod columns;
 mod compile;
 mod computed;
 mod enricher;
+mod entities;
 mod label_events;
 mod labels;
 mod section;

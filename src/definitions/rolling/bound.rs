@@ -6,7 +6,7 @@ use embergrid_base::{
 };
 
 use super::{
-    Plan,
+    Plan, Tag,
     event::MAX_SAMPLE_BYTES,
     layout::{Series, SeriesKind},
     ledger,
@@ -39,11 +39,13 @@ impl Plan {
     /// their hashes. A window state with a fallback has its series twice, until an event confirms the time of the outlier.
     pub(super) fn max_window_state_bytes(&self) -> usize {
         let series = self.layout.series.iter().zip(&self.series);
-        series.map(|(series, plan)| max_bytes(series, plan, self.layout.lateness_ms)).sum()
+        series
+            .map(|(series, plan)| max_bytes(series, plan, self.layout.lateness_ms, self.entities.len()))
+            .sum()
     }
 }
 
-fn max_bytes(series: &Series, plan: &SeriesPlan, lateness_ms: i64) -> usize {
+fn max_bytes(series: &Series, plan: &SeriesPlan, lateness_ms: i64, entities: usize) -> usize {
     let (Some(feature), Some(shortest_ms)) = (plan.features.first(), series.windows_ms.first()) else {
         return 0;
     };
@@ -51,7 +53,10 @@ fn max_bytes(series: &Series, plan: &SeriesPlan, lateness_ms: i64) -> usize {
     let (time, reach_ms) = (timeline.time_bytes(), series.reach_ms(lateness_ms));
     let value =
         if matches!(feature.kind, Kind::Str | Kind::Bytes) { MAX_SAMPLE_BYTES } else { size_of::<f64>() };
-    let values = |reach_ms| (timeline.max_exact() + max_tiles(&timeline, reach_ms)) * (time + 1 + value);
+    // The lengths of an origin and of a sample that has one may take two bytes each.
+    let origin = if series.is_traced { 3 + entities * size_of::<Tag>() } else { 0 };
+    let values =
+        |reach_ms| (timeline.max_exact() + max_tiles(&timeline, reach_ms)) * (time + 1 + origin + value);
     match series.kind {
         _ if series.is_of_labels => ledger::max_bytes(series, max_tiles(&timeline, reach_ms), value),
         SeriesKind::Times | SeriesKind::Numbers => {

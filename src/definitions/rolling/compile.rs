@@ -11,8 +11,9 @@ use embergrid_base::{
 };
 
 use super::{
-    Layout, Plan,
+    EntityKind, Layout, Plan,
     layout::{Series, SeriesKind},
+    origin::{copies_text, origin_of},
     plan::{FeaturePlan, SeriesPlan},
 };
 use crate::expr::{Expr, Predicate, Scope};
@@ -143,6 +144,9 @@ impl Plan {
             let (kind, (of, condition)) =
                 (series_kind(group[0].feature), expressions(group[0].feature, schema, key)?);
             let since = group[0].since;
+            // The map may gain other entities, and the format of a series cannot change then.
+            let is_traced =
+                copies_text(group[0].feature, schema) || origin_of(schema, group[0].column).is_some();
             cold_sort_by_key(&mut group, |located| located.feature.window_ms);
             let mut windows_ms: Vec<i64> = group.iter().map(|located| located.feature.window_ms).collect();
             windows_ms.dedup();
@@ -154,9 +158,10 @@ impl Plan {
             let of = of.filter(|_| group.iter().any(|located| located.feature.of.is_some()));
             // The last value does not depend on a window's old edge, and texts would use up a window state's bytes.
             let keep = if kind == SeriesKind::Last { DEFAULT_KEEP } else { rolling.keep } as usize;
-            layout.push(Series { kind, windows_ms, keep, is_of_labels: false });
+            layout.push(Series { kind, windows_ms, keep, is_of_labels: false, is_traced });
             let features = group.iter().map(|&Located { feature, column, .. }| FeaturePlan {
                 column,
+                origin: origin_of(schema, column),
                 kind: schema.columns()[column].kind,
                 aggregate: feature.of.is_some().then_some(feature.aggregate),
                 window_ms: feature.window_ms,
@@ -165,7 +170,8 @@ impl Plan {
         }
         let retired =
             (0..schema.columns().len()).filter(|at| rolling.is_retired(&schema.columns()[*at].name));
-        let active = series.iter().flat_map(|series| &series.features).map(|feature| feature.column);
+        let retired = retired.flat_map(|at| std::iter::once(at).chain(origin_of(schema, at)));
+        let active = series.iter().flat_map(|series| &series.features).flat_map(FeaturePlan::columns);
         Ok(Plan {
             columns: active.chain(retired).collect(),
             schema: schema.clone(),
@@ -174,6 +180,13 @@ impl Plan {
             time: schema.require(&rolling.time)?,
             created: schema.require(CREATED)?,
             future: rolling.future,
+            entities: Vec::new(),
         })
+    }
+
+    /// Makes the origins of its values name these entities of their rows.
+    #[must_use]
+    pub fn tracing(self, entities: Vec<EntityKind>) -> Plan {
+        Plan { entities, ..self }
     }
 }

@@ -5,13 +5,17 @@
 //! kind (1)          1 if the row stated a time in the future, and this is the present instead; 2 for a label, 3 for its
 //!                   reversal; else 0
 //! label (24)        only for the kinds 2 and 3: `row`, `sent` and `from` of a `LabelChange`
-//! for each series   0 if it skips the event; else 1 + the length of the sample, and the sample
+//! for each series   0 if it skips the event; else 1 + the length of the sample, and the sample;
+//!                   or, for a sample of any length, 255, its length (LEB128) and the sample
 //! ```
 
 use super::timeline::{push_section, take_section};
 
-/// The longest sample, in bytes.
-pub(super) const MAX_SAMPLE_BYTES: usize = u8::MAX as usize - 1;
+/// The longest value of `first` and `last`, in bytes.
+pub(super) const MAX_SAMPLE_BYTES: usize = 254;
+
+/// The first byte of a sample whose length follows as a LEB128 number.
+const LONG: u8 = u8::MAX;
 
 /// The offset of the byte `kind`, and its values for labels.
 const KIND: usize = size_of::<i64>();
@@ -81,18 +85,27 @@ impl<'a> Event<'a> {
     /// The sample of each series, without end: a series that was added after the event skips it.
     pub(super) fn samples(self) -> impl Iterator<Item = Option<&'a [u8]>> {
         let mut rest = self.packed_samples();
-        std::iter::repeat_with(move || {
-            let length = rest.split_off_first()?.checked_sub(1)?;
-            rest.split_off(..usize::from(length))
+        std::iter::repeat_with(move || match *rest.split_off_first()? {
+            LONG => Some(take_section(&mut rest)),
+            head => rest.split_off(..usize::from(head.checked_sub(1)?)),
         })
     }
 }
 
-/// Appends the sample of the next series, which has at most [`MAX_SAMPLE_BYTES`].
+/// Appends the sample of the next series.
 #[inline(always)]
 pub(super) fn push_sample(event: &mut Vec<u8>, sample: Option<&[u8]>) {
+    if let Some(sample) = sample.filter(|sample| sample.len() + 1 >= usize::from(LONG)) {
+        return write_sample(event, |event| event.extend_from_slice(sample));
+    }
     event.push(sample.map_or(0, |sample| sample.len() as u8 + 1));
     event.extend_from_slice(sample.unwrap_or_default());
+}
+
+/// Appends what `write` appends, as the sample of the next series.
+pub(super) fn write_sample(event: &mut Vec<u8>, write: impl FnOnce(&mut Vec<u8>)) {
+    event.push(LONG);
+    push_section(event, write);
 }
 
 /// Several packed events, each behind its length (LEB128).

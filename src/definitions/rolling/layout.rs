@@ -26,6 +26,8 @@ pub(super) struct Series {
     pub(super) keep: usize,
     /// Whether its events are labels, which can be taken back: it is a [ledger](super::ledger) then.
     pub(super) is_of_labels: bool,
+    /// Whether its samples begin with their [origin](super::origin).
+    pub(super) is_traced: bool,
 }
 
 /// The data that a series keeps of an event, besides its time.

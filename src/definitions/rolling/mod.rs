@@ -22,6 +22,7 @@ mod event;
 mod layout;
 mod ledger;
 mod numbers;
+pub(crate) mod origin;
 mod plan;
 mod set;
 #[cfg(test)]
@@ -36,5 +37,6 @@ pub(crate) use compile::{feature_column, feature_inputs};
 pub(crate) use event::LabelChange;
 pub use event::{Event, Events};
 pub use layout::{Layout, MAX_AHEAD_MS};
+pub use origin::{EntityKind, Tag};
 pub use plan::{Features, Plan, Untimely};
 pub use window_state::WindowState;

@@ -13,13 +13,14 @@ use embergrid_base::{
 use smallvec::SmallVec;
 
 use super::{
-    Event, Layout, WindowState,
-    event::{MAX_SAMPLE_BYTES, push_sample},
+    EntityKind, Event, Layout, WindowState,
+    event::{MAX_SAMPLE_BYTES, push_sample, write_sample},
     layout::SeriesKind,
     ledger,
     numbers::{Scan, Summary},
+    origin::{self, push_origin},
     set,
-    timeline::{Timeline, Window},
+    timeline::{Timeline, Window, push_section},
     values,
 };
 use crate::expr::{Expr, Predicate, Source};
@@ -42,9 +43,11 @@ pub struct Plan {
     /// The column that holds the seq of the row's first write.
     pub created: usize,
     pub(super) series: Vec<SeriesPlan>,
-    /// The columns of the active features, and then those of retired ones.
+    /// The columns of the active features, and then those of retired ones, each followed by that of its origin.
     pub(crate) columns: Vec<usize>,
     pub(super) future: FutureEvents,
+    /// The entities that the [origins](origin) of its values name.
+    pub(super) entities: Vec<EntityKind>,
 }
 
 #[derive(Debug)]
@@ -61,6 +64,8 @@ pub(super) struct SeriesPlan {
 #[derive(Debug)]
 pub(super) struct FeaturePlan {
     pub(super) column: usize,
+    /// The column of its value's [origin].
+    pub(super) origin: Option<usize>,
     pub(super) kind: Kind,
     /// None counts the events, whatever their values.
     pub(super) aggregate: Option<Aggregate>,
@@ -180,12 +185,15 @@ impl Plan {
         event.extend_from_slice(&time.0.to_le_bytes());
         event.push(u8::from(is_replaced));
         (0..taken.start).for_each(|_| push_sample(&mut event, None));
-        for series in self.series.get(taken).unwrap_or_default() {
-            series.sample(row, &mut event, failed).map_err(|error| {
-                let of_values = series.features.iter().find(|feature| feature.aggregate.is_some());
-                let column = of_values.unwrap_or(&series.features[0]).column;
-                error.within(format_args!("rolling feature `{}`", self.schema.columns()[column].name))
-            })?;
+        for (series, packing) in self.series.iter().zip(&self.layout.series).take(taken.end).skip(taken.start)
+        {
+            series.sample(row, packing.is_traced.then_some(&self.entities), &mut event, failed).map_err(
+                |error| {
+                    let of_values = series.features.iter().find(|feature| feature.aggregate.is_some());
+                    let column = of_values.unwrap_or(&series.features[0]).column;
+                    error.within(format_args!("rolling feature `{}`", self.schema.columns()[column].name))
+                },
+            )?;
         }
         Ok(event)
     }
@@ -246,6 +254,12 @@ impl Plan {
         self.columns.iter().copied()
     }
 
+    /// Those of some columns that are its active features, and the columns of their origins.
+    pub fn with_origins(&self, columns: &[usize]) -> Vec<usize> {
+        let features = self.series.iter().flat_map(|series| &series.features);
+        features.filter(|feature| columns.contains(&feature.column)).flat_map(FeaturePlan::columns).collect()
+    }
+
     /// The columns of the features that have a `where`.
     pub fn conditional_columns(&self) -> impl Iterator<Item = usize> + '_ {
         let series = self.series.iter().filter(|series| series.condition.is_some());
@@ -255,13 +269,14 @@ impl Plan {
     /// The columns of the features of these series, without retired ones.
     pub fn columns_of(&self, series: Range<usize>) -> impl Iterator<Item = usize> + '_ {
         let series = self.series.get(series).unwrap_or_default();
-        series.iter().flat_map(|series| &series.features).map(|feature| feature.column)
+        series.iter().flat_map(|series| &series.features).flat_map(FeaturePlan::columns)
     }
 
     /// The columns that the feature in `column` is computed from, beside entity and time. None for any other column.
     pub fn sources(&self, column: usize) -> impl Iterator<Item = usize> + '_ {
-        let computes =
-            move |series: &&SeriesPlan| series.features.iter().any(|feature| feature.column == column);
+        let computes = move |series: &&SeriesPlan| {
+            series.features.iter().flat_map(FeaturePlan::columns).any(|at| at == column)
+        };
         self.series.iter().filter(computes).flat_map(SeriesPlan::inputs)
     }
 
@@ -313,8 +328,14 @@ impl SeriesPlan {
         }
     }
 
-    /// Appends what this series takes from a row.
-    fn sample(&self, row: &Source<'_>, event: &mut Vec<u8>, failed: &mut dyn FnMut(usize)) -> Result<()> {
+    /// Appends what this series takes from a row. A traced series has the entities of its origins.
+    fn sample(
+        &self,
+        row: &Source<'_>,
+        traced: Option<&[EntityKind]>,
+        event: &mut Vec<u8>,
+        failed: &mut dyn FnMut(usize),
+    ) -> Result<()> {
         let is_selected = !self.features.is_empty() && self.selects(row, failed)?;
         let Some(of) = self.of.as_ref().filter(|_| is_selected) else {
             // A series of numbers may go on counting events after the features of its values are retired.
@@ -337,6 +358,10 @@ impl SeriesPlan {
                 #[inline(always)]
                 |packed| match packed {
                     Some(packed) if packed.len() > MAX_SAMPLE_BYTES => too_long = Some(packed.len()),
+                    Some(packed) if let Some(entities) = traced => write_sample(event, |sample| {
+                        push_section(sample, |origin| push_origin(entities, row, origin));
+                        sample.extend_from_slice(packed);
+                    }),
                     _ => push_sample(event, packed),
                 },
             ),
@@ -369,9 +394,7 @@ impl SeriesPlan {
             }
             SeriesKind::First | SeriesKind::Last => {
                 for (feature, window) in windows {
-                    let value =
-                        values::find(timeline, window).and_then(|value| values::unpack(value, feature.kind));
-                    out.push((feature.column, value.unwrap_or(Scalar::Null)));
+                    feature.push_copy(values::find(timeline, window), timeline.series.is_traced, out);
                 }
             }
             SeriesKind::Set => {
@@ -415,6 +438,30 @@ impl FeaturePlan {
             Scalar::Timestamp(Timestamp(number as i64))
         } else {
             Scalar::F64(number)
+        }
+    }
+
+    /// Its column, and that of its origin.
+    pub(super) fn columns(&self) -> impl Iterator<Item = usize> {
+        std::iter::once(self.column).chain(self.origin)
+    }
+
+    /// Adds the value of `first` or `last` with its origin, given the sample that the window has. An erased one is missing.
+    #[inline(always)]
+    pub(super) fn push_copy<'a>(&self, sample: Option<&'a [u8]>, is_traced: bool, out: &mut Features<'a>) {
+        let (origin, value) = match sample {
+            Some(sample) if is_traced => {
+                let Some((origin, value)) = origin::split(sample) else { return };
+                (Scalar::Bytes(origin), Some(value))
+            }
+            untraced => (Scalar::Null, untraced),
+        };
+        out.push((
+            self.column,
+            value.and_then(|value| values::unpack(value, self.kind)).unwrap_or(Scalar::Null),
+        ));
+        if let Some(column) = self.origin {
+            out.push((column, origin));
         }
     }
 

@@ -1,4 +1,4 @@
-//! Series for first and last: packed values, each behind its time and its length (1).
+//! Series for first and last: packed values, each behind its time and its length (LEB128).
 //!
 //! Beyond the events that are kept exactly, a value is dropped if its neighbours are no further apart than a tile.
 
@@ -9,7 +9,8 @@ use embergrid_base::{
 
 use super::{
     layout::SeriesKind,
-    timeline::{Sample, Timeline, Window, push_value},
+    origin::{self, Tag},
+    timeline::{Sample, Timeline, Window, push_section, push_value, take_section},
 };
 
 /// Calls `with` on the packed value; on none for null and NaN.
@@ -42,9 +43,8 @@ pub(super) fn unpack(bytes: &[u8], kind: Kind) -> Option<Scalar<'_>> {
 /// Takes the first sample off packed ones.
 #[inline(always)]
 fn take<'a>(timeline: &Timeline<'_>, rest: &mut &'a [u8]) -> Option<Sample<'a>> {
-    let start = timeline.time_bytes() + 1;
-    let item = rest.split_off(..start + usize::from(*rest.get(start - 1)?))?;
-    Some(Sample { time: timeline.time(item), value: &item[start..] })
+    let time = timeline.time(rest.split_off(..timeline.time_bytes())?);
+    Some(Sample { time, value: take_section(rest) })
 }
 
 /// The first or the last value of a window, by the kind of the series.
@@ -92,6 +92,14 @@ pub(super) fn fold<'a>(
     }
 }
 
+/// Appends a traced series without the values whose origins have an erased tag. Their times stay, so no other value takes their place.
+pub(super) fn erase(timeline: &Timeline<'_>, is_erased: &mut dyn FnMut(Tag) -> bool, out: &mut Vec<u8>) {
+    let mut rest = timeline.bytes;
+    while let Some(Sample { time, value }) = take(timeline, &mut rest) {
+        push(Sample { time, value: origin::unless_erased(value, is_erased) }, timeline, out);
+    }
+}
+
 /// Takes the newest of a new sample and the packed ones that are later than `floor`.
 #[inline(always)]
 fn take_merged<'a>(
@@ -109,6 +117,5 @@ fn take_merged<'a>(
 #[inline(always)]
 fn push(sample: Sample<'_>, next: &Timeline<'_>, out: &mut Vec<u8>) {
     next.push_time(sample.time, out);
-    out.push(sample.value.len() as u8);
-    push_value(sample.value, out);
+    push_section(out, |out| push_value(sample.value, out));
 }

@@ -16,7 +16,7 @@
 //! lateness grows no faster than its newest time: the earliest time that gets features never moves back (protocol rule 34).
 
 use super::{
-    Event, Events, LabelChange, Layout,
+    Event, Events, LabelChange, Layout, Tag,
     layout::SeriesKind,
     ledger, numbers, set,
     timeline::{Sample, Timeline, push_section, take_section},
@@ -196,6 +196,30 @@ impl<'a> WindowState<'a> {
             Some(before.as_deref().map_or(self, WindowState).fold(layout, event))
         };
         events.fold(None, fold).unwrap_or_else(|| self.0.to_vec())
+    }
+
+    /// The window state without the values of `first` and `last` that came from erased entities (protocol rule 95).
+    pub fn erase(self, layout: &Layout, is_erased: &mut dyn FnMut(Tag) -> bool) -> Vec<u8> {
+        let Some(header) = self.0.get(..HEADER_BYTES) else { return Vec::new() };
+        let mut out = header.to_vec();
+        push_section(&mut out, |out| {
+            if let Some(fallback) = self.fallback() {
+                Fallback { state: WindowState(&fallback.state.erase(layout, is_erased)), ..fallback }
+                    .pack(out);
+            }
+        });
+        let mut rest = self.sections().1;
+        let stored = std::iter::from_fn(|| (!rest.is_empty()).then(|| take_section(&mut rest)));
+        for (timeline, bytes) in self.timelines(layout).zip(stored) {
+            push_section(&mut out, |out| match timeline.series {
+                series if !series.is_traced => out.extend_from_slice(bytes),
+                // A retired series cannot be parsed without its windows, and nothing reads it.
+                series if series.windows_ms.is_empty() => {}
+                series if series.is_of_labels => ledger::erase(&timeline, is_erased, out),
+                _ => values::erase(&timeline, is_erased, out),
+            });
+        }
+        out
     }
 
     fn without_fallback(self) -> Vec<u8> {

@@ -24,7 +24,9 @@ impl MapView {
             None => self.rolling.iter().flat_map(|plan| plan.columns()).collect(),
         };
         let all = self.map.schema().into_iter().flat_map(|schema| schema.columns()).enumerate();
-        all.filter(|(at, _)| columns.contains(at)).map(|(_, column)| column.name.as_str()).collect()
+        all.filter(|(at, column)| columns.contains(at) && !column.is_internal())
+            .map(|(_, column)| column.name.as_str())
+            .collect()
     }
 
     /// The sections of windows over an entity.

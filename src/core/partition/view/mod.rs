@@ -116,8 +116,7 @@ impl MapView {
         let deciders = deciders.map(|decider| decider.map(Arc::new)).collect::<Result<_>>()?;
         let mut bindings = compile_all(catalog, map)?;
         cold_sort_by_key(&mut bindings, |binding| binding.id);
-        let plan = |(schema, rolling)| Plan::compile(schema, map.key_kind, rolling).map(Arc::new);
-        let rolling = map.schema().zip(map.rolling.as_ref()).map(plan).transpose()?;
+        let rolling = map.shape().own_plan()?.map(Arc::new);
         let other = |name: &str| Ok(catalog.map(name)?.shape());
         let enricher = Enricher::compile(map.shape(), catalog.partition_count, &other)?.map(Arc::new);
         let columns = map.schema().into_iter().flat_map(|schema| schema.columns()).enumerate();

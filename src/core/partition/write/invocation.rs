@@ -68,6 +68,7 @@ impl ProcessorTask {
             Plan::present(window_state, self.now),
             None,
         ));
+        values.retain(|column, _| !plan.schema.columns()[*column].is_internal());
         Ok(values)
     }
 }

@@ -101,6 +101,14 @@ impl<'a> Entries<'a> {
         self.partition_point(|other| other.sort_key() < entry.sort_key())
     }
 
+    /// The entries with other samples, which are no longer than theirs.
+    pub(super) fn map_samples(self, mut map: impl FnMut(&'a [u8]) -> &'a [u8]) -> Editor {
+        let mut bytes = Vec::with_capacity(self.bytes.len());
+        self.range(0..self.len())
+            .for_each(|entry| Entry { sample: map(entry.sample), ..entry }.pack(self.stride, &mut bytes));
+        Editor { stride: self.stride, bytes }
+    }
+
     pub(super) fn edit(self) -> Editor {
         let mut bytes = Vec::with_capacity(self.bytes.len() + self.stride);
         bytes.extend_from_slice(self.bytes);

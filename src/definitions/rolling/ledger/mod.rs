@@ -26,6 +26,7 @@ pub(super) use self::read::read;
 use super::{
     event::LabelChange,
     layout::{Series, SeriesKind},
+    origin::{Tag, unless_erased},
     timeline::{Timeline, push_section, take_section},
 };
 
@@ -95,6 +96,15 @@ pub(super) fn fold(
     out.extend_from_slice(&editor.known_from.to_le_bytes());
     push_section(out, |out| editor.entries.pack(out));
     out.extend_from_slice(&editor.tiles);
+}
+
+/// Appends a traced series without the values whose origins have an erased tag (protocol rule 95).
+pub(super) fn erase(timeline: &Timeline<'_>, is_erased: &mut dyn FnMut(Tag) -> bool, out: &mut Vec<u8>) {
+    let Some(times) = timeline.bytes.get(..2 * size_of::<i64>()) else { return };
+    let Ledger { entries, tiles, .. } = Ledger::unpack(timeline.bytes);
+    out.extend_from_slice(times);
+    push_section(out, |out| entries.map_samples(|sample| unless_erased(sample, is_erased)).pack(out));
+    tiles::map_samples(tiles, timeline.series.kind, |sample| unless_erased(sample, is_erased), out);
 }
 
 /// A [`Ledger`] that is being changed.

@@ -10,7 +10,6 @@ use crate::{
         plan::{FeaturePlan, SeriesPlan},
         set::hash_of,
         timeline::Timeline,
-        values,
     },
 };
 
@@ -46,9 +45,10 @@ pub(in crate::rolling) fn read<'a>(
                 row.and_then(|row| series.is_unseen(row, |sample| hashes.is_unseen(hash_of(sample))))
             }
             (_, Partial::Set(hashes)) => hashes.distinct().map(Scalar::I64),
-            (_, Partial::First(None) | Partial::Last(None)) => Some(Scalar::Null),
-            (_, Partial::First(Some(edge)) | Partial::Last(Some(edge))) => {
-                edge.sample.and_then(|sample| values::unpack(sample, feature.kind))
+            (_, Partial::First(Some(edge)) | Partial::Last(Some(edge))) if edge.sample.is_none() => None,
+            (_, Partial::First(edge) | Partial::Last(edge)) => {
+                feature.push_copy(edge.and_then(|edge| edge.sample), timeline.series.is_traced, out);
+                continue;
             }
         };
         out.extend(known.map(|value| (feature.column, value)));

@@ -65,6 +65,23 @@ pub(super) fn without(packed: &[u8], kind: SeriesKind, label: Entry<'_>) -> Opti
     Some(out)
 }
 
+/// Appends the tiles of a `first` or a `last` with other samples.
+pub(super) fn map_samples<'a>(
+    packed: &'a [u8],
+    kind: SeriesKind,
+    mut map: impl FnMut(&'a [u8]) -> &'a [u8],
+    out: &mut Vec<u8>,
+) {
+    for tile in unpack(packed) {
+        let mut partial = Partial::new(kind);
+        partial.merge(tile.partial);
+        if let Partial::First(Some(edge)) | Partial::Last(Some(edge)) = &mut partial {
+            edge.sample = edge.sample.map(&mut map);
+        }
+        tile.holding(partial.pack()).pack(out);
+    }
+}
+
 /// The tiles with more labels, and without those tiles that are out of the reach of `next`.
 pub(super) fn with<'a>(
     packed: &[u8],

@@ -9,6 +9,7 @@ pub(crate) mod decisions;
 mod definitions;
 mod deliveries;
 mod labels;
+mod origins;
 mod pending;
 mod read_by;
 mod reads;

@@ -1,0 +1,45 @@
+//! The origins of the values of `first` and `last` (protocol rule 95).
+
+use embergrid_base::row::{RowRef, Scalar};
+
+use super::Payments;
+use crate::rolling::Tag;
+
+pub(super) const LAST_SHOP: &str = "[rolling]\nentity = 'card'\ntime = 'time'\nlateness = '2s'\n\
+    features = [{ name = 'last_shop', agg = 'last', of = 'shop', over = '10s' }]\n";
+pub(super) const FIRST_AMOUNT: &str = "[[context.windows]]\nentity = 'shop'\nfeatures = [\
+    { name = 'first', agg = 'first', of = 'amount', over = '10s' }, { name = 'sum', agg = 'sum', of = 'amount', over = '10s' }]\n";
+
+fn origin(map: &Payments, row: &str, feature: &str) -> Vec<Tag> {
+    let (record, column) =
+        (map.record(row).unwrap(), map.schema().require(&format!("__from_{feature}")).unwrap());
+    let row = RowRef::new(map.schema(), record.value()).unwrap();
+    Tag::unpack(row.variable_bytes(column).unwrap_or_default()).collect()
+}
+
+#[test]
+fn a_copy_keeps_its_origin_until_it_is_read_again() {
+    let mut map = Payments::new(&[LAST_SHOP, FIRST_AMOUNT]);
+    map.pay("a1", &[]);
+    map.pay("b2", &[("shop", Scalar::Str("t"))]);
+    map.pay("c3", &[]);
+    assert_eq!(origin(&map, "a1", "first"), []);
+
+    map.pay("c3", &[("amount", Scalar::I64(2))]);
+    assert_eq!(origin(&map, "c3", "first"), [Tag::of("card", b"a"), Tag::of("shop", b"s")]);
+    map.update("c3", "SET shop = 't'");
+    assert_eq!(origin(&map, "c3", "first"), [Tag::of("card", b"b"), Tag::of("shop", b"t")]);
+}
+
+#[test]
+fn the_longest_text_has_room_for_its_origin() {
+    let (mut map, shop) = (Payments::new(&[LAST_SHOP, FIRST_AMOUNT]), "s".repeat(254));
+    map.pay("a1", &[("shop", Scalar::Str(&shop))]);
+    assert!(map.pay("a2", &[])[0].contains(&format!(" {shop} ")));
+    assert_eq!(origin(&map, "a2", "last_shop"), [Tag::of("shop", shop.as_bytes())]);
+}
+
+#[test]
+fn a_map_without_other_entities_has_no_origins() {
+    assert_eq!(Payments::new(&[LAST_SHOP]).schema().column("__from_last_shop"), None);
+}

@@ -1,0 +1,101 @@
+//! Provenance of the values of `first` and `last`, by which an erasure finds them after their rows are gone (protocol rule 95).
+//!
+//! The *origin* of a value has a [`Tag`] for each entity of its row. A series that is *traced* keeps it with each sample, and a row
+//! that copies the value keeps it in a hidden column.
+//!
+//! ```text
+//! origin   the tags (8 each)
+//! sample   the length of the origin (LEB128), the origin, the value; nothing once it is erased
+//! ```
+
+use embergrid_base::{
+    row::{
+        Column, Kind, ORIGIN_PREFIX, RowRef, Scalar, Schema,
+        rolling_file::{Aggregate, Feature},
+    },
+    types::KeyRef,
+};
+use serde::{Deserialize, Serialize};
+use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
+
+use super::timeline::take_section;
+use crate::expr::{Expr, Source, StepBudget};
+
+/// The 64-bit hash of one entity, such as the card `c-1`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct Tag(pub [u8; 8]);
+
+impl Tag {
+    /// The tag of a value of the entity `name`. An integer is spelled as an affinity is.
+    pub fn of(name: &str, value: &[u8]) -> Tag {
+        Tag(xxh3_64_with_seed(value, xxh3_64(name.as_bytes())).to_le_bytes())
+    }
+
+    /// The tags of a packed origin.
+    pub fn unpack(origin: &[u8]) -> impl Iterator<Item = Tag> {
+        origin.as_chunks().0.iter().copied().map(Tag)
+    }
+}
+
+/// A kind of entity, such as cards or devices.
+#[derive(Clone, Debug)]
+pub struct EntityKind {
+    /// The column or expression, as the map's definition spells it.
+    pub(crate) name: String,
+    pub(crate) value: Expr,
+}
+
+impl EntityKind {
+    /// The tag of a row's entity; none if that is null, or its expression fails.
+    pub(crate) fn tag(&self, row: RowRef<'_>, key: KeyRef<'_>) -> Option<Tag> {
+        // A budget of its own, so that the row's other expressions cannot cost a value its origin.
+        let steps = StepBudget::for_row();
+        let tag = self.value.with_scalar(&Source::row(row, key, &steps), |value| match value {
+            Scalar::I64(number) => Some(Tag::of(&self.name, itoa::Buffer::new().format(number).as_bytes())),
+            Scalar::Str(text) => Some(Tag::of(&self.name, text.as_bytes())),
+            Scalar::Bytes(bytes) => Some(Tag::of(&self.name, bytes)),
+            _ => None,
+        });
+        tag.ok()?
+    }
+}
+
+/// Appends the origin of a row.
+pub(super) fn push_origin(entities: &[EntityKind], row: &Source<'_>, out: &mut Vec<u8>) {
+    for Tag(tag) in entities.iter().filter_map(|entity| entity.tag(row.as_row()?, row.key())) {
+        out.extend_from_slice(&tag);
+    }
+}
+
+/// The origin and the value in the sample of a traced series; none if it is erased.
+#[inline]
+pub(super) fn split(mut sample: &[u8]) -> Option<(&[u8], &[u8])> {
+    (!sample.is_empty()).then(|| (take_section(&mut sample), sample))
+}
+
+/// The sample of a traced series, or an empty one if its origin has an erased tag.
+pub(super) fn unless_erased<'a>(sample: &'a [u8], is_erased: &mut dyn FnMut(Tag) -> bool) -> &'a [u8] {
+    if split(sample).is_some_and(|(origin, _)| Tag::unpack(origin).any(is_erased)) { &[] } else { sample }
+}
+
+/// Whether a feature copies the value of one event.
+pub(crate) fn is_copy(feature: &Feature) -> bool {
+    matches!(feature.aggregate, Aggregate::First | Aggregate::Last)
+}
+
+/// Whether a feature copies texts. Of the map's own entity only those are traced: nearly every map has the `last` time or place,
+/// whose origins would be several times as long as the values.
+pub(crate) fn copies_text(feature: &Feature, schema: &Schema) -> bool {
+    is_copy(feature)
+        && schema.named(&feature.name).is_some_and(|column| matches!(column.kind, Kind::Str | Kind::Bytes))
+}
+
+/// The hidden column for the origin of a feature's value.
+pub(crate) fn origin_column(feature: &Feature) -> Column {
+    Column::derived(format!("{ORIGIN_PREFIX}{}", feature.name), Kind::Bytes)
+}
+
+/// The index of the [`origin_column`] of the feature in `column`; none if it has none.
+pub(crate) fn origin_of(schema: &Schema, column: usize) -> Option<usize> {
+    schema.column(&format!("{ORIGIN_PREFIX}{}", schema.columns()[column].name))
+}
