@@ -325,7 +325,10 @@ class Map:
         return complete(self._rows.get_features(value, entity=entity, at=at))
 
     def forget(self, value: str | int, *, entity: str | None = None) -> bool:
-        """Drops an entity's window state, and returns whether it had any. Its rows are kept. See `get_features`."""
+        """Drops an entity's window state, and returns whether it had any. Its rows are kept. See `get_features`.
+
+        Other windows keep its values. To erase a person, use `grid.call("StartErasure", map=.., values=[..])`.
+        """
         return complete(self._rows.forget(value, entity=entity))
 
     def forget_idle(self, idle: Seconds) -> int:

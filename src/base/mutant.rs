@@ -441,6 +441,14 @@ mutants! {
     /// Rule 96: a segment that was open at a crash counts as purged.
     PurgeSkipsRecoveredSegment,
 
+    // Erasure.
+    /// Rule 95: an erasure does not wait for the delivery of the events of the rows that it has removed.
+    ErasesBeforeDelivery,
+    /// Rule 95: an erasure does not wait for the writes that may have read an erased value.
+    ErasesBeforeWrites,
+    /// Rule 95: a job that has read rows before their erasure still stores its results.
+    ReplaysErasedRows,
+
     // Time.
     /// Rule 55: a node trusts its own wall clock, even if the others disagree.
     TrustsOwnClock,

@@ -5,8 +5,12 @@ use std::{collections::BTreeSet, sync::Arc};
 use serde::{Deserialize, Serialize};
 
 use super::{Action, Invocation, UserId};
+use embergrid_api::report::erasure::ErasureCounts;
 pub use embergrid_api::report::job::JobState;
-use embergrid_base::types::{BindingId, Error, JobId, Key, MapId, PartitionId, SchemaId, Timestamp};
+use embergrid_base::types::{
+    BindingId, CatalogVersion, Error, JobId, Key, MapId, PartitionId, SchemaId, Timestamp,
+};
+use embergrid_definitions::erasure::Subjects;
 
 /// A request to start a job.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -134,6 +138,8 @@ pub enum JobTask {
         /// Whether it goes on although rows have expired within a window.
         force: bool,
     },
+    /// The erasure of entities (protocol rule 95).
+    Erase(Erasure),
     /// An update of each row, exactly once (protocol rule 83).
     Update {
         /// The update.
@@ -141,6 +147,25 @@ pub enum JobTask {
         /// Whether a row whose inputs change is decided again.
         decides_again: bool,
     },
+}
+
+/// The entities of an erasure, and its progress.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Erasure {
+    /// The entities. Their hashes are dropped when the job ends.
+    pub subjects: Subjects,
+    /// The counts of the stages that have ended.
+    pub counts: ErasureCounts,
+    /// The purge that its last stage waits for.
+    pub purge: CatalogVersion,
+    /// The sum of the partitions' generations when its first stage began.
+    pub(super) generations: u32,
+}
+
+impl From<Subjects> for JobTask {
+    fn from(subjects: Subjects) -> Self {
+        JobTask::Erase(Erasure { subjects, ..Erasure::default() })
+    }
 }
 
 /// The operation of an update job on each row.
@@ -171,12 +196,20 @@ pub enum JobStage {
     Seed,
     /// Each node computes the context of its rows from the events of all partitions.
     Replay,
+    /// Each partition removes the rows of the erased entities.
+    EraseRows,
+    /// Each partition drops their window states, and their values in those of others.
+    EraseWindows,
+    /// Each partition clears the copies of their values in its rows.
+    EraseCopies,
+    /// Each node waits until all have purged their logs.
+    Purge,
 }
 
 impl JobStage {
-    /// Whether one pass takes all partitions of a node, because it reads those of the other nodes.
+    /// Whether one pass takes all partitions of a node, because it asks all other nodes.
     pub fn spans_node(self) -> bool {
-        matches!(self, JobStage::Replay | JobStage::RebuildContext)
+        matches!(self, JobStage::Replay | JobStage::RebuildContext | JobStage::Purge)
     }
 
     /// The name in messages and in JSON.
@@ -189,6 +222,10 @@ impl JobStage {
             JobStage::RebuildRolling => "rolling",
             JobStage::Seed => "seed",
             JobStage::Replay => "replay",
+            JobStage::EraseRows => "rows",
+            JobStage::EraseWindows => "windows",
+            JobStage::EraseCopies => "copies",
+            JobStage::Purge => "purge",
         }
     }
 }
@@ -202,7 +239,7 @@ pub struct JobTally {
     pub refused: u64,
     /// Rows that do not meet the condition, or were removed meanwhile.
     pub passed: u64,
-    /// Rows that keep their scores, because a decision rests on them.
+    /// Rows that keep their scores, because a decision rests on them; or rows that erased entities have written since.
     pub kept: u64,
     /// Updated rows in which a column has changed after a window read it. They are also `done`.
     pub uncounted: u64,
@@ -259,7 +296,7 @@ impl JobTask {
                 (has_condition || includes_decided).then_some(Action::Read(map))
             }
             JobTask::Backfill { recompute, .. } => recompute.then_some(Action::Read(map)),
-            JobTask::Update { .. } | JobTask::Rebuild { .. } => Some(Action::Update(map)),
+            JobTask::Update { .. } | JobTask::Rebuild { .. } | JobTask::Erase(_) => Some(Action::Update(map)),
         };
         std::iter::once(Action::Define(map)).chain(on_rows)
     }
@@ -284,6 +321,11 @@ impl Job {
     /// Whether it is a rebuild.
     pub fn is_rebuild(&self) -> bool {
         matches!(self.task, JobTask::Rebuild { .. })
+    }
+
+    /// Its entities and its progress, if it is an erasure.
+    pub fn erasure(&self) -> Option<&Erasure> {
+        if let JobTask::Erase(erasure) = &self.task { Some(erasure) } else { None }
     }
 
     /// Whether it is an update.

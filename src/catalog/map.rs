@@ -46,6 +46,9 @@ pub struct Map {
     pub expiry: Expiry,
     /// Whether an earlier definition had a `ttl` or a `max_idle`.
     pub had_expiry: bool,
+    /// A fencing token that rises when an erasure has removed its rows. Partitions refuse the results of jobs that know another
+    /// definition of the map, so none brings an erased value back (protocol rule 95).
+    pub erasures: u32,
 }
 
 /// The type of a map's values.

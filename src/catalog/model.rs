@@ -215,3 +215,13 @@ impl fmt::Display for ElementKind {
         })
     }
 }
+
+impl super::Catalog {
+    /// Whether a binding has a drift reference that was taken from stored rows, for any version of a model.
+    pub fn has_reference_from_rows(&self, binding: &str) -> bool {
+        self.models()
+            .values()
+            .flat_map(|model| model.references.values())
+            .any(|by_binding| by_binding.contains_key(binding))
+    }
+}

@@ -115,6 +115,11 @@ impl Description {
         self.bindings.iter().chain(&self.former).find(|binding| binding.id.0 == id)
     }
 
+    /// The entities of its context windows.
+    pub fn context_entities(&self) -> impl Iterator<Item = &str> {
+        self.entities.iter().filter_map(|entity| entity.name.as_deref())
+    }
+
     /// The features of an entity of the context or, without a name, the rolling features.
     pub(super) fn features_of(&self, entity: Option<&str>) -> Option<&[String]> {
         self.entities.iter().find(|known| known.name.as_deref() == entity).map(|known| &*known.features)

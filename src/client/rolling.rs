@@ -77,6 +77,8 @@ impl Map {
     /// Forgets an entity: drops what rolling features keep of it, on every replica. Its rows stay, and its next event is its
     /// first. True if it had a window state.
     ///
+    /// Its values stay in the windows of other entities: to erase a person, call `StartErasure`.
+    ///
     /// # Errors
     /// `invalid` if the map has no rolling features.
     pub async fn forget(&self, entity: impl ToString) -> Result<bool> {

@@ -17,4 +17,4 @@ pub mod store;
 pub mod worker;
 
 pub use embergrid_catalog as catalog;
-pub use embergrid_definitions::{enrich, expr, rolling};
+pub use embergrid_definitions::{enrich, erasure, expr, rolling};

@@ -3,5 +3,6 @@
 //! Nothing here performs I/O, reads a clock or stores rows. `embergrid-core` re-exports the modules.
 
 pub mod enrich;
+pub mod erasure;
 pub mod expr;
 pub mod rolling;

@@ -16,6 +16,7 @@ mod decisions;
 mod demo;
 mod drain;
 mod drift;
+mod erase;
 mod export;
 mod history;
 mod inputs;

@@ -88,7 +88,7 @@ impl Running {
         Running::spawn(embergrid(arguments))
     }
 
-    fn spawn(mut command: Command) -> Self {
+    pub(crate) fn spawn(mut command: Command) -> Self {
         let mut child =
             command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
         let log = BufReader::new(child.stderr.take().unwrap());
@@ -198,7 +198,7 @@ impl Node {
         command
     }
 
-    fn of(mut running: Running) -> Self {
+    pub(crate) fn of(mut running: Running) -> Self {
         let address = running.line()["addr"].as_str().unwrap().to_owned();
         Node { running, address }
     }
@@ -225,9 +225,14 @@ impl Node {
 
     /// The body of the response to an HTTP request.
     pub(crate) fn request(&self, method: &str, path: &str, body: &str) -> String {
+        self.request_with("", method, path, body)
+    }
+
+    /// The same with more headers, each with its line end.
+    pub(crate) fn request_with(&self, headers: &str, method: &str, path: &str, body: &str) -> String {
         let (mut stream, mut answer) = (TcpStream::connect(&self.address).unwrap(), String::new());
         let request = format!(
-            "{method} {path} HTTP/1.1\r\nhost: localhost\r\nconnection: close\r\ncontent-length: {}\r\n\r\n{body}",
+            "{method} {path} HTTP/1.1\r\nhost: localhost\r\nconnection: close\r\n{headers}content-length: {}\r\n\r\n{body}",
             body.len()
         );
         stream.write_all(request.as_bytes()).unwrap();

@@ -17,6 +17,8 @@ pub(crate) struct Arguments {
     rolling: bool,
     /// The clients write events and labels to a map with context.
     context: bool,
+    /// An operator erases the entities that the clients write.
+    erasures: bool,
     /// Models change by rollouts.
     rollouts: bool,
     /// Clients call a processor, and jobs update rows.
@@ -90,6 +92,7 @@ impl Arguments {
                 "--moves" => read.moves = true,
                 "--rolling" => read.rolling = true,
                 "--context" => read.context = true,
+                "--erasures" => read.erasures = true,
                 "--rollouts" => read.rollouts = true,
                 "--processors" => read.processors = true,
                 "--connectors" => read.connectors = true,
@@ -117,9 +120,14 @@ impl Arguments {
 
     /// What a seed of the cluster is to show.
     pub(crate) fn plan(&self) -> Plan {
-        let workloads =
-            [self.rolling, self.context, self.connectors].into_iter().filter(|is_on| *is_on).count();
-        assert!(workloads <= 1, "--rolling, --context and --connectors are three workloads: choose one");
+        let workloads = [self.rolling, self.context, self.erasures, self.connectors]
+            .into_iter()
+            .filter(|is_on| *is_on)
+            .count();
+        assert!(
+            workloads <= 1,
+            "--rolling, --context, --erasures and --connectors are four workloads: choose one"
+        );
         let plan = if self.short { Plan::short() } else { Plan::full() };
         let storm_us = self.storm_ms.map_or(plan.storm_us, |ms| ms * 1_000);
         Plan {
@@ -127,6 +135,7 @@ impl Arguments {
             only_moves: self.moves,
             rolling: self.rolling,
             context: self.context,
+            erasures: self.erasures,
             rollouts: self.rollouts,
             processors: self.processors,
             connectors: self.connectors,

@@ -18,7 +18,7 @@ type Verdict = Result<(), String>;
 type Case = fn() -> Verdict;
 
 /// By name.
-pub(crate) const ALL: [(&str, Case); 21] = [
+pub(crate) const ALL: [(&str, Case); 22] = [
     ("the_search_for_an_order_refuses_what_cannot_be", the_search_for_an_order_refuses_what_cannot_be),
     ("the_search_for_an_order_finds_one_where_one_is", the_search_for_an_order_finds_one_where_one_is),
     ("the_promises_hold", the_promises_hold),
@@ -31,6 +31,7 @@ pub(crate) const ALL: [(&str, Case); 21] = [
     ("rolling_features_count_what_is_committed", rolling_features_count_what_is_committed),
     ("rollouts_serve_each_row_by_one_revision", rollouts_serve_each_row_by_one_revision),
     ("jobs_update_each_row_once", jobs_update_each_row_once),
+    ("erased_addresses_are_nowhere", erased_addresses_are_nowhere),
     ("context_counts_each_event_once", context_counts_each_event_once),
     ("connectors_move_each_record_once", connectors_move_each_record_once),
     ("rows_survive_on_disks", rows_survive_on_disks),
@@ -141,6 +142,14 @@ fn jobs_update_each_row_once() -> Verdict {
         SEEDS / 5,
         &Plan { processors: true, ..Plan::short() },
         &floors::PROCESSORS.map(|(name, _)| name),
+    )
+}
+
+fn erased_addresses_are_nowhere() -> Verdict {
+    pass_and_reach(
+        SEEDS / 10,
+        &Plan { erasures: true, ..Plan::short() },
+        &floors::ERASURES.map(|(name, _)| name),
     )
 }
 

@@ -74,6 +74,9 @@ pub(crate) const ROLLOUTS: [(&str, u64); 4] =
 /// The same with processors.
 pub(crate) const PROCESSORS: [(&str, u64); 2] = [("updated_rows", 10_000), ("updates_cut", 1_000)];
 
+/// The same with erasures.
+pub(crate) const ERASURES: [(&str, u64); 2] = [("erased_addresses", 500), ("erased_copies", 500)];
+
 /// The same in a map with context.
 const CONTEXT: [(&str, u64); 21] = [
     ("promotions", 250),
@@ -175,6 +178,7 @@ pub(crate) fn reached(plan: &Plan, seen: &Seen, seeds: u64) -> Vec<Floor> {
     let floor = |(name, least)| Floor { name, least, reached: count(name) * 100 / seeds };
     let table = match (plan.durable, plan.rolling) {
         _ if plan.rollouts => &ROLLOUTS[..],
+        _ if plan.erasures => &ERASURES[..],
         _ if plan.processors => &PROCESSORS[..],
         (true, _) if plan.connectors => &CONNECTORS[1..],
         (false, _) if plan.connectors => &CONNECTORS[..CONNECTORS.len() - 1],

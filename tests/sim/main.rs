@@ -14,6 +14,7 @@
 //! - `--processors` has clients call an entry processor, beside update jobs;
 //! - `--rollouts` adds shadows, canaries and guarded rollouts to any workload;
 //! - `--keyed` gives the writes of any workload idempotency keys in place of sessions;
+//! - `--erasures` has an operator who erases the cards and devices of the clients, and recomputes windows meanwhile;
 //! - `--context` has clients that write events and labels to a map with windows of other entities and a lookup;
 //! - `--connectors` has a source that writes a scored map, and two sinks that follow it;
 //! - `--durable` gives the nodes disks that lose, tear, flip, fill up and fail, and has all of them down at once;
@@ -50,6 +51,7 @@ mod purchases;
 mod readings;
 mod seeds;
 mod shrink;
+mod visits;
 
 use std::process::ExitCode;
 

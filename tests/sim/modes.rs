@@ -5,13 +5,15 @@ use super::cluster::Plan;
 use super::seeds::{self, storms};
 
 /// The flags of each mode, and its weight in a run over all modes.
-const MODES: [(&str, u64); 18] = [
+const MODES: [(&str, u64); 20] = [
     ("", 10),
     ("--rolling", 5),
     ("--durable", 30),
     ("--durable --rolling", 5),
     ("--context", 5),
     ("--context --durable", 5),
+    ("--erasures", 3),
+    ("--erasures --durable", 2),
     ("--connectors", 35),
     ("--connectors --durable", 15),
     ("--rollouts", 25),

@@ -165,6 +165,9 @@ fn plans_for(mutant: Mutant) -> fn(u64) -> Plan {
         return processors;
     }
     let breaks = |rule| mutant.rule().starts_with(&format!("Rule {rule}:"));
+    if breaks(95) {
+        return |_| Plan { erasures: true, ..Plan::full() };
+    }
     if breaks(96) {
         return durable;
     }

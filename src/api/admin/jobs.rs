@@ -1,5 +1,7 @@
 //! Calls on jobs: long computations over the stored rows of a map.
 
+use std::collections::BTreeMap;
+
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -80,6 +82,26 @@ pub struct StartUpdate {
     /// A random number that makes the call idempotent: a repeat returns the first job, while the cluster remembers that.
     #[schemars(skip)]
     pub request_id: Option<u64>,
+    /// Fails if the name has passed to another map than this one.
+    #[schemars(skip)]
+    pub expected: Option<MapIdentity>,
+}
+
+/// Starts a job that erases entities: their rows and windows, their values in the windows and rows of others, and then the log.
+///
+/// It takes up to 1,000 values, of which it records only hashes.
+#[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct StartErasure {
+    /// The map's name.
+    pub map: String,
+    /// The entities, as text: integers in decimal, and bytes in base64.
+    pub values: Vec<String>,
+    /// Their kind: an `entity` of the map's windows or, in a map without windows, a column. By default the affinity column, or else the key.
+    pub entity: Option<String>,
+    /// Entities of other kinds, such as `{"email": ["ida@example.org"]}`.
+    #[serde(default)]
+    pub also: BTreeMap<String, Vec<String>>,
     /// Fails if the name has passed to another map than this one.
     #[schemars(skip)]
     pub expected: Option<MapIdentity>,

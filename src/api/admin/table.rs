@@ -74,6 +74,7 @@ calls! {
     StartBackfill(map)         -> Job,                Idempotent, Map(&[Admin]),              202 POST "/v1/maps/{map}/jobs/backfill";
     StartRebuild(map)          -> Job,                Once,       Map(&[Admin, Update]),      202 POST "/v1/maps/{map}/jobs/rebuild";
     StartUpdate(map)           -> Job,                Once,       Map(&[Admin, Update]),      202 POST "/v1/maps/{map}/jobs/update";
+    StartErasure(map)          -> Job,                Idempotent, Map(&[Admin, Update]),      202 POST "/v1/maps/{map}/jobs/erase";
     ListJobs()                 -> JobList,            Read,       Any,                        200 GET "/v1/jobs";
     GetJob(job)                -> Job,                Read,       Job(&[Admin]),              200 GET "/v1/jobs/{job}";
     PauseJob(job)              -> Job,                Once,       Job(&[Admin]),              200 POST "/v1/jobs/{job}/pause";

@@ -5,6 +5,7 @@ use std::fmt;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use super::erasure::Erasure;
 use crate::resource::Json;
 
 /// A job that scores, backfills or updates the stored rows of a map. `where`, `total`, `done`, `refused` and `refusal` are null for a
@@ -57,6 +58,9 @@ pub struct Job {
     /// Whether an update decides the rows again whose inputs it changes; absent if not.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub decide_again: bool,
+    /// The report of an erasure; absent for other jobs.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub erasure: Option<Erasure>,
     /// The SQL condition that selects the rows; null for all rows.
     #[serde(rename = "where")]
     pub condition: Option<String>,

@@ -3,6 +3,7 @@
 pub mod activity;
 pub mod comparison;
 pub mod drift;
+pub mod erasure;
 pub mod explanation;
 pub mod job;
 pub mod reasons;

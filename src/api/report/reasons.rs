@@ -23,11 +23,13 @@ pub struct StoredReasons {
 }
 
 impl StoredReasons {
-    /// The JSON of stored reasons without the values of the features; none if it is no such JSON.
+    /// The JSON of stored reasons without the values of the features, which an error may quote too; none if it is no such JSON.
     #[inline]
     pub fn without_values(json: &str) -> Option<String> {
         let mut stored: StoredReasons = serde_json::from_str(json).ok()?;
         stored.reasons.iter_mut().for_each(|reason| reason.values.clear());
+        stored.error =
+            stored.error.map(|_| "the row could not be explained, and its inputs have changed since".into());
         serde_json::to_string(&stored).ok()
     }
 }

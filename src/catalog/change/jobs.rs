@@ -91,6 +91,7 @@ fn set_state(catalog: &mut Catalog, id: JobId, state: JobState, at: Timestamp) -
             JobTask::Score { .. } => "start another: `embergrid job score MAP --binding NAME`",
             JobTask::Backtest { .. } => "start another: `embergrid binding backtest NAME`",
             JobTask::Rebuild { .. } => "start another: `embergrid job rebuild MAP`",
+            JobTask::Erase(_) => "start another: `embergrid map erase MAP VALUE`",
             JobTask::Backfill { .. } => "start another: `embergrid job backfill MAP`",
             JobTask::Update { .. } => {
                 "another job would update the finished rows again, unless its condition excludes them"
@@ -132,11 +133,14 @@ pub(super) fn progress(
             job.reason = job.reason.take().or_else(|| part.failure.as_deref().map(JobPart::truncated));
         }
     }
-    let (map, level, stage) = (job.map, job.level, job.stage);
+    let (map, level, stage, tally) = (job.map, job.level, job.stage, job.tally);
     if job.finished.len() == partitions || job.reason.is_some() {
         end_stage(job, at);
     }
     let (state, is_seeded) = (job.state, stage == JobStage::Seed && job.stage != stage);
+    if job.erasure().is_some() && job.stage != stage {
+        return Ok((Response::Job { id, state }, super::erasures::end_stage(catalog, id, stage, tally)?));
+    }
     let has_update_ended = job.is_update() && state.is_over();
     Ok((Response::Job { id, state }, has_update_ended || (is_seeded && make_ready(catalog, map, level))))
 }
@@ -186,11 +190,17 @@ fn enter(job: &mut Job, state: JobState, at: Timestamp) {
     job.pause_reason = None;
     if state.is_over() {
         job.finished.clear();
+        if let JobTask::Erase(erasure) = &mut job.task {
+            erasure.subjects.tags.clear();
+        }
     }
 }
 
 /// Unfinished jobs, to be changed. Each raises the version of the jobs.
-fn jobs_mut(catalog: &mut Catalog, is_affected: impl Fn(&Job) -> bool) -> impl Iterator<Item = &mut Job> {
+pub(super) fn jobs_mut(
+    catalog: &mut Catalog,
+    is_affected: impl Fn(&Job) -> bool,
+) -> impl Iterator<Item = &mut Job> {
     let Catalog { jobs, jobs_version, .. } = catalog;
     let affected = jobs.values_mut().filter(move |job| !job.state.is_over() && is_affected(job));
     affected.map(Arc::make_mut).inspect(move |_| jobs_version.0 += 1)

@@ -71,6 +71,7 @@ fn add(catalog: &mut Catalog, file: &MapFile) -> Result<()> {
         expiry: file.expiry,
         was_rebuilt: false,
         had_expiry: false,
+        erasures: 0,
     };
     map.enrichment.ready = map.level();
     catalog.stored.map_ids.insert(map.name.clone(), id);

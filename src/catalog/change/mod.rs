@@ -7,6 +7,7 @@ mod configurations;
 mod connectors;
 mod divergence;
 mod enrichment;
+mod erasures;
 mod failover;
 mod features;
 mod forget;
@@ -143,6 +144,7 @@ fn delete(catalog: &mut Catalog, kind: &str, name: &str) -> Change {
 fn bump_placement(catalog: &mut Catalog) {
     recovery::recover_partitions(catalog);
     jobs::follow_generations(catalog);
+    erasures::follow_generations(catalog);
     catalog.placement = PlacementVersion(catalog.placement.0 + 1);
 }
 

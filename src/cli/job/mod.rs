@@ -11,6 +11,7 @@ use embergrid_api::report::job::{self as report, JobState};
 
 mod backfill;
 mod cancel;
+mod erasure;
 mod list;
 mod pause;
 mod progress;
@@ -20,7 +21,7 @@ mod score;
 mod show;
 mod update;
 
-pub(super) use self::progress::{check_outcome, follow};
+pub(super) use self::progress::{check_outcome, follow, watch};
 
 /// Score, backfill or update stored rows in the background, and manage those jobs.
 #[derive(Debug, Args)]
@@ -79,6 +80,8 @@ pub(super) fn text(job: &report::Job) -> String {
         let values =
             job.values.map(|values| format!(" ({} named)", count(values as u64))).unwrap_or_default();
         (format!("rebuilds the live windows of {} by {}{values}", job.map, job.rebuilds.join(", ")), "read")
+    } else if job.erasure.is_some() {
+        (format!("erases entities of {}", job.map), "done")
     } else if job.recompute {
         (format!("recomputes the windows of {}", job.map), "done")
     } else if job.features.is_empty() {
@@ -89,7 +92,7 @@ pub(super) fn text(job: &report::Job) -> String {
     let stage = job.stage.as_ref().filter(|_| job.state != JobState::Done);
     let stage = stage.map(|stage| format!(" in stage {stage}")).unwrap_or_default();
     let counts = match [job.done, job.total, job.refused].map(|rows| rows.map(count)) {
-        [Some(rows), Some(total), Some(refused)] => {
+        [Some(rows), Some(total), Some(refused)] if job.erasure.is_none() => {
             format!(", {rows} of {total} rows {done}, {refused} refused")
         }
         _ => String::new(),
@@ -115,7 +118,7 @@ pub(super) fn text(job: &report::Job) -> String {
 
 /// Prints a job to stdout, and the error of its first refused row to stderr.
 fn answer(env: &CommandEnv, job: &report::Job) -> Result {
-    env.output.answer(job, text(job))?;
+    env.output.answer(job, text(job) + &erasure::details(job))?;
     note_refusal(env, job);
     Ok(())
 }

@@ -21,7 +21,7 @@ const MAX_FAILED_POLLS: u32 = 150;
 const STALLED_POLLS: u32 = 25;
 
 /// Follows a job until it ends or the user interrupts. Without `interrupt`, prints it and returns at once.
-pub(super) async fn watch(
+pub(crate) async fn watch(
     env: &CommandEnv,
     client: Client,
     job: Job,

@@ -8,7 +8,7 @@ use serde_json::json;
 use crate::{command_env::CommandEnv, confirm::confirm, failure::Result, figures::count};
 use embergrid_base::{row::Expiry, types};
 
-/// Reset the rolling features of one entity, such as a card, or of all idle entities. Rows are not removed.
+/// Reset the rolling features of one entity, such as a card, or of all idle entities. Rows are not removed, and other entities keep their values: to erase a person, use `map erase`.
 ///
 /// The next event of a forgotten entity counts as its first. With `--idle` the command asks for confirmation;
 /// if it is interrupted, run it again.
@@ -49,6 +49,7 @@ impl Forget {
             (None, Some(entity)) => map.forget_of(entity, value).await?.into(),
             (None, None) => map.forget(value).await?.into(),
         };
+        super::erase::note_other_windows(env, &map);
         let text = format!("entities of {} that were forgotten: {}", self.map, count(forgotten));
         Ok(env.output.answer(&json!({ "map": self.map, "forgotten": forgotten }), text)?)
     }

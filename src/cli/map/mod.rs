@@ -8,6 +8,7 @@ use embergrid_base::row::Kind;
 
 mod create;
 mod drop;
+mod erase;
 mod explain;
 mod export;
 mod features;
@@ -44,6 +45,7 @@ enum Command {
     Features(features::Features),
     Forget(forget::Forget),
     Remove(remove::Remove),
+    Erase(erase::Erase),
     Load(load::Load),
     Update(update::Update),
     Export(export::Export),
@@ -63,6 +65,7 @@ impl Map {
             Command::Get(command) => command.run(env).await,
             Command::Explain(command) => command.run(env).await,
             Command::Remove(command) => command.run(env).await,
+            Command::Erase(command) => command.run(env).await,
             Command::Load(command) => command.run(env).await,
             Command::Update(command) => command.run(env).await,
             Command::Export(command) => command.run(env).await,

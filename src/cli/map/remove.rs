@@ -38,7 +38,9 @@ impl Remove {
         match &self.key {
             Some(key) => self.remove_one(env, &map, key).await,
             None => self.remove_where(env, &map, self.predicate.as_deref().unwrap_or_default()).await,
-        }
+        }?;
+        super::erase::note_other_windows(env, &map);
+        Ok(())
     }
 
     async fn remove_where(&self, env: &CommandEnv, map: &Map, predicate: &str) -> Result {

@@ -2,7 +2,7 @@
 
 use std::{pin::Pin, sync::Arc};
 
-use embergrid_base::types::{Backoff, Error, Key, MapId, Now, PartitionId, Result};
+use embergrid_base::types::{Backoff, CatalogVersion, Error, Key, MapId, Now, PartitionId, Result};
 
 use super::{EventPage, EventQuery};
 use crate::{
@@ -45,6 +45,8 @@ pub trait Host: Send + Sync {
     fn backtest<'a>(&'a self, _pass: &'a super::Pass, _home: PartitionId) -> Pending<'a, JobPart> {
         Box::pin(async { Err(Error::internal("this host runs no backtests")) })
     }
+    /// Whether every node has finished a purge. The error, which is transient, names those that need an operator.
+    fn has_purged(&self, purge: CatalogVersion) -> Pending<'_, bool>;
     /// Reports a finished partition to the catalog.
     fn report(&self, part: JobPart);
     /// Logs a warning about the job.

@@ -4,6 +4,7 @@
 //! [`Host`], and does a bounded amount of work between two polls. A node polls it on the score pool, and the simulator in its
 //! event loop. Every stage is idempotent, so a [`Pass`] may be dropped at any time.
 
+mod erase;
 mod host;
 mod pace;
 mod pass;

@@ -7,7 +7,7 @@ use embergrid_base::{
     types::{Backoff, Class, Error, MapId, PartitionId, Result, RowVersion, Timestamp},
 };
 
-use super::{Host, rebuild::rebuild, replay::replay, score::score, seed::seed, update::update};
+use super::{Host, erase, rebuild::rebuild, replay::replay, score::score, seed::seed, update::update};
 use crate::{
     catalog::{Job, JobPart, JobStage},
     partition::{Amendment, Barrier, JobWork, MapView, Rebase, View, WorkReply},
@@ -66,6 +66,10 @@ impl Pass {
             JobStage::Update => update(&target()?).await?,
             JobStage::RebuildContext | JobStage::RebuildRolling => return rebuild(self, partitions).await,
             JobStage::Seed => seed(&target()?).await?,
+            JobStage::EraseRows => erase::rows(&target()?).await?,
+            JobStage::EraseWindows => erase::windows(&target()?).await?,
+            JobStage::EraseCopies => erase::copies(&target()?).await?,
+            JobStage::Purge => return erase::purge(self, partitions).await,
             JobStage::Replay => return replay(self, partitions).await,
         };
         self.host.report(part);

@@ -7,7 +7,9 @@ use std::{
     task::{Context, Poll, Waker},
 };
 
-use embergrid_base::types::{Backoff, Error, Key, MapId, Now, PartitionId, Result, RowVersion, Timestamp};
+use embergrid_base::types::{
+    Backoff, CatalogVersion, Error, Key, MapId, Now, PartitionId, Result, RowVersion, Timestamp,
+};
 use parking_lot::{Mutex, MutexGuard};
 
 use super::*;
@@ -120,6 +122,10 @@ impl Host for Recorder {
     ) -> Result<Vec<(Record, Result<Scores>)>> {
         let score = || Score { column: binding.outputs[0].column, value: ScoreValue::F32(0.5) };
         Ok(rows.iter().map(|row| (row.clone(), Ok(Scores::from_iter([score()])))).collect())
+    }
+
+    fn has_purged(&self, _: CatalogVersion) -> Pending<'_, bool> {
+        Box::pin(ready(Ok(true)))
     }
 
     fn report(&self, part: JobPart) {

@@ -193,6 +193,8 @@ pub enum WorkReply {
     },
     /// So many window states were dropped.
     Forgotten(usize),
+    /// The primary's number for the last operation that has had to wait.
+    LastOperation(u64),
     /// To a swap: for each window state, the journalled events that the job must fold first; none if it is swapped.
     Behind(Vec<Option<Vec<u8>>>),
 }

@@ -51,6 +51,7 @@ pub use jobs::{
     amendment::{Amendment, Rebase},
     barrier::Barrier,
     batch::{JobBatch, JobWork},
+    erase::EraseStep,
     journal::Rebuild,
     swap::RebuiltState,
 };

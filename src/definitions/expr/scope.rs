@@ -82,6 +82,16 @@ impl<'a> Source<'a> {
         Source { value: Stored::Group(values), key: KeyRef::I64(0), steps, is_strict: false }
     }
 
+    /// Its row; none for a plain value or a group.
+    pub(crate) fn as_row(&self) -> Option<RowRef<'a>> {
+        if let Stored::Row(row) = self.value { Some(row) } else { None }
+    }
+
+    /// The key of its row or value.
+    pub(crate) fn key(&self) -> KeyRef<'a> {
+        self.key
+    }
+
     /// The budget that its expressions spend.
     pub fn steps(&self) -> &StepBudget {
         self.steps

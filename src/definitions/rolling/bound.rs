@@ -58,7 +58,7 @@ fn max_bytes(series: &Series, plan: &SeriesPlan, lateness_ms: i64, entities: usi
     let values =
         |reach_ms| (timeline.max_exact() + max_tiles(&timeline, reach_ms)) * (time + 1 + origin + value);
     match series.kind {
-        _ if series.is_of_labels => ledger::max_bytes(series, max_tiles(&timeline, reach_ms), value),
+        _ if series.is_of_labels => ledger::max_bytes(series, max_tiles(&timeline, reach_ms), origin + value),
         SeriesKind::Times | SeriesKind::Numbers => {
             let events = (timeline.max_exact() + TILED_TOGETHER) * (time + size_of::<f64>());
             events + max_tiles(&timeline, reach_ms) * (2 * time + size_of::<Summary>())

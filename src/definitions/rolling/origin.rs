@@ -18,7 +18,7 @@ use embergrid_base::{
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
-use super::timeline::take_section;
+use super::{Event, Layout, timeline::take_section};
 use crate::expr::{Expr, Source, StepBudget};
 
 /// The 64-bit hash of one entity, such as the card `c-1`.
@@ -29,6 +29,15 @@ impl Tag {
     /// The tag of a value of the entity `name`. An integer is spelled as an affinity is.
     pub fn of(name: &str, value: &[u8]) -> Tag {
         Tag(xxh3_64_with_seed(value, xxh3_64(name.as_bytes())).to_le_bytes())
+    }
+
+    /// Like [`of`](Self::of), for a typed value.
+    pub(crate) fn of_key(name: &str, value: KeyRef<'_>) -> Tag {
+        match value {
+            KeyRef::I64(number) => Tag::of(name, itoa::Buffer::new().format(number).as_bytes()),
+            KeyRef::Str(text) => Tag::of(name, text.as_bytes()),
+            KeyRef::Bytes(bytes) => Tag::of(name, bytes),
+        }
     }
 
     /// The tags of a packed origin.
@@ -51,7 +60,7 @@ impl EntityKind {
         // A budget of its own, so that the row's other expressions cannot cost a value its origin.
         let steps = StepBudget::for_row();
         let tag = self.value.with_scalar(&Source::row(row, key, &steps), |value| match value {
-            Scalar::I64(number) => Some(Tag::of(&self.name, itoa::Buffer::new().format(number).as_bytes())),
+            Scalar::I64(number) => Some(Tag::of_key(&self.name, KeyRef::I64(number))),
             Scalar::Str(text) => Some(Tag::of(&self.name, text.as_bytes())),
             Scalar::Bytes(bytes) => Some(Tag::of(&self.name, bytes)),
             _ => None,
@@ -71,6 +80,14 @@ pub(super) fn push_origin(entities: &[EntityKind], row: &Source<'_>, out: &mut V
 #[inline]
 pub(super) fn split(mut sample: &[u8]) -> Option<(&[u8], &[u8])> {
     (!sample.is_empty()).then(|| (take_section(&mut sample), sample))
+}
+
+impl Event<'_> {
+    /// The tags in the origins of its values.
+    pub fn tags(self, layout: &Layout) -> impl Iterator<Item = Tag> {
+        let traced = layout.series.iter().zip(self.samples()).filter(|(series, _)| series.is_traced);
+        traced.filter_map(|(_, sample)| split(sample?)).flat_map(|(origin, _)| Tag::unpack(origin))
+    }
 }
 
 /// The sample of a traced series, or an empty one if its origin has an erased tag.

@@ -254,10 +254,13 @@ impl Plan {
         self.columns.iter().copied()
     }
 
-    /// Those of some columns that are its active features, and the columns of their origins.
-    pub fn with_origins(&self, columns: &[usize]) -> Vec<usize> {
+    /// The columns of its active features with these names, and of their origins.
+    pub fn columns_named(&self, names: &[String]) -> Vec<usize> {
         let features = self.series.iter().flat_map(|series| &series.features);
-        features.filter(|feature| columns.contains(&feature.column)).flat_map(FeaturePlan::columns).collect()
+        features
+            .filter(|feature| names.contains(&self.schema.columns()[feature.column].name))
+            .flat_map(FeaturePlan::columns)
+            .collect()
     }
 
     /// The columns of the features that have a `where`.

@@ -132,7 +132,7 @@ impl Context {
 
 impl Service {
     /// The id of a map, unless the request expects another map under its name.
-    fn expected_map(&self, name: &str, expected: Option<MapIdentity>) -> Result<MapId> {
+    pub(super) fn expected_map(&self, name: &str, expected: Option<MapIdentity>) -> Result<MapId> {
         let map = self.map(name)?;
         self.check_identity(&map, expected.map(|(cluster, id)| v1::MapIdentity { cluster, id }))?;
         Ok(map.map.id)
@@ -165,7 +165,12 @@ impl Service {
         let mut job = job.clone();
         job.tally = job_tally::of_paused_update(&self.grid, &job).await.unwrap_or(job.tally);
         let user = job.owner.and_then(|id| Some(self.grid.catalog().user_by_id(id)?.name.clone()));
-        Job { user, ..description(&job, caller.may(Action::Read(&job.map_name)), self.grid.time_of_day()) }
+        let erasure = super::erasure::report(&self.grid.catalog(), caller, &job);
+        Job {
+            user,
+            erasure,
+            ..description(&job, caller.may(Action::Read(&job.map_name)), self.grid.time_of_day())
+        }
     }
 }
 
@@ -216,6 +221,7 @@ fn task(task: JobTask, may_read: bool) -> Job {
         JobTask::Rebuild { entities, scope, .. } => {
             Job { rebuilds: entities, values: scope.entities(), ..Job::default() }
         }
+        JobTask::Erase(_) => Job::default(),
         JobTask::Backfill { features, recompute } => Job { features, recompute, ..Job::default() },
         JobTask::Backtest { binding, .. } => Job { binding, backtest: true, ..Job::default() },
         JobTask::Update { update, decides_again } => {

@@ -3,6 +3,7 @@
 mod call;
 mod cluster;
 mod describe;
+mod erasure;
 mod jobs;
 mod models;
 mod processors;

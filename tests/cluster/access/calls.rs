@@ -65,6 +65,7 @@ fn samples() -> Vec<(&'static str, Value, &'static str)> {
         ("StartBackfill", json!({ "map": MAP, "recompute": true }), "binder"),
         ("StartRebuild", json!({ "map": MAP }), ""),
         ("StartUpdate", json!({ "map": MAP }), ""),
+        ("StartErasure", json!({ "map": MAP, "values": [] }), ""),
         ("ListJobs", none(), "users"),
         ("GetJob", job(), "definer"),
         ("BacktestReport", job(), "reader both"),

@@ -81,6 +81,8 @@ pub(crate) enum Event {
     Rollout,
     /// Update jobs take their next steps.
     Update,
+    /// The operator of erasures and their passes take a turn.
+    Erase,
     /// The job that backfills features has its turn.
     Backfill(PartitionId),
     /// The topic gets records.

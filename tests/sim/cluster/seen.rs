@@ -36,6 +36,8 @@ pub(crate) struct Seen {
     pub(crate) expired: u64,
     pub(crate) unserved: u64,
     pub(crate) upgrades: u64,
+    pub(crate) erased_addresses: u64,
+    pub(crate) erased_copies: u64,
     pub(crate) updated_rows: u64,
     pub(crate) updates_cut: u64,
     pub(crate) canary_rows: u64,
@@ -194,7 +196,7 @@ impl Seen {
     }
 
     /// All counts by name, without the trace.
-    pub(crate) fn each(&mut self) -> [(&'static str, &mut u64); 109] {
+    pub(crate) fn each(&mut self) -> [(&'static str, &mut u64); 112] {
         [
             ("steps", &mut self.steps),
             ("operations", &mut self.operations),
@@ -219,6 +221,8 @@ impl Seen {
             ("expired", &mut self.expired),
             ("unserved", &mut self.unserved),
             ("upgrades", &mut self.upgrades),
+            ("erased_addresses", &mut self.erased_addresses),
+            ("erased_copies", &mut self.erased_copies),
             ("updated_rows", &mut self.updated_rows),
             ("updates_cut", &mut self.updates_cut),
             ("canary_rows", &mut self.canary_rows),

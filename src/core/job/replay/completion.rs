@@ -171,9 +171,20 @@ pub(super) fn amend(
 /// A row that fails now keeps its marks, so the next job reports it.
 impl Rebase for ReplayMode {
     fn rebase(&self, stale: &Amendment, latest: &Record, map: &MapView, _: Timestamp) -> Option<Amendment> {
-        let values = is_same_event(map, &stale.before, latest).ok()?.then(|| stale.after.value())?;
-        amend(map, *self, latest, values).ok()?
+        let values =
+            is_same_event(map, &stale.before, latest).ok()?.then(|| without_erased(map, stale, latest))?;
+        amend(map, *self, latest, &values.ok()?).ok()?
     }
+}
+
+/// The values of an amendment, without those that it has only kept of its row and that were erased since (protocol rule 95).
+fn without_erased(view: &MapView, stale: &Amendment, latest: &Record) -> Result<Vec<u8>> {
+    let (before, after, latest) =
+        (read(view, stale.before.value())?, read(view, stale.after.value())?, read(view, latest.value())?);
+    let is_erased = |at: &usize| latest.is_null(*at) && !before.is_null(*at) && !before.differs(&after, *at);
+    let mut editor = Editor::new(after.schema(), after.bytes())?;
+    editor.unset(view.plans().flat_map(|(_, plan)| plan.columns()).filter(is_erased))?;
+    editor.finish()
 }
 
 /// Whether values that were computed for `before` hold for `latest`: it is the same event, with the same entities and keys.

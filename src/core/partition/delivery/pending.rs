@@ -217,6 +217,22 @@ impl PendingEvents {
         inquiries
     }
 
+    /// Drops the undelivered events of a section that an erasure selects by their entity and content (rule 95).
+    pub(crate) fn erase(&mut self, section: MapId, is_erased: impl Fn(&Key, Event<'_>) -> bool) {
+        self.entities.retain(|entity| {
+            for at in (0..entity.events.len()).rev() {
+                let event = &entity.events[at];
+                if entity.section == section
+                    && event.folded_by.is_none()
+                    && is_erased(&entity.key, event.packed())
+                {
+                    self.bytes -= entity.discard(at);
+                }
+            }
+            !entity.events.is_empty()
+        });
+    }
+
     /// Restarts the timeouts of the events of these rows.
     pub(crate) fn confirm(&mut self, source: PartitionId, map: MapId, mut rows: Vec<RowId>) {
         rows.sort_unstable();

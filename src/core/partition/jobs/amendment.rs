@@ -39,6 +39,11 @@ pub trait Rebase: Debug + Send + Sync {
     fn needs_same_bindings(&self) -> bool {
         false
     }
+
+    /// Whether its amendments add to their rows, and so wait at the memory limit.
+    fn needs_memory(&self) -> bool {
+        true
+    }
 }
 
 impl Amendment {
@@ -61,7 +66,8 @@ impl Amendment {
 impl WritePath<'_> {
     /// Stores the amendments whose rows are unchanged, to the byte, and rebases the others. `known` is the map as the job has it.
     pub(super) fn amend(&self, known: &MapView, kind: &dyn Rebase, batch: &[Amendment]) -> Result<Stored> {
-        let (log, view, map) = (&self.log, self.amendable(known)?, known.map.id);
+        let view = if kind.needs_memory() { self.amendable(known) } else { self.unchanged(known) }?;
+        let (log, map) = (&self.log, known.map.id);
         let has_same_bindings = view.scores_like(known);
         if kind.needs_same_bindings() && !has_same_bindings {
             return Err(outdated());

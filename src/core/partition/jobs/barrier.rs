@@ -9,7 +9,10 @@ use serde::{Deserialize, Serialize};
 use super::results::outdated;
 use crate::{
     enrich::Enricher,
-    partition::{MapView, write::WritePath},
+    partition::{
+        MapView,
+        write::{WritePath, key_locks::OpId},
+    },
 };
 
 /// The condition of a barrier. While it does not hold, the reply is `unavailable`.
@@ -26,6 +29,9 @@ pub enum Barrier {
     Unexpired(MapId),
     /// The partition knows this update job, and has no batch of it under way.
     Idle(JobId),
+    /// The partition has the job's definition of the map, and the operations on it have ended, up to an earlier
+    /// [last one](super::batch::JobWork::LastOperation).
+    Finished(u64),
 }
 
 impl WritePath<'_> {
@@ -42,6 +48,10 @@ impl WritePath<'_> {
             Barrier::Delivered(upto) => (
                 !self.log.maintenance.outbox.has_delivered(known.map.id, upto),
                 "events have not reached the partitions of their entities",
+            ),
+            Barrier::Finished(upto) => (
+                self.table.has_parked(self.unchanged(known)?.map.id, OpId(upto)),
+                "earlier writes are still under way",
             ),
             Barrier::Idle(job) => (
                 !self.view.updates.contains_key(&job) || self.table.updates.has_batch(job),

@@ -5,7 +5,8 @@ use std::sync::Arc;
 use embergrid_base::types::{JobId, Key, MapId, Timestamp};
 
 use crate::{
-    partition::{Amendment, Barrier, MapView, Origin, Rebase, Rebuild, RebuiltState},
+    erasure::Eraser,
+    partition::{Amendment, Barrier, EraseStep, MapView, Origin, Rebase, Rebuild, RebuiltState},
     store::Record,
 };
 
@@ -42,6 +43,10 @@ pub enum JobWork {
     },
     /// Makes the added rolling features ready for new rows.
     Activate,
+    /// No change. The reply names the last operation that has had to wait, for a [`Barrier::Finished`].
+    LastOperation,
+    /// A step of an erasure. It is taken at the memory limit too.
+    Erase(Arc<Eraser>, EraseStep),
     /// Rows of a backup, which keep their versions. Those that are there already are skipped.
     RestoreRows(Vec<Record>),
     /// Window states of a backup, with the id of their map or [section](MapId::section).

@@ -47,7 +47,7 @@ fn is_active(log: &mut LogWriter<'_>, id: MapId, entity: &[u8], since: Timestamp
 }
 
 /// The change that drops one window state; none if there is none.
-fn admit_drop(
+pub(super) fn admit_drop(
     path: &mut WritePath<'_>,
     map: MapId,
     definition: &Arc<Definition>,

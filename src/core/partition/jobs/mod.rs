@@ -3,6 +3,7 @@
 pub(super) mod amendment;
 pub(super) mod barrier;
 pub(super) mod batch;
+pub(super) mod erase;
 pub(super) mod forget;
 pub(super) mod journal;
 pub(super) mod results;

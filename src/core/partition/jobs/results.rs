@@ -57,6 +57,10 @@ impl WritePath<'_> {
             JobWork::OpenJournal(rebuild) => self.open_journal(&map, &rebuild),
             JobWork::Swap { rebuild, states, allowance } => self.swap(&map, &rebuild, &states, allowance),
             JobWork::Activate => self.activate(&map),
+            JobWork::LastOperation => {
+                Ok(Stored { reply: WorkReply::LastOperation(self.table.last_id().0), ..Stored::default() })
+            }
+            JobWork::Erase(eraser, step) => self.erase(&map, &eraser, step),
             JobWork::RestoreRows(rows) => self.restored(&map, map.map.id, rows),
             JobWork::RestoreWatermarks(rows) => self.restored(&map, MapId::WATERMARKS, rows),
             JobWork::RestoreWindowStates(id, states) => self.restored_window_states(&map, id, states),
@@ -75,11 +79,15 @@ impl WritePath<'_> {
         self.log.append(NewEntry { changes, replies, delivery_wait_us, ..NewEntry::default() }, effects);
     }
 
-    /// The map as the partition has it, if it has the definition that a job knows, and room for its results.
-    pub(super) fn amendable(&self, known: &MapView) -> Result<&MapView> {
+    /// The map as the partition has it, if it has the definition that a job knows.
+    pub(super) fn unchanged(&self, known: &MapView) -> Result<&MapView> {
         self.log.check_disks()?;
-        let view =
-            self.view.maps.get(&known.map.id).filter(|view| view.map == known.map).ok_or_else(outdated)?;
+        Ok(self.view.maps.get(&known.map.id).filter(|view| view.map == known.map).ok_or_else(outdated)?)
+    }
+
+    /// The [unchanged](Self::unchanged) map, if there is room for the job's results.
+    pub(super) fn amendable(&self, known: &MapView) -> Result<&MapView> {
+        let view = self.unchanged(known)?;
         // Each row grows, and moves to other memory.
         let full = self.log.full_node(None, &[]);
         full.map_or(Ok(view), |node| Err(memory_limit_error(node, self.log.env.partition)))

@@ -174,7 +174,7 @@ impl Entry {
     pub fn added_bytes(&self) -> usize {
         let size = |row: Option<&Record>| row.map_or(0, Record::size);
         let added = |change: &Change| match change {
-            Change::Window { change: WindowChange::Drop(_), .. } => 0,
+            Change::Window { change: WindowChange::Drop(_) | WindowChange::Erase(_), .. } => 0,
             Change::Window { change, .. } => change.record().size(),
             _ => change.row().map_or(0, |(_, old, new)| size(new).saturating_sub(size(old))),
         };

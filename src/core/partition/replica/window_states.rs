@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::{
     partition::Entry,
-    rolling::{Event, Events, Layout, Plan, WindowState},
+    rolling::{Event, Events, Layout, Plan, Tag, WindowState},
     store::{Parts, Record, Writer},
 };
 
@@ -43,6 +43,8 @@ pub enum WindowChange {
     Drop(Record),
     /// The window state is replaced by this one from a backup or a rebuild.
     Restore(Record),
+    /// The values whose origins have one of these packed tags are erased (rule 95).
+    Erase(Record),
 }
 
 impl WindowChange {
@@ -52,6 +54,7 @@ impl WindowChange {
         | WindowChange::Events(record)
         | WindowChange::Backfill(record)
         | WindowChange::Drop(record)
+        | WindowChange::Erase(record)
         | WindowChange::Restore(record)) = self;
         record
     }
@@ -66,6 +69,9 @@ impl WindowChange {
                 window_state.backfill(layout, *ready, WindowState(rebuilt.value()))
             }
             WindowChange::Drop(_) => Vec::new(),
+            WindowChange::Erase(tags) => {
+                window_state.erase(layout, &mut |tag| Tag::unpack(tags.value()).any(|erased| erased == tag))
+            }
             WindowChange::Restore(window_state) => window_state.value().to_vec(),
         }
     }
@@ -213,7 +219,11 @@ impl CommittedChange {
         if after.is_empty() {
             return store.remove(table, hash, entity);
         }
-        let expires_at = Some(Timestamp(self.time.0.saturating_add(self.definition.layout.retention_ms())));
+        let expires_at = match self.change {
+            // An erasure is no event, so the entity stays as idle as it was.
+            WindowChange::Erase(_) => before.as_ref().and_then(Record::expires_at),
+            _ => Some(Timestamp(self.time.0.saturating_add(self.definition.layout.retention_ms()))),
+        };
         let parts = Parts { row_version: self.version, expires_at, ..Parts::of(entity, &after) };
         store.put(table, hash, Record::new(&parts));
     }

@@ -141,11 +141,7 @@ impl MapView {
             dependencies: Dependencies::of(catalog, map)?,
         };
         if let Some(plan) = &view.rolling {
-            let added = map.features_added(None);
-            view.added_features = plan
-                .columns_of(0..plan.layout.series())
-                .filter(|at| added.contains(&plan.schema.columns()[*at].name))
-                .collect();
+            view.added_features = plan.columns_named(&map.features_added(None));
         }
         view.window_inputs = WindowInputs::of(view.rolling.as_deref(), view.enricher.as_deref());
         view.model_inputs = view.find_model_inputs();

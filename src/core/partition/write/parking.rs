@@ -66,6 +66,16 @@ impl OperationTable {
         self.ready.push_front((id, wake));
     }
 
+    /// The highest id so far.
+    pub(crate) fn last_id(&self) -> OpId {
+        OpId(self.last_id)
+    }
+
+    /// Whether an operation on a map is parked, with an id up to this one.
+    pub(crate) fn has_parked(&self, map: MapId, upto: OpId) -> bool {
+        self.parked.iter().any(|(id, parked)| *id <= upto && parked.op.request.map == map)
+    }
+
     pub(crate) fn next_deadline_us(&self) -> Option<u64> {
         self.deadlines.first().map(|(deadline_us, _)| deadline_us)
     }

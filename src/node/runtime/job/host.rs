@@ -6,8 +6,11 @@ use futures_util::FutureExt;
 use parking_lot::Mutex;
 
 use super::{backtest, remote};
-use crate::{runtime::Grid, scoring::Batch};
-use embergrid_base::types::{Backoff, Error, Key, MapId, Now, PartitionId, Result};
+use crate::{
+    runtime::{Grid, purge::PurgeCause},
+    scoring::Batch,
+};
+use embergrid_base::types::{Backoff, CatalogVersion, Error, Key, MapId, Now, PartitionId, Result};
 use embergrid_core::{
     binding::{Compiled, Scores},
     catalog::{Command, Job, JobPart},
@@ -96,6 +99,16 @@ impl Host for NodeHost {
 
     fn backtest<'a>(&'a self, pass: &'a Pass, home: PartitionId) -> Pending<'a, JobPart> {
         backtest::run(&self.grid, pass, home).boxed()
+    }
+
+    fn has_purged(&self, purge: CatalogVersion) -> Pending<'_, bool> {
+        Box::pin(async move {
+            let holdups = self.grid.purge_holdups(purge).await;
+            match holdups.iter().find(|holdup| holdup.cause != PurgeCause::Working) {
+                Some(holdup) => Err(Error::unavailable(holdup.to_string())),
+                None => Ok(holdups.is_empty()),
+            }
+        })
     }
 
     fn report(&self, mut part: JobPart) {

@@ -10,6 +10,7 @@ mod scored;
 mod shops;
 mod tallies;
 mod terminals;
+mod visitors;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -117,6 +118,11 @@ pub(crate) fn terminals() -> Vec<Client> {
 /// The clients of a run with context.
 pub(crate) fn shops() -> Vec<Client> {
     clients((0..6).map(|_| Box::new(shops::Shop::default()) as _).collect())
+}
+
+/// The clients of a run with erasures.
+pub(crate) fn visitors() -> Vec<Client> {
+    clients((0..4).map(|_| Box::new(visitors::Visitor::default()) as _).collect())
 }
 
 /// The clients of a run with connectors.

@@ -113,6 +113,7 @@ pub(super) fn spontaneous(of: &Timeline, entry: &Entry) -> Verdict {
             )
             || is_hidden(change)
             || of.is_backfill(change)
+            || super::erasures::is_of_job(&of.view, change)
     };
     let expected = match &entry.changes[..] {
         changes @ [_, ..] if changes.iter().all(is_upkeep) => true,

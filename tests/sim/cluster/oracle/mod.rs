@@ -9,6 +9,7 @@ mod cutover;
 pub(crate) mod debts;
 mod decisions;
 mod effects;
+pub(crate) mod erasures;
 pub(crate) mod errors;
 pub(crate) mod expiry;
 pub(crate) mod feeds;
@@ -68,6 +69,7 @@ pub(crate) struct Oracles {
     pub(crate) links: links::Links,
     pub(crate) lists: lists::Lists,
     pub(crate) turns: Turns,
+    pub(crate) erasures: erasures::Ledger,
     pub(crate) recoveries: recoveries::Recoveries,
     pub(crate) context: Option<context::Ledger>,
     /// By sink and partition.
@@ -90,6 +92,7 @@ impl Oracles {
             links: links::Links::default(),
             lists: lists::Lists::default(),
             turns: Turns::default(),
+            erasures: erasures::Ledger::default(),
             recoveries: recoveries::Recoveries::default(),
             context: None,
             mirrors: BTreeMap::new(),

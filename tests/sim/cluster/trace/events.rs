@@ -53,6 +53,7 @@ impl Trace {
             | Event::Operator
             | Event::Rollout
             | Event::Update
+            | Event::Erase
             | Event::Produce => {}
         }
     }

@@ -100,7 +100,7 @@ impl World {
     }
 
     /// The replicas of a partition, as of the latest configuration.
-    fn cores(&self, partition: PartitionId) -> Option<Vec<&Core>> {
+    pub(super) fn cores(&self, partition: PartitionId) -> Option<Vec<&Core>> {
         let configuration = self.control.latest().configuration(partition)?;
         let core = |node: NodeId| self.machines[node.0 as usize - 1].process.as_ref()?.core(partition);
         configuration.in_sync.iter().map(|replica| core(replica.node)).collect()
@@ -128,6 +128,9 @@ impl World {
         }
         if self.is_rebuilding() {
             return Some("the rebuild does not end".into());
+        }
+        if let Some(job) = self.jobs_on_visits().first() {
+            return Some(format!("a job does not end: {job:?}"));
         }
         if self.lacks_replay() {
             return Some("the seed or the replay does not end".into());
@@ -214,6 +217,7 @@ impl World {
                 .and_then(|()| self.oracles.check_window_states(partition, &cores));
             said.map_err(|broken| format!("partition {partition}: {broken}"))?;
         }
+        self.check_erased()?;
         self.oracles.check_order()?;
         self.check_rows()?;
         self.check_connectors()?;

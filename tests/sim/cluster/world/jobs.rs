@@ -8,7 +8,8 @@ use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
 
 use embergrid_base::types::{
-    Backoff, Error, Generation, Incarnation, Key, MapId, NodeId, Now, PartitionId, Result, Seq,
+    Backoff, CatalogVersion, Error, Generation, Incarnation, Key, MapId, NodeId, Now, PartitionId, Result,
+    Seq,
 };
 use embergrid_core::binding::{Compiled, Scores};
 use embergrid_core::catalog::{Command, Job, JobPart, JobStage};
@@ -132,6 +133,11 @@ impl Host for Mailbox {
 
     fn score(&self, _: &MapView, _: &Arc<Compiled>, _: &[Record]) -> Result<Vec<(Record, Result<Scores>)>> {
         unreachable!("the operator starts no scoring job")
+    }
+
+    /// The oracle of purges judges the disks.
+    fn has_purged(&self, _: CatalogVersion) -> Pending<'_, bool> {
+        Box::pin(ready(Ok(true)))
     }
 
     fn report(&self, part: JobPart) {

@@ -8,6 +8,7 @@ mod connectors;
 mod context;
 mod control;
 mod disks;
+mod erasures;
 mod forwards;
 mod heal;
 mod jobs;
@@ -78,6 +79,8 @@ pub(crate) struct Plan {
     pub(crate) rolling: bool,
     /// The clients write events and labels to a map with context.
     pub(crate) context: bool,
+    /// An operator erases the entities that the clients write.
+    pub(crate) erasures: bool,
     /// A source writes a scored map, and two sinks follow it.
     pub(crate) connectors: bool,
     /// The clients call a processor on scored maps, and jobs update them.
@@ -110,6 +113,7 @@ impl Plan {
             only_moves: false,
             rolling: false,
             context: false,
+            erasures: false,
             connectors: false,
             processors: false,
             rollouts: false,
@@ -272,11 +276,14 @@ impl World {
         if plan.rollouts {
             birth.extend(grid::ROLLED_OUT.map(grid::deploy));
         }
+        birth.extend(plan.erasures.then(crate::visits::birth));
         birth.extend(plan.processors.then(processors::deploy));
         let (clients, subscribers) = if plan.connectors {
             (users::meters(), Vec::new())
         } else if plan.processors {
             (users::invokers(), vec![Subscriber::new(LENIENT, PARTITIONS)])
+        } else if plan.erasures {
+            (users::visitors(), Vec::new())
         } else if plan.context {
             (users::shops(), vec![Subscriber::new(PURCHASES, PARTITIONS)])
         } else if plan.rolling {
@@ -395,6 +402,9 @@ impl World {
         }
         if self.plan.processors {
             self.after(600_000, Event::Update);
+        }
+        if self.plan.erasures {
+            self.after(600_000, Event::Erase);
         }
         if self.plan.connectors {
             self.after(300_000, Event::Produce);
@@ -528,6 +538,7 @@ impl World {
                 return self.purge();
             }
             Event::Rollout => return self.roll_out(),
+            Event::Erase => return self.run_erasures(),
             Event::Update => return self.run_updates(),
             Event::Backfill(partition) => {
                 return self.run_jobs(partition);

@@ -235,6 +235,7 @@ impl World {
         if before.is_some_and(|before| before >= entry.position) {
             return Ok(());
         }
+        self.oracles.erasures.note(&self.view, entry)?;
         self.check_watermarks(partition, entry)?;
         self.check_copies(partition)?;
         for machine in &self.machines {

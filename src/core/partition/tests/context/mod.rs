@@ -8,6 +8,7 @@ mod computed;
 pub(crate) mod decisions;
 mod definitions;
 mod deliveries;
+mod erasure;
 mod labels;
 mod origins;
 mod pending;

@@ -6,7 +6,7 @@ use std::{
     task::{Context, Poll, Waker},
 };
 
-use embergrid_base::types::{Backoff, Now, PartitionId};
+use embergrid_base::types::{Backoff, CatalogVersion, Now, PartitionId};
 use parking_lot::Mutex;
 
 use super::*;
@@ -72,6 +72,10 @@ impl Host for Relay {
     }
 
     fn score(&self, _: &MapView, _: &Arc<Compiled>, _: &[Record]) -> Result<Vec<(Record, Result<Scores>)>> {
+        unreachable!()
+    }
+
+    fn has_purged(&self, _: CatalogVersion) -> Pending<'_, bool> {
         unreachable!()
     }
 

@@ -46,7 +46,8 @@ pub(crate) struct Ledger {
 impl Oracles {
     /// Follows the catalog. There is no ledger in a run without the map.
     pub(super) fn define_context(&mut self, view: &Arc<View>) {
-        let Some(enricher) = view.maps.values().find_map(|map| map.enricher.clone()) else { return };
+        let map = view.maps.values().find(|map| map.map.name == purchases::MAP);
+        let Some(enricher) = map.and_then(|map| map.enricher.clone()) else { return };
         let ledger = self.context.get_or_insert_with(|| Ledger {
             view: view.clone(),
             enricher: enricher.clone(),

@@ -1,0 +1,65 @@
+//! The report of an erasure.
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+/// What an erasure has done, and what it cannot reach. Its job is done when no node has the erased data in its log any more.
+///
+/// Without the grant `read` on the map, it is empty.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+pub struct Erasure {
+    /// The kinds of the erased entities, such as `card`.
+    pub entities: Vec<String>,
+    /// The counts of the stages that have ended.
+    pub counts: Option<ErasureCounts>,
+    /// The places that may still have data of the entities, by the present definitions.
+    pub unreached: Vec<Unreached>,
+}
+
+/// The counts of an erasure. Work that a failover or a pause has interrupted is not counted.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct ErasureCounts {
+    /// Rows that were removed.
+    pub rows: u64,
+    /// Window states that were dropped, or have lost values.
+    pub window_states: u64,
+    /// Other rows that have lost copies.
+    pub copies: u64,
+    /// Rows of the entities that were written during the job, and stay.
+    pub later_rows: u64,
+}
+
+/// A place that an erasure cannot reach.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
+pub struct Unreached {
+    /// The kind of place.
+    pub kind: UnreachedKind,
+    /// Its name; null for backups, and for a map that the caller may not read.
+    pub name: Option<String>,
+    /// What it may have, and what to do.
+    pub note: String,
+}
+
+/// The kind of a place that an erasure cannot reach.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum UnreachedKind {
+    /// The window states of another kind of entity.
+    Windows,
+    /// Values that were counted while the erased kind of entity had no windows.
+    UntracedValues,
+    /// The target of a sink.
+    Sink,
+    /// The upstream of a source.
+    Source,
+    /// A map of dead letters.
+    DeadLetters,
+    /// A map that copies columns by a lookup.
+    Lookup,
+    /// The drift reference of a binding.
+    DriftReference,
+    /// The record of another job.
+    Job,
+    /// Backups and exports.
+    Backups,
+}

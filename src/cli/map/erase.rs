@@ -1,0 +1,72 @@
+//! `embergrid map erase`
+
+use std::collections::BTreeMap;
+
+use clap::Args;
+use embergrid_api::admin::StartErasure;
+use embergrid_base::types::{self, Error, counted};
+use embergrid_client::Map;
+
+use crate::{command_env::CommandEnv, confirm::confirm, failure::Result, interrupt::Interrupt, job};
+
+/// Erase a person: the rows and windows of an entity, its values in other windows and rows, and all of that in the log.
+///
+/// The command asks for confirmation, and follows a job until the last byte has left the nodes' disks, which takes at least
+/// `storage.purge_grace_s`. Then it lists what it cannot reach. A sink or subscriber of any map that is further behind than that overruns.
+#[derive(Debug, Args)]
+#[command(after_help = "Example:\n  embergrid map erase payments card-17")]
+pub(super) struct Erase {
+    /// The map's name.
+    map: String,
+    /// Up to 1,000 entities: values of the map's affinity column, or of `--entity`.
+    #[arg(required = true, allow_negative_numbers = true, value_name = "VALUE")]
+    values: Vec<String>,
+    /// Another `entity` in the schema or, in a map without windows, a column [default: the affinity column, or else the key].
+    #[arg(long, value_name = "ENTITY")]
+    entity: Option<String>,
+    /// Also erase an entity of another kind, with all its rows, such as `email=ida@example.org`. It may be repeated.
+    #[arg(long, value_name = "ENTITY=VALUE", value_parser = parse_entity)]
+    also: Vec<(String, String)>,
+    /// Do not ask for confirmation before erasing.
+    #[arg(long)]
+    yes: bool,
+    /// Start the job and return without waiting for it.
+    #[arg(long)]
+    detach: bool,
+}
+
+fn parse_entity(text: &str) -> types::Result<(String, String)> {
+    let (entity, value) = text.split_once('=').ok_or_else(|| Error::invalid("expected ENTITY=VALUE"))?;
+    Ok((entity.to_owned(), value.to_owned()))
+}
+
+impl Erase {
+    pub(super) async fn run(self, env: &CommandEnv) -> Result {
+        let client = env.connect().await?;
+        let map = client.map(&self.map).await?.description();
+        let values = counted((self.values.len() + self.also.len()) as u64, "value");
+        let loss = format!(
+            "this erases all rows and windows of {values} in the map {}, and purges the log of all maps",
+            self.map
+        );
+        confirm(env.output, self.yes, &loss)?;
+        let mut also = BTreeMap::<_, Vec<_>>::new();
+        self.also.into_iter().for_each(|(entity, value)| also.entry(entity).or_default().push(value));
+        let (interrupt, expected) = (Interrupt::listen()?, Some((map.cluster, map.id.0)));
+        let started = client
+            .call(StartErasure { map: self.map, values: self.values, entity: self.entity, also, expected })
+            .await?;
+        job::watch(env, client, started, (!self.detach).then_some(interrupt)).await
+    }
+}
+
+/// Tells a user who removes rows or forgets an entity that the windows of other entities keep their values.
+pub(super) fn note_other_windows(env: &CommandEnv, map: &Map) {
+    let description = map.description();
+    let entities = Vec::from_iter(description.context_entities()).join("`, `");
+    if !entities.is_empty() {
+        env.output.note(format_args!(
+            "the windows of `{entities}` may still hold values of the rows, and copy them into new ones; to erase a person, run `embergrid map erase`"
+        ));
+    }
+}

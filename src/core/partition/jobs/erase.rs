@@ -1,0 +1,84 @@
+//! The primary's side of an erasure (protocol rule 95). The job names candidates, and the primary judges their latest state.
+
+use embergrid_base::types::{Key, MapId, Result};
+use smallvec::SmallVec;
+
+use super::{forget::admit_drop, results::Stored};
+use crate::{
+    erasure::Eraser,
+    partition::{
+        Change, MapView, WindowChange, WorkReply,
+        primary::entities::committed,
+        replica::window_states::{Fold, window_state_in},
+        write::{WritePath, key_locks::MapKeyHash},
+    },
+    store::Record,
+};
+
+/// A request of an erasure to the primary.
+#[derive(Clone, Debug)]
+pub enum EraseStep {
+    /// Removes rows, or their former values.
+    Rows(Vec<Key>),
+    /// Drops pending events. A void one would show its values to other rows until it times out.
+    PendingEvents,
+    /// Drops window states of the map or of a [section](MapId::section), or erases values in them.
+    WindowStates(MapId, Vec<Key>),
+}
+
+impl WritePath<'_> {
+    pub(super) fn erase(&mut self, known: &MapView, eraser: &Eraser, step: EraseStep) -> Result<Stored> {
+        self.unchanged(known)?;
+        match step {
+            EraseStep::Rows(keys) => self.erase_rows(known, eraser, &keys),
+            EraseStep::PendingEvents => {
+                for (id, plan) in known.plans() {
+                    self.log.maintenance.in_flight.pending.erase(id, |key, event| {
+                        eraser.owns_window_state(id, key.payload())
+                            || event.tags(&plan.layout).any(|tag| eraser.erases(tag))
+                    });
+                }
+                Ok(Stored::default())
+            }
+            EraseStep::WindowStates(id, keys) => self.erase_window_states(id, eraser, &keys),
+        }
+    }
+
+    fn erase_rows(&self, view: &MapView, eraser: &Eraser, keys: &[Key]) -> Result<Stored> {
+        let (map, mut changes, mut locked) = (view.map.id, SmallVec::new(), 0);
+        for key in keys {
+            let hash = self.log.state.store.hash(key.packed());
+            let Some(old) = self.log.latest(map, hash, key.packed()) else { continue };
+            // A write that holds the key was resolved over the row already, and would store it again.
+            if !self.table.locks.is_free(MapKeyHash::of(map, hash)) {
+                locked += 1;
+            } else if view.is_erased(eraser, &old)? {
+                changes.push(Change::Remove { map, old });
+            } else if let Some(new) = view.without_former_values(eraser, &old)? {
+                changes.push(Change::Scored { map, old, new });
+            }
+        }
+        let obsolete = keys.len() - locked - changes.len();
+        Ok(Stored { reply: WorkReply::Amended { locked, obsolete }, ..Stored::new(changes) })
+    }
+
+    fn erase_window_states(&mut self, id: MapId, eraser: &Eraser, keys: &[Key]) -> Result<Stored> {
+        let (definition, mut changes) = (self.log.head.definition(id)?, SmallVec::new());
+        for key in keys {
+            if eraser.owns_window_state(id, key.payload()) {
+                changes.extend(admit_drop(self, id, &definition, key.packed()));
+                continue;
+            }
+            let entities = &mut self.log.head.entities;
+            let latest = entities.latest(&self.log.state.store, id, key.packed());
+            // An admitted event may push a value out of the latest state, and then be lost in a failover.
+            let stored = committed(&self.log.state.store, id, key.packed());
+            if let Some(tags) = eraser.tags_in(&definition.layout, window_state_in(stored.as_ref())) {
+                let change = WindowChange::Erase(Record::of(key.packed(), &tags));
+                entities.admit(id, Fold::new(latest, change.clone(), definition.clone()));
+                changes.push(Change::Window { map: id, change });
+            }
+        }
+        Ok(Stored::new(changes))
+    }
+}

@@ -1,0 +1,294 @@
+//! Rule 95: what an erasure takes and what it leaves. The simulator has the races between its stages and writes.
+
+use std::future::ready;
+
+use embergrid_api::report::erasure::ErasureCounts;
+use embergrid_base::types::{Backoff, CatalogVersion, Epoch, Error, NodeId, Now, Result};
+use parking_lot::Mutex;
+
+use super::{
+    origins::{FIRST_AMOUNT, LAST_SHOP},
+    *,
+};
+use crate::{
+    binding::{Compiled, Scores},
+    catalog::{BindingFile, Job, JobPart, NewJob, WhenFull},
+    erasure::Subjects,
+    job::{EventPage, EventQuery, Host, Pass, PassEnd, Pending, tests::finish},
+    partition::{Barrier, JobBatch, JobWork, MapView, Origin, Ticket, WorkReply},
+    store::Reader,
+};
+
+/// An amount whose bytes are easy to find.
+const SECRET: i64 = i64::from_le_bytes(*b"secret\0\0");
+const SECRET_AMOUNT: (&str, Scalar<'static>) = ("amount", Scalar::I64(SECRET));
+
+/// The bench as the host of an erasure. Messages arrive while the job sleeps.
+struct Node(Mutex<Payments>);
+
+impl Host for Node {
+    fn now(&self) -> Now {
+        self.0.lock().bench.now()
+    }
+
+    fn sleep(&self, _: &mut Backoff) -> Pending<'_, ()> {
+        let map = &mut *self.0.lock();
+        map.settle();
+        map.wait_until(map.bench.now_us / 1_000 + 100);
+        Box::pin(ready(Ok(())))
+    }
+
+    fn reader(&self, _: PartitionId) -> Result<Reader> {
+        Ok(self.0.lock().bench.core.reader())
+    }
+
+    fn submit(&self, _: PartitionId, map: Arc<MapView>, work: JobWork) -> Pending<'_, WorkReply> {
+        let (now, mut effects) = (self.now(), Vec::new());
+        self.0.lock().bench.core.handle(
+            now,
+            Input::Job(JobBatch { origin: Origin::default(), map, work }),
+            &mut effects,
+        );
+        let reply = |effect| if let Effect::WorkReply(_, reply) = effect { Some(reply) } else { None };
+        Box::pin(ready(effects.into_iter().find_map(reply).unwrap()))
+    }
+
+    fn has_purged(&self, _: CatalogVersion) -> Pending<'_, bool> {
+        Box::pin(ready(Ok(true)))
+    }
+
+    fn report(&self, part: JobPart) {
+        let mut map = self.0.lock();
+        let Job { id: job, round, .. } = *map.last_job();
+        map.apply(Command::JobProgress { job, round, finished: vec![part], at: Timestamp(0) });
+    }
+
+    fn barrier(&self, _: PartitionId, _: MapId, _: Barrier) -> Pending<'_, WorkReply> {
+        unreachable!()
+    }
+
+    fn pull_events(&self, _: PartitionId, _: EventQuery) -> Pending<'_, EventPage> {
+        unreachable!()
+    }
+
+    fn read_rows<'a>(&'a self, _: &'a [(MapId, Key)]) -> Pending<'a, Vec<Option<Record>>> {
+        unreachable!()
+    }
+
+    fn rows_per_batch(&self, _: &Compiled) -> Result<usize> {
+        unreachable!()
+    }
+
+    fn score(&self, _: &MapView, _: &Arc<Compiled>, _: &[Record]) -> Result<Vec<(Record, Result<Scores>)>> {
+        unreachable!()
+    }
+}
+
+impl Payments {
+    fn last_job(&self) -> Arc<Job> {
+        self.catalog().jobs().last().unwrap().clone()
+    }
+
+    fn start_erasure(mut self, kind: &str, value: &str) -> Self {
+        let mut subjects = Subjects::default();
+        subjects.add(self.catalog().map("payments").unwrap().shape(), kind, &[value.into()]).unwrap();
+        self.apply(Command::StartJob(NewJob::new("payments", subjects.into(), Timestamp(0))));
+        self
+    }
+
+    fn run_stages(self, stages: usize) -> Self {
+        (0..stages).fold(self, |map, _| {
+            let (job, view) = (map.last_job(), Arc::new(View::compile(map.catalog()).unwrap()));
+            let node = Arc::new(Node(Mutex::new(map)));
+            let pass = Pass { host: node.clone(), job, view, partition_count: 1, batch_rows: 2, budget: 0 };
+            assert_eq!(finish(pass.run(vec![PartitionId(0)])), PassEnd::Done);
+            Arc::into_inner(node).unwrap().0.into_inner()
+        })
+    }
+
+    fn erase(self, kind: &str, value: &str) -> Self {
+        self.start_erasure(kind, value).run_stages(4)
+    }
+
+    /// Whether any table of the map has the bytes `secret`.
+    fn has_secret(&self) -> bool {
+        let (view, reader) = (self.bench.core.view().maps[&PAYMENTS].clone(), self.bench.core.reader());
+        let tables = view.plans().map(|(id, _)| id.window_states()).chain([PAYMENTS, PAYMENTS.outbox()]);
+        let mut records =
+            tables.flat_map(|table| reader.read_table(table, |table| table.rows(), || 0).unwrap_or_default());
+        records.any(|record| record.bytes().windows(6).any(|bytes| bytes == b"secret"))
+    }
+
+    /// A value as text, with a question mark if it is missing.
+    fn cell(&self, row: &str, column: &str) -> String {
+        let (record, at) = (self.record(row).unwrap(), self.schema().require(column).unwrap());
+        let row = RowRef::new(self.schema(), record.value()).unwrap();
+        format!("{}{}", row.value(at), if row.lacks(at) { "?" } else { "" })
+    }
+}
+
+#[test]
+fn a_full_node_erases_rows_values_and_copies_and_keeps_the_sums() {
+    let mut map =
+        Payments::new(&["computed = [{ name = 'same', expr = 'first + 0' }]\n", ROLLING, FIRST_AMOUNT]);
+    map.pay("a1", &[SECRET_AMOUNT]);
+    map.pay("b2", &[]);
+    let version = map.record("b2").unwrap().row_version();
+    map.input(Input::Full(Arc::new([(NodeId(1), WhenFull::Refuse)].into())));
+    assert!(map.has_secret());
+
+    let mut map = map.erase("card", "a");
+    assert!(!map.has_secret() && map.record("a1").is_none());
+    assert_eq!(["first", "same"].map(|column| map.cell("b2", column)), ["null?", "null?"]);
+    assert_eq!(map.record("b2").unwrap().row_version(), version);
+    let erasure = map.last_job().erasure().cloned().unwrap();
+    assert_eq!(erasure.counts, ErasureCounts { rows: 1, window_states: 2, copies: 1, later_rows: 0 });
+    assert!(erasure.subjects.tags.is_empty(), "the hashes go with the end of the job");
+
+    map.input(Input::Full(Arc::default()));
+    map.pay("a3", &[]);
+    assert_eq!(["n", "first"].map(|column| map.cell("a3", column)), ["0", "null?"]);
+    assert_eq!(map.cell("a3", "sum").parse(), Ok(SECRET as f64 + 1.0));
+}
+
+#[test]
+fn values_are_found_without_their_rows_in_a_fallback_and_in_a_retired_series() {
+    for is_retired in [false, true] {
+        let (mut map, long_ago) = (Payments::new(&[ROLLING, FIRST_AMOUNT]), ("time", at(-40 * 86_400_000)));
+        map.pay("a1", &[SECRET_AMOUNT, long_ago]);
+        map.pay("b2", &[long_ago]);
+        map.pay("c3", &[]);
+        map.write(about("a1", Op::Remove { expected: None, want_old: false }));
+        if is_retired {
+            map.apply(payments(&[ROLLING]));
+        }
+        assert!(map.has_secret() && !map.erase("card", "a").has_secret());
+    }
+}
+
+#[test]
+fn a_value_leaves_the_windows_over_labels_also_when_it_is_folded() {
+    for others in [1, 1_100] {
+        let mut map =
+            Payments::new(&[ROLLING, &FIRST_AMOUNT.replace("features", "on = 'is_fraud'\nfeatures")]);
+        let fraud = ("is_fraud", Scalar::Bool(true));
+        map.pay("a1", &[SECRET_AMOUNT, fraud]);
+        map.wait_until(10);
+        (0..others).for_each(|id| drop(map.pay(&format!("b{id}"), &[fraud])));
+        assert_eq!(map.cell("b0", "first"), SECRET.to_string());
+        let mut map = map.erase("card", "a");
+        map.pay("c1", &[]);
+        assert!(!map.has_secret());
+        assert_eq!(map.cell("c1", "first"), "null?");
+        assert_eq!(map.cell("c1", "sum").parse(), Ok((SECRET + others) as f64));
+    }
+}
+
+#[test]
+fn an_entity_of_the_context_leaves_the_windows_of_the_cards() {
+    let mut map = Payments::new(&[LAST_SHOP, FIRST_AMOUNT]);
+    map.pay("a1", &[("shop", Scalar::Str("secret"))]);
+    map.pay("a2", &[]);
+    map.pay("a3", &[]);
+    let map = map.erase("shop", "secret");
+    assert!(!map.has_secret());
+    assert_eq!([map.cell("a2", "last_shop"), map.cell("a3", "first")], ["null?", "1"]);
+}
+
+#[test]
+fn a_row_that_has_left_the_entity_loses_the_former_values_of_its_label() {
+    let mut map = Payments::new(&[ROLLING, FRAUDS]);
+    map.pay("a1", &[("shop", Scalar::Str("secret")), ("is_fraud", Scalar::Bool(true))]);
+    map.update("a1", "SET shop = 's'");
+    assert!(map.cell("a1", "__as_labelled").contains("secret"));
+    let map = map.erase("shop", "secret");
+    assert!(!map.has_secret() && map.record("a1").is_some());
+}
+
+#[test]
+fn a_void_pending_event_shows_its_value_to_no_later_row() {
+    let [mut lost, mut map] = [(); 2].map(|()| Payments::new(&[ROLLING, FIRST_AMOUNT]));
+    lost.request(lost.payment("a1", PutMode::Always, &[SECRET_AMOUNT]));
+    map.receive(lost.intercept());
+    map.intercept();
+    map.pay("b2", &[]);
+    assert!(map.has_secret());
+    let mut map = map.erase("card", "a");
+    map.pay("c3", &[]);
+    assert!(!map.has_secret());
+}
+
+#[test]
+fn the_window_state_that_an_entity_reads_by_another_key_is_its_own() {
+    let mut map = Payments::new(&[ROLLING, &SALES.replace("features", "read_by = 'card'\nfeatures")]);
+    map.pay("b1", &[("shop", Scalar::Str("a"))]);
+    let mut map = map.erase("card", "a");
+    map.pay("a2", &[]);
+    assert!(map.record("b1").is_some());
+    assert_eq!(map.cell("a2", "sales"), "0");
+}
+
+#[test]
+fn a_later_row_stays_without_its_copies_and_is_counted() {
+    let mut map = Payments::new(&[LAST_SHOP]);
+    map.pay("a1", &[("shop", Scalar::Str("secret"))]);
+    let mut map = map.start_erasure("card", "a").run_stages(1);
+    map.pay("a2", &[]);
+    let map = map.run_stages(3);
+    assert!(!map.has_secret() && map.record("a2").is_some());
+    assert_eq!(map.last_job().erasure().unwrap().counts.later_rows, 1);
+}
+
+#[test]
+fn scores_stay_and_nothing_quotes_the_value() {
+    let binding = "format = 1\nname = 'fraud'\nmap = 'payments'\nmodel = 'fraud@champion'\non_deadline = 'store_unscored'\n\
+        features = { amount = 'coalesce(first, 0)' }\noutputs = { risk = 'p[0]' }\n[reasons]\ncolumn = 'why'\nwhen = 'risk > 0.25'";
+    let explained = |nonce| Input::Explained {
+        ticket: Ticket { epoch: Epoch(1), nonce },
+        result: Ok(
+            r#"{"revision":1,"reasons":[{"name":"amount","contribution":1.0,"values":{"amount":"secret"}}]}"#
+                .into(),
+        ),
+    };
+    let mut map = Payments::new(&[ROLLING, FIRST_AMOUNT]);
+    map.pay("a1", &[SECRET_AMOUNT]);
+    map.apply(Command::apply_binding(&BindingFile::parse("test", binding).unwrap()));
+    for (row, nonce, score) in
+        [("b2", 1, Err(Error::invalid("secret is unknown"))), ("c3", 2, Ok(0.5)), ("d4", 4, Ok(0.5))]
+    {
+        map.pay(row, &[]);
+        map.score(nonce, score);
+    }
+    map.input(explained(3));
+    let mut map = map.erase("card", "a");
+    map.input(explained(5));
+    assert!(!map.has_secret());
+    for row in ["c3", "d4"] {
+        assert!(map.cell(row, "why").contains("contribution") && map.cell(row, "risk").starts_with("0.5"));
+    }
+}
+
+#[test]
+fn a_map_without_windows_is_erased_by_affinity_key_or_column() {
+    for (kind, value) in [("card", "a"), ("__key", "1"), ("shop", "secret")] {
+        let mut map = Payments::new(&[]);
+        map.pay("a1", &[("shop", Scalar::Str("secret"))]);
+        map.pay("b2", &[]);
+        let map = map.erase(kind, value);
+        assert!(!map.has_secret() && map.record("b2").is_some(), "{kind}");
+    }
+}
+
+#[test]
+fn a_refusal_quotes_no_value() {
+    for (parts, kind, message) in [
+        (&[ROLLING][..], "shop", "cannot erase by `shop`: it is no entity of the map"),
+        (&[], "secret", "cannot erase by that: it is no entity of the map"),
+        (&[], "amount", "value 1 of `amount` is too long, or not of its type"),
+    ] {
+        let map = Payments::new(parts);
+        let added =
+            Subjects::default().add(map.catalog().map("payments").unwrap().shape(), kind, &["secret".into()]);
+        assert_eq!(added.unwrap_err().message, message);
+    }
+}

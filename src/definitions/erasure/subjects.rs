@@ -1,0 +1,161 @@
+//! The entities of an erasure, checked against their map and hashed.
+
+use std::collections::BTreeSet;
+
+use embergrid_base::{
+    row::{
+        Kind, RowRef,
+        enrichment::{Section, Windows},
+    },
+    types::{Error, Key, KeyKind, KeyRef, Result, count, shown_name},
+};
+use serde::{Deserialize, Serialize};
+
+use crate::{
+    enrich::MapShape,
+    rolling::{EntityKind, Tag, origin::is_copy},
+};
+
+/// The kind of entity that is a row's key, whatever its affinity.
+pub const KEY: &str = "__key";
+/// The kind of entity that is the affinity of a row's key.
+const AFFINITY: &str = "__affinity";
+/// The most entities of one erasure.
+const MAX_SUBJECTS: u16 = 1_000;
+
+/// The entities to erase.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Subjects {
+    /// The names of their kinds.
+    pub kinds: BTreeSet<String>,
+    /// Their hashes.
+    pub tags: BTreeSet<Tag>,
+}
+
+impl Subjects {
+    /// Adds entities of one kind, which are spelled as keys are.
+    ///
+    /// # Errors
+    /// `invalid` if the map has no such kind, a value is not of its type, or there are none or too many. No error quotes a value,
+    /// because errors are logged.
+    pub fn add(&mut self, map: MapShape<'_>, kind: &str, values: &[String]) -> Result<()> {
+        let key_kind = Selector::of(map, kind)?.key_kind(map, kind);
+        if values.is_empty() || self.tags.len() + values.len() > MAX_SUBJECTS.into() {
+            let (most, given) = (count(MAX_SUBJECTS), count(values.len() as u64));
+            return Err(Error::invalid(format!("`{kind}` has {given} values"))
+                .hint(format!("an erasure takes 1 to {most} values in all")));
+        }
+        for (number, value) in (1..).zip(values) {
+            let key = Key::parse(value, key_kind, None).map_err(|_| {
+                Error::invalid(format!("value {number} of `{kind}` is too long, or not of its type"))
+                    .hint("write an integer in decimal, and bytes in base64")
+            })?;
+            self.tags.insert(Tag::of_key(kind, key.payload()));
+        }
+        self.kinds.insert(kind.to_owned());
+        Ok(())
+    }
+
+    /// Whether they are of the kind that a section keeps its window states for.
+    pub fn are_counted_by(&self, windows: &Windows) -> bool {
+        names_of(windows).any(|name| self.kinds.contains(name))
+    }
+
+    /// Their kinds that the origins of some values lack, because the kind had no windows when those were counted.
+    pub fn untraced_kinds(&self, map: MapShape<'_>) -> impl Iterator<Item = &String> {
+        let features = map.rolling.into_iter().flat_map(|own| &own.features).chain(map.enrichment.features());
+        let copied_since = features
+            .filter(|feature| is_copy(feature))
+            .filter_map(|feature| feature.level(map.schema?))
+            .min();
+        self.kinds.iter().filter(move |kind| {
+            let features =
+                map.enrichment.windows().filter(|windows| windows.entity == **kind).flat_map(Windows::active);
+            let traced_since = features.filter_map(|feature| feature.level(map.schema?)).min();
+            map.affinity() != Some(kind)
+                && copied_since.is_some_and(|copied| traced_since.is_none_or(|traced| traced > copied))
+        })
+    }
+}
+
+/// The names for the entities of a section. With `read_by`, what an account has received is also the sender's window state.
+pub(super) fn names_of(windows: &Windows) -> impl Iterator<Item = &String> {
+    std::iter::once(&windows.entity).chain(&windows.read_by)
+}
+
+/// The part of a row that has its entity of one kind.
+#[derive(Debug)]
+pub(super) enum Selector {
+    Key,
+    Affinity,
+    Value(Box<EntityKind>),
+}
+
+impl Selector {
+    pub(super) fn of(map: MapShape<'_>, kind: &str) -> Result<Self> {
+        let known = kinds_of(map);
+        if !known.contains(kind) {
+            let hint = format!("name one of `{}`", Vec::from_iter(known).join("`, `"));
+            // A user who has swapped the arguments would find the address in the logs.
+            let shown = map
+                .schema
+                .and_then(|schema| schema.named(kind))
+                .map_or("that".into(), |_| format!("`{}`", shown_name(kind)));
+            return Err(
+                Error::invalid(format!("cannot erase by {shown}: it is no entity of the map")).hint(hint)
+            );
+        }
+        Ok(match kind {
+            KEY => Selector::Key,
+            _ if kind == map.affinity().unwrap_or(AFFINITY) => Selector::Affinity,
+            _ => Selector::Value(Box::new(map.entity_kind(kind)?)),
+        })
+    }
+
+    fn key_kind(&self, map: MapShape<'_>, kind: &str) -> Option<KeyKind> {
+        match self {
+            Selector::Key => map.key,
+            Selector::Affinity => key_kind(map.schema?.named(kind)?.kind),
+            Selector::Value(entity) => key_kind(entity.value.kind()?),
+        }
+    }
+
+    /// The tag of a row's entity; none if it has none.
+    pub(super) fn tag(&self, kind: &str, key: &Key, row: Option<RowRef<'_>>) -> Option<Tag> {
+        match self {
+            Selector::Key => Some(Tag::of_key(kind, key.payload())),
+            Selector::Affinity => Some(Tag::of_key(kind, KeyRef::Bytes(key.affinity()?))),
+            Selector::Value(entity) => entity.tag(row?, key.payload()),
+        }
+    }
+}
+
+/// The kinds of entities that can be erased. With windows, only those that origins name: any other would leave its values behind.
+fn kinds_of(map: MapShape<'_>) -> BTreeSet<&str> {
+    let mut kinds = BTreeSet::from([map.affinity().unwrap_or(AFFINITY)]);
+    if map.rolling.is_some() {
+        kinds.extend(
+            map.enrichment
+                .sections
+                .iter()
+                .filter_map(Section::windows)
+                .map(|windows| windows.entity.as_str()),
+        );
+    } else {
+        let columns = map.schema.into_iter().flat_map(|schema| &schema.columns()[..schema.data_columns()]);
+        kinds.extend(
+            columns.filter(|column| key_kind(column.kind).is_some()).map(|column| column.name.as_str()),
+        );
+        kinds.insert(KEY);
+    }
+    kinds
+}
+
+fn key_kind(kind: Kind) -> Option<KeyKind> {
+    match kind {
+        Kind::I32 | Kind::I64 => Some(KeyKind::I64),
+        Kind::Str => Some(KeyKind::Str),
+        Kind::Bytes => Some(KeyKind::Bytes),
+        _ => None,
+    }
+}

@@ -1,0 +1,173 @@
+//! Erasures: their start, and their report of what they cannot reach.
+
+use std::collections::BTreeSet;
+
+use embergrid_api::{
+    admin::StartErasure,
+    report::{
+        erasure::{Erasure, Unreached, UnreachedKind},
+        job::Job,
+    },
+};
+use embergrid_base::{
+    row::enrichment::Section,
+    types::{Result, counted, shown_name},
+};
+use embergrid_core::{
+    catalog::{self, Action, Catalog, Map, NewJob},
+    erasure::{KEY, Subjects},
+};
+
+use crate::{Caller, Context, Handle, Service};
+
+impl Handle<StartErasure> for Service {
+    async fn handle(&self, cx: &mut Context, request: StartErasure) -> Result<Job> {
+        let StartErasure { map: name, values, entity, also, expected } = request;
+        cx.act.set_subject(format!("erasure in {}", shown_name(&name)));
+        self.expected_map(&name, expected)?;
+        let (map, mut subjects) = (self.map(&name)?.map.clone(), Subjects::default());
+        let entity = entity.unwrap_or_else(|| map.shape().affinity().unwrap_or(KEY).to_owned());
+        for (kind, values) in std::iter::once((entity, values)).chain(also) {
+            subjects.add(
+                map.shape(),
+                if map.key_name.as_ref() == Some(&kind) { KEY } else { &kind },
+                &values,
+            )?;
+        }
+        cx.act.add_details([counted(subjects.tags.len() as u64, "value")]);
+        self.start_job(cx, NewJob::new(&name, subjects.into(), self.grid.time_of_day())).await
+    }
+}
+
+/// The report of a job, if it is an erasure.
+pub(super) fn report(catalog: &Catalog, caller: &Caller, job: &catalog::Job) -> Option<Erasure> {
+    let catalog::Erasure { subjects, counts, .. } = job.erasure()?;
+    if !caller.may(Action::Read(&job.map_name)) {
+        return Some(Erasure::default());
+    }
+    let mut places = Places { catalog, caller, found: Vec::new() };
+    if let Some(map) = catalog.maps().find(|map| map.id == job.map) {
+        places.add_windows(map, subjects);
+        places.add_connectors(map);
+        places.add_lookups(map);
+        places.add_records(map);
+    }
+    places.add(
+        UnreachedKind::Backups,
+        None,
+        "earlier backups and exports keep everything: erase again after a restore".into(),
+    );
+    Some(Erasure {
+        entities: subjects.kinds.iter().cloned().collect(),
+        counts: Some(*counts),
+        unreached: places.found,
+    })
+}
+
+/// Collects the places that an erasure cannot reach.
+struct Places<'a> {
+    catalog: &'a Catalog,
+    caller: &'a Caller,
+    found: Vec<Unreached>,
+}
+
+impl Places<'_> {
+    fn add(&mut self, kind: UnreachedKind, name: Option<&str>, note: String) {
+        self.found.push(Unreached { kind, name: name.map(str::to_owned), note });
+    }
+
+    fn add_map(&mut self, kind: UnreachedKind, map: &Map, holds: &str) {
+        let name = self.caller.may(Action::Read(&map.name)).then_some(map.name.as_str());
+        let shown = name.map_or("a map that you may not read".into(), |name| format!("the map `{name}`"));
+        self.add(kind, name, format!("{shown} {holds}"));
+    }
+
+    fn add_windows(&mut self, map: &Map, subjects: &Subjects) {
+        let own =
+            map.shape().affinity().filter(|own| map.rolling.is_some() && !subjects.kinds.contains(*own));
+        let sections = map
+            .enrichment
+            .sections
+            .iter()
+            .filter_map(Section::windows)
+            .filter(|windows| !subjects.are_counted_by(windows));
+        for name in BTreeSet::from_iter(sections.map(|windows| windows.entity.as_str()).chain(own)) {
+            let note = format!(
+                "the windows of `{name}` keep their keys, numbers and hashes: if a key identifies the person, erase that `{name}` too"
+            );
+            self.add(UnreachedKind::Windows, Some(name), note);
+        }
+        for name in subjects.untraced_kinds(map.shape()) {
+            let note = format!(
+                "values that `first` and `last` took while `{name}` had no windows stay: erase by the affinity too"
+            );
+            self.add(UnreachedKind::UntracedValues, Some(name), note);
+        }
+    }
+
+    fn add_connectors(&mut self, map: &Map) {
+        let (catalog, mut letters) = (self.catalog, BTreeSet::new());
+        for (name, sink) in catalog.sinks().iter().filter(|(_, sink)| sink.connector.map == map.id) {
+            letters.insert(sink.connector.dead_letters);
+            self.add(
+                UnreachedKind::Sink,
+                Some(name),
+                format!("the target of the sink `{name}` may keep what it was sent"),
+            );
+        }
+        for (name, source) in catalog.sources().iter().filter(|(_, source)| source.connector.map == map.id) {
+            letters.insert(source.connector.dead_letters);
+            self.add(
+                UnreachedKind::Source,
+                Some(name),
+                format!(
+                    "the upstream of the source `{name}` keeps its records, and a reset reads them again"
+                ),
+            );
+        }
+        for other in catalog.maps().filter(|other| letters.contains(&other.id)) {
+            self.add_map(
+                UnreachedKind::DeadLetters,
+                other,
+                "keeps dead letters: find the person's, and erase them by their keys",
+            );
+        }
+    }
+
+    /// Retired lookups count, because their columns stay.
+    fn add_lookups(&mut self, map: &Map) {
+        for other in self.catalog.maps() {
+            let mut lookups = other.enrichment.sections.iter().filter_map(Section::lookup);
+            if lookups.any(|lookup| lookup.map == map.name) {
+                self.add_map(
+                    UnreachedKind::Lookup,
+                    other,
+                    "keeps what its rows have looked up: erase the person there too",
+                );
+            }
+        }
+    }
+
+    /// The records of the control group, which no purge covers.
+    fn add_records(&mut self, map: &Map) {
+        let catalog = self.catalog;
+        for binding in
+            catalog.bindings_of(map.id).filter(|binding| catalog.has_reference_from_rows(&binding.name))
+        {
+            let note = format!(
+                "the drift reference of the binding `{}` keeps frequent categories: take it again",
+                binding.name
+            );
+            self.add(UnreachedKind::DriftReference, Some(&binding.name), note);
+        }
+        let may_quote =
+            |job: &catalog::Job| job.is_update() || job.condition.is_some() || job.refusal.is_some();
+        for job in catalog.jobs().filter(|job| job.map == map.id && may_quote(job)) {
+            let note = format!(
+                "the record of job {} keeps its SQL and its first error, which may quote a value",
+                job.id
+            );
+            self.add(UnreachedKind::Job, Some(&job.id.to_string()), note);
+        }
+    }
+}

@@ -1,0 +1,108 @@
+//! `map erase` on three durable nodes: the address leaves every file.
+
+use std::{fs, path::Path};
+
+use serde_json::{Value, json};
+
+use crate::{
+    ports::free_address,
+    process::{Node, Running, eventually},
+};
+
+const CARD: &str = "card-of-ida";
+const ADDRESS: &str = "ida.marsh@example.org";
+const MAPS: &str = r#"
+[map.payments]
+key = { name = "id", type = "i64", affinity = "card" }
+columns = [{ name = "card", type = "str" }, { name = "email", type = "str" }, { name = "device", type = "str" }, { name = "time", type = "timestamp" }]
+rolling = { entity = "card", time = "time", features = [{ name = "last_email", agg = "last", of = "email", over = "30d" }] }
+computed = [{ name = "owner", expr = "coalesce(first_email, email)" }]
+[map.payments.context]
+deadline_ms = 30000
+windows = [
+  { entity = "device", features = [{ name = "first_email", agg = "first", of = "email", over = "365d" }, { name = "uses", agg = "count", over = "365d" }] },
+  { entity = "email", features = [{ name = "last_card", agg = "last", of = "card", over = "365d" }] },
+]
+"#;
+
+fn start(directory: &Path, peers: &[String], at: usize) -> Running {
+    let mut command = Node::command(&[
+        "--peer-listen",
+        &peers[at],
+        "--seeds",
+        &peers.join(","),
+        "--expect",
+        "3",
+        "--durability",
+        "async",
+    ]);
+    command.arg("--data-dir").arg(directory.join(at.to_string())).envs([
+        ("EMBERGRID_CLUSTER_SECRET", "a secret of the tests"),
+        ("EMBERGRID_NODE__NAME", &format!("n{at}")),
+        ("EMBERGRID_NODE__FAILURE_TIMEOUT_MS", "2000"),
+        ("EMBERGRID_STORAGE__PURGE_GRACE_S", "1"),
+    ]);
+    Running::spawn(command)
+}
+
+/// Writes a payment with an idempotency key, so that its reply is kept.
+fn pay(node: &Node, id: u32, query: &str, [card, email, device]: [&str; 3]) -> Value {
+    let row = json!({ "card": card, "email": email, "device": device, "time": format!("2025-03-01T12:{id:02}:00Z") });
+    let (key, path) =
+        (format!("idempotency-key: payment-{id}\r\n"), format!("/v1/maps/payments/rows/{id}{query}"));
+    serde_json::from_str(&node.request_with(&key, "POST", &path, &row.to_string())).unwrap()
+}
+
+fn files_with(path: &Path, text: &str) -> usize {
+    match fs::read_dir(path) {
+        Ok(entries) => entries.map(|entry| files_with(&entry.unwrap().path(), text)).sum(),
+        Err(_) => String::from_utf8_lossy(&fs::read(path).unwrap_or_default()).contains(text).into(),
+    }
+}
+
+#[test]
+fn an_erased_address_is_in_no_data_directory_after_a_kill() {
+    let (directory, peers) = (tempfile::tempdir().unwrap(), [(); 3].map(|()| free_address()));
+    let (directory, maps) = (directory.path(), directory.path().join("maps.toml"));
+    let [node, _second, third] = [0, 1, 2].map(|at| start(directory, &peers, at)).map(Node::of);
+    fs::write(&maps, MAPS).unwrap();
+    node.run(&["apply", "-f", maps.to_str().unwrap()]).json();
+    let tom =
+        |id: u32| pay(&node, id, "", [&format!("card-{id}"), "tom@example.org", &format!("d-{}", id % 2)]);
+    let row = |id: u32| {
+        node.run(&["map", "get", "payments", &id.to_string(), "--affinity", &format!("card-{id}")]).json()["row"].take()
+    };
+    pay(&node, 0, "?ttl_ms=1", [CARD, ADDRESS, "d-0"]);
+    pay(&node, 1, "", [CARD, ADDRESS, "d-1"]);
+    let replies = Vec::from_iter((2..12).map(tom));
+    eventually(|| node.run(&["map", "size", "payments"]).json()["size"] == 11);
+    assert_eq!([&row(2)["owner"], &row(3)["owner"]], [ADDRESS; 2]);
+    assert!(files_with(directory, ADDRESS) >= 3);
+
+    let erase =
+        ["map", "erase", "payments", CARD, "--also", &format!("email={ADDRESS}"), "--detach", "--yes"];
+    node.run(&erase[..7]).refusal(2);
+    let id = node.run(&erase).json()["job"].to_string();
+    drop(third);
+    let job = || node.run(&["job", "show", &id]).json();
+    eventually(|| job()["stage"] == "purge");
+    assert!(
+        job()["state"] == "running" && files_with(&directory.join("2"), ADDRESS) > 0,
+        "it waits for the node"
+    );
+    let _third = Node::of(start(directory, &peers, 2));
+    eventually(|| job()["state"] == "done");
+
+    assert_eq!([ADDRESS, CARD].map(|text| files_with(directory, text)), [0, 0]);
+    let unreached = job()["erasure"]["unreached"].take();
+    assert_eq!([&unreached[0]["name"], &unreached[1]["kind"]], ["device", "backups"]);
+    assert_eq!(tom(2)["version"], replies[0]["version"], "a retry still gets its reply");
+    assert!(pay(&node, 1, "", [CARD, ADDRESS, "d-1"])["error"].is_object(), "and brings no row back");
+    tom(12);
+    for (row, uses) in [(row(2), 1), (row(12), 6)] {
+        assert_eq!(
+            json!([row["first_email"], row["owner"], row["uses"]]),
+            json!([null, "tom@example.org", uses])
+        );
+    }
+}

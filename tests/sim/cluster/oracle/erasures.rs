@@ -1,0 +1,106 @@
+//! "An erased address is nowhere, and nothing else is lost" (rule 95). The oracle searches bytes, and knows nothing of origins.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use embergrid_base::row::RowRef;
+use embergrid_base::types::{Generation, MapId};
+use embergrid_core::partition::{Change, Entry, View, WindowChange};
+use embergrid_core::store::Record;
+
+use super::{Verdict, ensure};
+use crate::purchases::{integer, value};
+use crate::{grid, visits};
+
+/// The name of a column, and its value.
+pub(crate) type Entity = (&'static str, i64);
+
+/// The visits, and the erasures that were asked for.
+#[derive(Default)]
+pub(crate) struct Ledger {
+    /// The card and the device of each committed visit, by id.
+    pub(crate) visits: BTreeMap<i64, [Entity; 2]>,
+    /// The visits that were committed when each erasure was asked for, by the id of its request.
+    asked: Vec<(Entity, Vec<i64>)>,
+    /// The erasures that are done, with the generations of the partitions then.
+    pub(crate) done: BTreeMap<u64, Vec<Generation>>,
+    /// Visits that were written again after their removal or their loss. No erasure answers for them.
+    rewritten: BTreeSet<i64>,
+    pub(crate) erased_copies: u64,
+}
+
+fn is_visits(view: &View, map: MapId) -> bool {
+    view.maps.get(&map).is_some_and(|view| view.map.name == visits::MAP)
+}
+
+/// Whether an erasure or a recompute may make this change.
+pub(super) fn is_of_job(view: &View, change: &Change) -> bool {
+    matches!(change, Change::Window { change: WindowChange::Erase(_), .. })
+        || matches!(change, Change::Remove { map, .. } | Change::Scored { map, .. } if is_visits(view, *map))
+}
+
+impl Ledger {
+    /// Notes the request for an erasure, and returns its id.
+    pub(crate) fn ask(&mut self, entity: Entity) -> u64 {
+        let ids = self.visits.iter().filter(|(_, entities)| entities.contains(&entity)).map(|(id, _)| *id);
+        self.asked.push((entity, ids.collect()));
+        self.asked.len() as u64 - 1
+    }
+
+    /// An entry is committed for the first time.
+    pub(crate) fn note(&mut self, view: &View, entry: &Entry) -> Verdict {
+        for (map, old, new) in
+            entry.changes.iter().filter_map(Change::row).filter(|(map, ..)| is_visits(view, *map))
+        {
+            let [old, new] =
+                [old, new].map(|row| RowRef::trusted(grid::schema(view, map)?, row?.value()).ok());
+            let row = old.or(new).unwrap();
+            let (id, entities) = (
+                integer(row, "amount").unwrap(),
+                ["card", "device"].map(|name| (name, integer(row, name).unwrap())),
+            );
+            match (old, new) {
+                (None, _) => self.rewritten.extend(self.visits.insert(id, entities).map(|_| id)),
+                _ if entry.answered.is_some() => {}
+                (_, None) => {
+                    ensure(self.is_asked(entities), || format!("nobody has asked to erase {row:?}"))?
+                }
+                (Some(old), Some(new)) => self.check_copies(old, new)?,
+            }
+        }
+        Ok(())
+    }
+
+    fn is_asked(&self, entities: [Entity; 2]) -> bool {
+        self.asked.iter().any(|(entity, _)| entities.contains(entity))
+    }
+
+    /// A job makes a copy missing only if it came from an erased entity.
+    fn check_copies(&mut self, old: RowRef<'_>, new: RowRef<'_>) -> Verdict {
+        for name in ["card_first", "device_last", "shop_first", "fraud_last"] {
+            let lost = value(old, name).as_str().filter(|_| new.lacks(new.schema().column(name).unwrap()));
+            for id in visits::addresses_in(lost.unwrap_or_default().as_bytes()) {
+                self.erased_copies += 1;
+                ensure(self.visits.get(&id).is_none_or(|entities| self.is_asked(*entities)), || {
+                    format!("nobody has asked to erase `{name}` of {old:?}")
+                })?;
+            }
+        }
+        Ok(())
+    }
+
+    /// The visits that must be nowhere. A new generation may bring back what was erased before it.
+    pub(crate) fn erased(&self, generations: &[Generation]) -> BTreeSet<i64> {
+        let done = self.done.iter().filter(|(_, then)| *then == generations);
+        done.flat_map(|(request, _)| &self.asked[*request as usize].1)
+            .copied()
+            .filter(|id| !self.rewritten.contains(id))
+            .collect()
+    }
+}
+
+/// A record of any table has none of the erased addresses.
+pub(crate) fn check(erased: &BTreeSet<i64>, table: MapId, record: &Record) -> Verdict {
+    let found = visits::addresses_in(record.value()).find(|id| erased.contains(id));
+    found
+        .map_or(Ok(()), |id| Err(format!("the erased address of visit {id} is in table {table}: {record:?}")))
+}

@@ -1,0 +1,96 @@
+//! Erasures (rule 95): an operator erases cards and devices while they are in use, and recomputes the windows meanwhile.
+
+use std::sync::Arc;
+
+use embergrid_base::types::PartitionId;
+use embergrid_core::catalog::{Command, Job, JobStage, JobTask, NewJob};
+use embergrid_core::erasure::Subjects;
+
+use super::super::clock;
+use super::super::events::Event;
+use super::super::oracle::{Verdict, erasures, replicas};
+use super::{PARTITIONS, World};
+use crate::visits;
+
+impl World {
+    /// The unfinished jobs on the visits.
+    pub(super) fn jobs_on_visits(&self) -> Vec<Arc<Job>> {
+        self.control
+            .latest()
+            .jobs()
+            .filter(|job| job.map_name == visits::MAP && !job.state.is_over())
+            .cloned()
+            .collect()
+    }
+
+    pub(super) fn run_erasures(&mut self) -> Verdict {
+        let pause_us = self.dice.between(1_000, 12_000);
+        self.after(pause_us, Event::Erase);
+        let jobs = self.jobs_on_visits();
+        if !self.is_calm && self.dice.percent(8) {
+            self.start_on_visits(&jobs);
+        }
+        for job in jobs {
+            self.note_erased(&job)?;
+            for partition in (0..PARTITIONS).map(PartitionId) {
+                if !self.has_pass(&job, partition) {
+                    self.begin_job_pass(job.clone(), partition);
+                }
+            }
+        }
+        // Replays stand still for half of each second, so that erasures overtake them.
+        let replays = self.is_calm || self.now_us % 1_000_000 < 500_000;
+        self.poll_passes(|job, _| job.stage != JobStage::Replay || replays)
+    }
+
+    fn start_on_visits(&mut self, running: &[Arc<Job>]) -> Option<()> {
+        let at = clock::elapsed(self.now_us);
+        if self.seed.is_multiple_of(3) && !running.iter().any(|job| job.recomputes()) {
+            let task = JobTask::Backfill { features: Vec::new(), recompute: true };
+            self.order(Command::StartJob(NewJob::new(visits::MAP, task, at)));
+        } else if running.len() < 3 {
+            let entities = self.oracles.erasures.visits.values().nth_back(self.dice.below(20) as usize)?;
+            let (entity @ (kind, value), mut subjects) = (self.dice.one_of(entities), Subjects::default());
+            subjects
+                .add(self.control.latest().map(visits::MAP).ok()?.shape(), kind, &[value.to_string()])
+                .unwrap();
+            let request_id = Some(self.oracles.erasures.ask(entity));
+            self.order(Command::StartJob(NewJob {
+                request_id,
+                ..NewJob::new(visits::MAP, subjects.into(), at)
+            }));
+        }
+        Some(())
+    }
+
+    /// When the purge of an erasure begins, no row and no outbox has its addresses.
+    fn note_erased(&mut self, job: &Job) -> Verdict {
+        let Some(request) = job.request_id.filter(|_| job.stage == JobStage::Purge) else { return Ok(()) };
+        let generations = self.control.latest().generations();
+        if self.oracles.erasures.done.insert(request, generations.clone()).is_some() {
+            return Ok(());
+        }
+        let erased = self.oracles.erasures.erased(&generations);
+        let mut rows = (0..PARTITIONS).flat_map(|at| &self.oracles.of(PartitionId(at)).timeline().rows);
+        rows.try_for_each(|((table, _), record)| erasures::check(&erased, *table, record))
+    }
+
+    /// At the end, no row and no window state of any replica has an erased address.
+    pub(super) fn check_erased(&mut self) -> Verdict {
+        let Some(map) = self.view.maps.values().find(|map| map.map.name == visits::MAP) else {
+            return Ok(());
+        };
+        let erased = self.oracles.erasures.erased(&self.control.latest().generations());
+        let cores = (0..PARTITIONS).filter_map(|at| self.cores(PartitionId(at))).flatten();
+        for core in cores.filter(|_| !erased.is_empty()) {
+            for table in map.plans().map(|(id, _)| id.window_states()).chain([map.map.id]) {
+                replicas::rows(&core.reader(), table)?
+                    .iter()
+                    .try_for_each(|record| erasures::check(&erased, table, record))?;
+            }
+        }
+        (self.seen.erased_addresses, self.seen.erased_copies) =
+            (erased.len() as u64, self.oracles.erasures.erased_copies);
+        Ok(())
+    }
+}
