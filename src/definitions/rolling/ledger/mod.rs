@@ -1,6 +1,6 @@
 //! Series of labels, whose events can be taken back (protocol rule 94).
 //!
-//! The newest labels are *entries*, each with its row and the interval in which it is true. Every read aggregates them anew, so
+//! The newest labels are *entries*, each with its row and the interval in which it is true. Every read aggregates them again, so
 //! no aggregate has to subtract. Older labels are folded into *tiles*, which subtract what they can and know what they have lost.
 //! A folded label that is taken back becomes an entry again, for late rows.
 //!
@@ -138,7 +138,7 @@ impl Editor<'_> {
         Some(label.sample.to_vec())
     }
 
-    /// Drops the labels that were taken back before any read, and then those that there is no room for.
+    /// Drops the labels that were taken back before any read, and then those that exceed the capacity.
     fn drop_closed(&mut self) {
         let (entries, settled) = (self.entries.view(), self.next.settled());
         let unread = entries.partition_point(|entry| entry.until <= settled);
@@ -150,7 +150,7 @@ impl Editor<'_> {
         self.entries.drain(0..dropped);
     }
 
-    /// Moves the true labels that are out of reach, and those that there is no room for, to the tiles.
+    /// Moves the true labels that are out of reach, and those that exceed the capacity, to the tiles.
     fn fold_open(&mut self) {
         let (entries, floor) = (self.entries.view(), self.next.floor());
         let aged = entries.partition_point(|entry| (entry.until, entry.from) <= (OPEN, floor));

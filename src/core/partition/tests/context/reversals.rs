@@ -118,6 +118,15 @@ fn changes_that_contradict_the_row_are_refused() {
 }
 
 #[test]
+fn the_changes_of_a_label_are_protected_like_the_label() {
+    let computed = "computed = [{ name = 'leak', expr = 'is_fraud_changes is null' }]\n";
+    let window = SALES.replace("over =", "of = 'is_fraud_changes', over =");
+    for parts in [[computed, ROLLING], [ROLLING, &window]] {
+        assert!(Payments::new(&[]).refusal(&payments(&parts)).contains("not known when the row is scored"));
+    }
+}
+
+#[test]
 fn the_last_change_that_is_allowed_is_a_reversal() {
     let mut map = Payments::new(&[ROLLING, FRAUDS]);
     map.pay("a1", &[NO_FRAUD]);
