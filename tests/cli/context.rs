@@ -345,7 +345,8 @@ fn labels_that_were_taken_back_replay_as_they_were_served() {
     ];
     for (day, (label, values)) in (2..).zip(changes) {
         let file = format!("id,{label}_at,{label},loss,merchant\n1,2024-01-0{day}T00:00:00Z,{values}\n");
-        assert!(grid.send("update", &file, &[]).json()["warnings"].to_string().contains("dated back"));
+        let warnings = grid.send("update", &file, &[]).json()["warnings"].to_string();
+        assert_eq!(warnings.contains("dated back"), label == "is_fraud", "{warnings}");
         pay(day);
     }
     let served = json!([0.0, 0.1, 0.1, 0.0, 0.0, 0.7, 0.0]);
@@ -376,6 +377,9 @@ fn labels_that_were_taken_back_replay_as_they_were_served() {
     eventually(|| grid.column("added") == served);
     pay(8);
     assert_eq!(grid.column("added"), grid.column("lost"));
+
+    let job = grid.node.run(&["job", "update", "payments", "SET is_fraud = false, loss = 0", "--all"]);
+    assert!(job.json().is_object() && !job.stderr.contains("windows read"), "{job:?}");
 }
 
 #[test]

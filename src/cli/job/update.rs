@@ -4,7 +4,7 @@ use clap::{ArgGroup, Args};
 
 use super::progress::watch;
 use crate::{command_env::CommandEnv, failure::Result, interrupt::Interrupt, row_text};
-use embergrid_base::types::Timestamp;
+use embergrid_base::{row::Kind, types::Timestamp};
 use embergrid_client::{Description, Invocation, UpdateJobOptions};
 use embergrid_core::expr::{self, Scope};
 
@@ -72,6 +72,10 @@ fn warn_of_window_inputs(env: &CommandEnv, map: &Description, update: &str) {
     let Some(schema) = &map.schema else { return };
     let scope = Scope::feature(schema, map.key_kind).with_key_name(map.key_name.as_deref());
     let Ok(update) = expr::Update::parse(update, &scope.with_now(Some(Timestamp(0)))) else { return };
-    let assigned = map.window_inputs.iter().filter(|at| update.assigns(**at));
+    // A label that turns true or is taken back may bring the values of other labels, such as a loss.
+    let labels = Vec::from_iter(map.labels.iter().filter_map(|name| schema.column(name)));
+    let relabels = labels.iter().any(|at| schema.columns()[*at].kind == Kind::Bool && update.assigns(*at));
+    let assigned =
+        map.window_inputs.iter().filter(|at| update.assigns(**at) && !(relabels && labels.contains(at)));
     row_text::warn_uncounted(env.output, assigned.map(|at| &schema.columns()[*at].name));
 }
