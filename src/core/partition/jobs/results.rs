@@ -85,7 +85,7 @@ impl WritePath<'_> {
         Ok(self.view.maps.get(&known.map.id).filter(|view| view.map == known.map).ok_or_else(outdated)?)
     }
 
-    /// The [unchanged](Self::unchanged) map, if there is room for the job's results.
+    /// The [unchanged](Self::unchanged) map, if there is memory for the job's results.
     pub(super) fn amendable(&self, known: &MapView) -> Result<&MapView> {
         let view = self.unchanged(known)?;
         // Each row grows, and moves to other memory.

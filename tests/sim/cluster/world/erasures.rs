@@ -1,16 +1,16 @@
-//! Erasures (rule 95): an operator erases cards and devices while they are in use, and recomputes the windows meanwhile.
+//! Erasures (rule 95): an operator erases cards and devices while they are in use, and recomputes or rebuilds the windows meanwhile.
 
 use std::sync::Arc;
 
 use embergrid_base::types::PartitionId;
-use embergrid_core::catalog::{Command, Job, JobStage, JobTask, NewJob};
+use embergrid_core::catalog::{Command, Job, JobStage, JobTask, NewJob, RebuildScope};
 use embergrid_core::erasure::Subjects;
 
 use super::super::clock;
 use super::super::events::Event;
 use super::super::oracle::{Verdict, erasures, replicas};
 use super::{PARTITIONS, World};
-use crate::visits;
+use crate::{grid, visits};
 
 impl World {
     /// The unfinished jobs on the visits.
@@ -38,15 +38,24 @@ impl World {
                 }
             }
         }
-        // Replays stand still for half of each second, so that erasures overtake them.
+        // Replays and rebuilds stand still for half of each second, so that erasures overtake them.
         let replays = self.is_calm || self.now_us % 1_000_000 < 500_000;
-        self.poll_passes(|job, _| job.stage != JobStage::Replay || replays)
+        self.poll_passes(|job, _| {
+            !matches!(job.stage, JobStage::Replay | JobStage::RebuildContext) || replays
+        })
     }
 
     fn start_on_visits(&mut self, running: &[Arc<Job>]) -> Option<()> {
         let at = clock::elapsed(self.now_us);
-        if self.seed.is_multiple_of(3) && !running.iter().any(|job| job.recomputes()) {
-            let task = JobTask::Backfill { features: Vec::new(), recompute: true };
+        if self.seed.is_multiple_of(3) && running.iter().all(|job| job.erasure().is_some()) {
+            let ids =
+                self.view.maps[&grid::map_id(&self.view, visits::MAP)].plans().map(|(id, _)| id).collect();
+            let task = match self.seed.is_multiple_of(2) {
+                true => JobTask::Backfill { features: Vec::new(), recompute: true },
+                false => {
+                    JobTask::Rebuild { entities: Vec::new(), scope: RebuildScope::new(ids, &[]), force: true }
+                }
+            };
             self.order(Command::StartJob(NewJob::new(visits::MAP, task, at)));
         } else if running.len() < 3 {
             let entities = self.oracles.erasures.visits.values().nth_back(self.dice.below(20) as usize)?;
