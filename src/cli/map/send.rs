@@ -166,7 +166,8 @@ async fn validate(
 ) -> Result<(Lines, Option<u64>)> {
     let mut lines = ReadAhead::start(input.open(map, plan)?, interrupt);
     let mut load = Load::<()>::new(plan.clone(), LoadInput::File, 0);
-    let (mut order, mut total) = (plan.order().cloned().map(OrderCheck::new), 0);
+    let check = |order| OrderCheck::new(order, map.has_context && plan.has_live_events());
+    let (mut order, mut total) = (plan.order().cloned().map(check), 0);
     while let Some(part) = lines.next().await? {
         for line in part {
             let admitted = line.and_then(|line| {

@@ -25,13 +25,21 @@ pub struct OrderCheck {
     time: Timestamp,
     /// The last key of each entity at that time, by the entity's hash.
     tied: BTreeMap<u64, Key>,
+    spans_entities: bool,
     is_sorted: bool,
 }
 
 impl OrderCheck {
-    /// Begins the check of a file against this order.
-    pub fn new(order: EventOrder) -> Self {
-        OrderCheck { order, time: Timestamp(i64::MIN), tied: BTreeMap::new(), is_sorted: true }
+    /// Begins the check of a file against this order. With `spans_entities`, all rows count as those of one entity: in a live load,
+    /// they may meet in context windows (protocol rule 93).
+    pub fn new(order: EventOrder, spans_entities: bool) -> Self {
+        OrderCheck {
+            order,
+            time: Timestamp(i64::MIN),
+            tied: BTreeMap::new(),
+            spans_entities,
+            is_sorted: true,
+        }
     }
 
     /// Checks the next line.
@@ -43,7 +51,8 @@ impl OrderCheck {
         if time > self.time {
             self.tied.clear();
         }
-        let before = self.tied.insert(key.placement_hash(), key.clone());
+        let entity = if self.spans_entities { 0 } else { key.placement_hash() };
+        let before = self.tied.insert(entity, key.clone());
         std::mem::replace(&mut self.time, time) <= time
             && before.is_none_or(|before| before <= key)
             && self.tied.len() <= MAX_TIED_ENTITIES
@@ -222,9 +231,14 @@ mod tests {
 
     #[test]
     fn a_file_is_sorted_only_if_it_has_to_be() {
-        for (rows, is_sorted) in [([(1, 9), (2, 5), (2, 4)], true), ([(2, 1), (1, 2), (3, 3)], false)] {
+        for (rows, spans_entities, is_sorted) in [
+            ([(1, 9), (2, 5), (2, 4)], false, true),
+            ([(1, 9), (2, 5), (2, 4)], true, false),
+            ([(1, 9), (2, 4), (2, 5)], true, true),
+            ([(2, 1), (1, 2), (3, 3)], false, false),
+        ] {
             let (order, lines) = lines(rows);
-            let mut check = OrderCheck::new(order);
+            let mut check = OrderCheck::new(order, spans_entities);
             lines.iter().for_each(|line| check.push(line));
             assert_eq!(check.is_sorted, is_sorted, "{rows:?}");
         }

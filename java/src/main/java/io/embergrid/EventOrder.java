@@ -1,10 +1,13 @@
 package io.embergrid;
 
 import com.fasterxml.jackson.databind.JsonNode;
+import java.nio.charset.StandardCharsets;
 import java.time.OffsetDateTime;
 import java.time.format.DateTimeParseException;
+import java.util.Arrays;
 import java.util.Comparator;
 import java.util.List;
+import java.util.Objects;
 
 /**
  * The order of the rows of a map with rolling features: by event time, then key. A node sorts each request like this, so the client
@@ -13,7 +16,13 @@ import java.util.List;
  * @param entityColumn null if the entity is an affinity that is no column
  */
 record EventOrder(String entityColumn, String timeColumn) {
-    private record Timed(long millis, Operation put) {}
+    private record Timed(long millis, byte[] affinity, Operation put) {}
+
+    /** A node compares packed keys: the length of the affinity as two little-endian bytes, the affinity, and the id. */
+    private static final Comparator<Timed> ORDER = Comparator.comparingLong(Timed::millis)
+            .thenComparingInt(timed -> Character.reverseBytes((char) timed.affinity().length))
+            .thenComparing(Timed::affinity, Arrays::compareUnsigned)
+            .thenComparing(timed -> timed.put().key(), Key::compareIds);
 
     /** The entity whose windows a put changes; null if the row lacks it. */
     String entity(Operation put) {
@@ -22,8 +31,8 @@ record EventOrder(String entityColumn, String timeColumn) {
 
     List<Operation> sort(List<Operation> puts) {
         return puts.stream()
-                .map(put -> new Timed(millis(put), put))
-                .sorted(Comparator.comparingLong(Timed::millis).thenComparing(timed -> timed.put().key(), Key::compareIds))
+                .map(put -> new Timed(millis(put), Objects.toString(entity(put), "").getBytes(StandardCharsets.UTF_8), put))
+                .sorted(ORDER)
                 .map(Timed::put)
                 .toList();
     }
