@@ -346,7 +346,7 @@ mutants! {
     IgnoresPendingEvents,
     /// Rule 92: a read that arrives after the delivery of its event makes it pending again.
     AnnouncesAfterDelivery,
-    /// Rule 92: the repeat of a read is answered anew, and counts later events.
+    /// Rule 92: the repeat of a read is answered again, and counts later events.
     RereadsOnRepeat,
     /// Rule 92: a retry at a new primary does not replace the pending event of its first attempt.
     KeepsVoidEvents,

@@ -50,8 +50,9 @@ fn default_deadline_ms() -> u32 {
 pub struct WindowsSpec {
     /// The entity: a column or an SQL expression that gives text, an integer or bytes. A row for which it is null is no event.
     pub entity: String,
-    /// The entity whose windows a row reads, of the same type; `entity` by default. With `entity = "receiver"` and
-    /// `read_by = "sender"`, a transfer gets what its sender has received. A row for which it is null has null features.
+    /// The entity whose windows a row reads: a column or an SQL expression of the same type, by default `entity`. With
+    /// `entity = "receiver"` and `read_by = "sender"`, a transfer gets what its sender has received. A row for which it is null
+    /// has null features.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub read_by: Option<String>,
     /// A label of the type `bool`: the event is the label turning true, and counts until the label is taken back. By default it
