@@ -183,6 +183,15 @@ pub enum Command {
         /// The present time.
         at: Timestamp,
     },
+    /// Reports a transient error that has stopped a job for long.
+    JobStalled {
+        /// The job.
+        job: JobId,
+        /// The error.
+        reason: String,
+        /// The present time.
+        at: Timestamp,
+    },
     /// Resumes a paused job.
     ResumeJob {
         /// The job.

@@ -71,7 +71,7 @@ pub struct Job {
     pub state: JobState,
     /// The reason for its failure, or why the counts of a cancelled update are incomplete.
     pub reason: Option<String>,
-    /// The error that has paused it.
+    /// The error that has paused it, or that stalls it while it runs.
     pub pause_reason: Option<String>,
     /// The id of the request that has started it, by which a retry is recognized.
     pub request_id: Option<u64>,

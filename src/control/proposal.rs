@@ -339,6 +339,7 @@ fn is_metadata(command: &Command) -> bool {
         | Command::BeginPurge { .. }
         | Command::EnforcePurge(_)
         | Command::PauseJob { .. }
+        | Command::JobStalled { .. }
         | Command::ResumeJob { .. }
         | Command::CancelJob { .. }
         | Command::JobProgress { .. }

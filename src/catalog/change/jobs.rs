@@ -45,6 +45,20 @@ pub(super) fn pause(catalog: &mut Catalog, id: JobId, reason: Option<&str>, at: 
     Ok(paused)
 }
 
+/// Shows why a running job makes no progress, until it finishes a partition. An update is paused: it must not change rows at
+/// a time that nobody has chosen.
+pub(super) fn stall(catalog: &mut Catalog, id: JobId, reason: &str, at: Timestamp) -> Change {
+    let job = catalog.job(id)?;
+    let state = job.state;
+    if state == JobState::Running {
+        if job.is_update() {
+            return pause(catalog, id, Some(reason), at);
+        }
+        job_mut(catalog, id)?.pause_reason = Some(JobPart::truncated(reason));
+    }
+    answer(id, state)
+}
+
 /// Pauses running jobs. The caller must raise the catalog's version, so that partitions stop their updates.
 pub(super) fn pause_all(catalog: &mut Catalog, is_affected: impl Fn(&Job) -> bool, reason: &str) {
     for job in jobs_mut(catalog, |job| job.state == JobState::Running && is_affected(job)) {
@@ -123,6 +137,7 @@ pub(super) fn progress(
         return answer(id, job.state);
     }
     let job = job_mut(catalog, id)?;
+    job.pause_reason.take_if(|_| job.state == JobState::Running);
     for part in parts {
         if job.finished.insert(part.partition) {
             job.tally += part.tally;

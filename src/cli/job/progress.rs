@@ -80,6 +80,7 @@ pub(crate) async fn follow(
             stalled_polls = 0;
             // The status only explains the wait, so a failure to get it is ignored.
             let note = client.status(false).await.ok().and_then(|status| memory_note(&status.nodes));
+            let note = note.or_else(|| Some(format!("the job keeps retrying: {}", job.reason.as_ref()?)));
             if let Some(note) = note.filter(|note| reported.as_ref() != Some(note)) {
                 progress.suspend(|| env.output.note(&note));
                 reported = Some(note);
@@ -129,7 +130,7 @@ fn memory_note(nodes: &[NodeStatus]) -> Option<String> {
 }
 
 fn is_active(job: &Job) -> bool {
-    !job.state.is_over() && job.reason.is_none()
+    job.state == JobState::Running || (job.state == JobState::Paused && job.reason.is_none())
 }
 
 /// Tells the user how to manage a job that the command no longer follows.

@@ -49,6 +49,10 @@ pub trait Host: Send + Sync {
     fn has_purged(&self, purge: CatalogVersion) -> Pending<'_, bool>;
     /// Reports a finished partition to the catalog.
     fn report(&self, part: JobPart);
+    /// Reports to the catalog why the job makes no progress.
+    fn report_stall(&self, _error: &Error) -> Pending<'_, ()> {
+        Box::pin(async { Ok(()) })
+    }
     /// Logs a warning about the job.
     fn warn(&self, _message: &str) {}
     /// Counts rows on which the `where` of a feature has failed.

@@ -16,7 +16,7 @@ use crate::{
 
 /// The delays between the attempts of one step.
 pub(super) const RETRY: Backoff = Backoff::new(Duration::from_millis(2), Duration::from_millis(250));
-/// A job is paused when the same transient error has stopped it for so many seconds, so that its user learns of it.
+/// A pass is stalled when the same transient error has stopped it for so many seconds.
 const STALL_SECONDS: u64 = 60;
 
 /// One attempt at the current stage of a job, under one version of the catalog.
@@ -40,7 +40,7 @@ pub struct Pass {
 pub enum PassEnd {
     /// It has reported the partitions that it has finished.
     Done,
-    /// What it has read is outdated: another pass must start over.
+    /// It has stalled, or what it has read is outdated: another pass must start over.
     Interrupted(Error),
     /// The job cannot go on without its user, and must be paused.
     Stuck(Error),
@@ -89,7 +89,8 @@ impl Pass {
         self.retry(|| ready(self.host.now().wall.known())).await
     }
 
-    /// Repeats a step while its error is transient. An error that stays the same for [`STALL_SECONDS`] is not.
+    /// Repeats a step while its error is transient. A stalled pass tells the user, and starts over: the rows that it holds may be
+    /// what keeps its node full.
     pub async fn retry<T, F: Future<Output = Result<T>>>(&self, mut step: impl FnMut() -> F) -> Result<T> {
         let (mut backoff, mut stall) = (RETRY, None::<(Error, u64)>);
         loop {
@@ -104,7 +105,8 @@ impl Pass {
             let now_us = self.host.now().mono_us;
             if now_us - stall.get_or_insert((error.clone(), now_us)).1 > STALL_SECONDS * 1_000_000 {
                 let error = error.within(format_args!("no progress for {STALL_SECONDS} s"));
-                return Err(Error { class: Class::Internal, ..error });
+                self.host.report_stall(&error).await?;
+                return Err(Error { class: Class::Conflict, ..error });
             }
             self.host.sleep(&mut backoff).await?;
         }

@@ -43,6 +43,7 @@ pub(crate) struct Log {
     /// For each reply, the number of submissions by the time that it was awaited.
     awaited: Vec<usize>,
     reports: Vec<JobPart>,
+    stalls: usize,
 }
 
 impl Recorder {
@@ -128,6 +129,11 @@ impl Host for Recorder {
         Box::pin(ready(Ok(true)))
     }
 
+    fn report_stall(&self, _: &Error) -> Pending<'_, ()> {
+        self.log().stalls += 1;
+        Box::pin(ready(Ok(())))
+    }
+
     fn report(&self, part: JobPart) {
         self.log().reports.push(part);
     }
@@ -173,12 +179,13 @@ fn every_stage_treats_errors_alike() {
         let (end, log) = run(&bench, stage, [busy("a", 50), busy("b", 50)].concat());
         assert_eq!((end, log.reports.len()), (PassEnd::Done, 1), "{stage:?}");
         for (errors, expected) in [
-            (busy("a", 70), PassEnd::Stuck(Error::internal("no progress for 60 s: a"))),
+            (busy("a", 70), PassEnd::Interrupted(Error::conflict("no progress for 60 s: a"))),
             (vec![Error::invalid("a")], PassEnd::Stuck(Error::invalid("a"))),
             (vec![Error::conflict("a")], PassEnd::Interrupted(Error::conflict("a"))),
         ] {
+            let stalls = usize::from(errors.len() > 1);
             let (end, log) = run(&bench, stage, errors);
-            assert_eq!((end, log.reports.len()), (expected, 0), "{stage:?}");
+            assert_eq!((end, log.reports.len(), log.stalls), (expected, 0, stalls), "{stage:?}");
         }
     }
     bench.input(Input::Lease { until_us: 0 });

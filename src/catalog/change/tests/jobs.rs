@@ -279,6 +279,18 @@ fn an_update_visits_finished_partitions_again_in_a_new_generation() {
 }
 
 #[test]
+fn a_stalled_job_says_why_until_it_goes_on_and_only_an_update_is_paused() {
+    let stall = Command::JobStalled { job: FIRST, reason: "full".into(), at: Timestamp(0) };
+    let mut catalog = toured();
+    step(&mut catalog, &score("screen", 0));
+    assert_eq!(step(&mut catalog, &stall), (JobState::Running, true));
+    assert_eq!(job(&catalog, FIRST).pause_reason.as_deref(), Some("full"));
+    step(&mut catalog, &report(FIRST, vec![part(0, 1, 0, 0)], 1));
+    assert_eq!(job(&catalog, FIRST).pause_reason, None);
+    assert_eq!(with_update().apply(&stall).unwrap(), Response::Job { id: FIRST, state: JobState::Paused });
+}
+
+#[test]
 fn a_cancelled_update_says_if_its_counts_are_incomplete() {
     for tally in [Some(JobTally { done: 4, ..JobTally::default() }), None] {
         let (mut catalog, at) = (with_update(), Timestamp(0));

@@ -119,6 +119,12 @@ impl Host for NodeHost {
         finished.push(part);
     }
 
+    fn report_stall(&self, error: &Error) -> Pending<'_, ()> {
+        self.warn("a job makes no progress; `embergrid job show` has the reason");
+        let (job, reason, at) = (self.job.id, error.to_string(), self.grid.time_of_day());
+        self.grid.propose(Command::JobStalled { job, reason, at }).map(|result| result.map(drop)).boxed()
+    }
+
     fn warn(&self, message: &str) {
         tracing::warn!(job = %self.job.id, map = %self.job.map_name, "{message}");
     }
