@@ -207,6 +207,11 @@ pub enum JobStage {
 }
 
 impl JobStage {
+    /// Whether its passes collect events, within the memory budget of their node.
+    pub fn holds_events(self) -> bool {
+        matches!(self, Self::Seed | Self::Replay | Self::RebuildContext | Self::RebuildRolling)
+    }
+
     /// Whether one pass takes all partitions of a node, because it asks all other nodes.
     pub fn spans_node(self) -> bool {
         matches!(self, JobStage::Replay | JobStage::RebuildContext | JobStage::Purge)

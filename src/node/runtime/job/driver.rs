@@ -9,7 +9,11 @@ use std::{
 };
 
 use futures_util::{FutureExt, StreamExt, stream};
-use tokio::{runtime::Handle, sync::Notify, time::sleep};
+use tokio::{
+    runtime::Handle,
+    sync::{Notify, Semaphore},
+    time::sleep,
+};
 
 use super::host::NodeHost;
 use crate::runtime::Grid;
@@ -22,7 +26,7 @@ use embergrid_core::{
 /// The rows that are committed as one entry. Large enough for efficient scoring and replication, and small enough not to delay
 /// concurrent writes.
 const BATCH_ROWS: usize = 256;
-/// The bounds of a pass's memory budget, in bytes. Between them, it is a quarter of what the node has left.
+/// The bounds of a node's memory budget, in bytes. Between them, it is a quarter of what the node has left.
 const MIN_BUDGET: u64 = 16 << 20;
 const MAX_BUDGET: u64 = 512 << 20;
 /// The delay before interrupted passes start over.
@@ -32,6 +36,7 @@ const REPORT_EVERY: Duration = Duration::from_secs(1);
 
 /// Runs jobs until the node shuts down.
 pub(in crate::runtime) async fn run(grid: Grid) {
+    let shares = Semaphore::new(slots(&grid));
     let (mut catalogs, mut busy, mut sweeps) =
         (grid.follow(), BTreeSet::new(), stream::FuturesUnordered::new());
     loop {
@@ -47,7 +52,7 @@ pub(in crate::runtime) async fn run(grid: Grid) {
             let is_queued = job.is_backtest() && busy.iter().any(is_backtest);
             if !open.is_empty() && !is_queued && busy.insert(id) {
                 let host = NodeHost { grid: grid.clone(), job: job.clone(), finished: Default::default() };
-                sweeps.push(sweep(Arc::new(host), open).map(move |()| id).boxed());
+                sweeps.push(sweep(Arc::new(host), open, &shares).map(move |()| id).boxed());
             }
         }
         tokio::select! {
@@ -57,13 +62,17 @@ pub(in crate::runtime) async fn run(grid: Grid) {
     }
 }
 
+/// The most passes of one job at a time. While a partition waits for its backups, the pool computes for another.
+fn slots(grid: &Grid) -> usize {
+    grid.inner.shared.pool.threads() + 1
+}
+
 /// Makes one pass over each of the open partitions, while the job's round is running.
-async fn sweep(host: Arc<NodeHost>, open: Vec<PartitionId>) {
+async fn sweep(host: Arc<NodeHost>, open: Vec<PartitionId>, shares: &Semaphore) {
     let (Job { id, round, stage, .. }, mut catalogs) = (&*host.job, host.grid.follow());
     let groups = open.chunks(if stage.spans_node() { open.len() } else { 1 });
-    let passes = stream::iter(Vec::from_iter(groups.map(|group| run_pass(&host, group.to_vec()))));
-    // While a partition waits for its backups, the pool computes for another.
-    let passes = passes.buffer_unordered(host.grid.inner.shared.pool.threads() + 1);
+    let passes = stream::iter(Vec::from_iter(groups.map(|group| run_pass(&host, group.to_vec(), shares))));
+    let passes = passes.buffer_unordered(slots(&host.grid));
     let has_stopped = |now: &Arc<Catalog>| {
         !now.job(*id).is_ok_and(|job| (job.state, job.round) == (JobState::Running, *round))
     };
@@ -88,8 +97,14 @@ async fn sweep(host: Arc<NodeHost>, open: Vec<PartitionId>) {
 }
 
 /// Runs a pass, and pauses the job if it is stuck.
-async fn run_pass(host: &Arc<NodeHost>, partitions: Vec<PartitionId>) -> Result<()> {
+async fn run_pass(host: &Arc<NodeHost>, partitions: Vec<PartitionId>, shares: &Semaphore) -> Result<()> {
     let NodeHost { grid, job, .. } = &**host;
+    // The passes of all jobs share one memory budget. One that spans the node takes all of it.
+    let taken = if job.stage.spans_node() { slots(grid) } else { 1 };
+    let _permit = match job.stage.holds_events() {
+        true => shares.acquire_many(taken as u32).await.ok(),
+        false => None,
+    };
     // The catalog shows a stage before the partitions have cut over to the definition that has begun it.
     grid.adopt(grid.catalog().version).await?;
     let left = grid.memory().get(&grid.me()).and_then(|own| Some(own.limit?.saturating_sub(own.used)));
@@ -99,7 +114,8 @@ async fn run_pass(host: &Arc<NodeHost>, partitions: Vec<PartitionId>) -> Result<
         view: grid.view(),
         partition_count: grid.catalog().partition_count,
         batch_rows: BATCH_ROWS,
-        budget: left.map_or(MAX_BUDGET, |left| (left / 4).clamp(MIN_BUDGET, MAX_BUDGET)) as usize,
+        budget: left.map_or(MAX_BUDGET, |left| (left / 4).clamp(MIN_BUDGET, MAX_BUDGET)) as usize * taken
+            / slots(grid),
     };
     let error = match on_pool(grid, AssertUnwindSafe(pass.run(partitions)).catch_unwind()).await? {
         Ok(PassEnd::Done) => return Ok(()),
