@@ -250,7 +250,10 @@ fn imports_follow_the_table() {
             .into_iter()
             .map(|(layer, name)| module_of(&modules, if layer == "crate" { own } else { &layer }, &name))
             .collect();
-        for name in used.iter().filter(|name| modules.contains_key(*name) && !allowed.contains(*name)) {
+        // The tests of a partition get their amendments from real jobs.
+        let is_fixture = |name: &str| name == "job" && source.path.starts_with("src/core/partition/tests/");
+        let used = used.iter().filter(|name| !is_fixture(name));
+        for name in used.filter(|name| modules.contains_key(*name) && !allowed.contains(*name)) {
             findings.push(format!("{} imports {name}, which the table does not allow", source.path));
         }
     }

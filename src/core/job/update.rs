@@ -12,7 +12,7 @@ use crate::{
     query::ScanCursor,
 };
 
-/// The worker updates the rows of a batch without a pause, so a row takes so many times the room of an amendment.
+/// The worker updates the rows of a batch without a pause, so a row counts as so many amendments.
 const ROW_COST: usize = 2;
 const BYTE_COST: usize = 4;
 

@@ -5,7 +5,7 @@
 
 use std::sync::Arc;
 
-use embergrid_base::types::{JobId, Key, MapId, Result, Timestamp};
+use embergrid_base::types::{JobId, Key, MapId, Result, Timestamp, codec};
 use serde::{Deserialize, Serialize};
 
 use super::positions::{Monotonic, key_of};
@@ -100,10 +100,10 @@ impl Monotonic for JobPosition {
     }
 
     fn pack(&self) -> impl AsRef<[u8]> {
-        bincode::serde::encode_to_vec(self, bincode::config::legacy()).expect("plain data can be encoded")
+        codec::encode(self).expect("plain data can be encoded")
     }
 
     fn unpack(packed: &[u8]) -> Option<Self> {
-        Some(bincode::serde::decode_from_slice(packed, bincode::config::legacy()).ok()?.0)
+        codec::decode(packed).ok()
     }
 }

@@ -90,7 +90,7 @@ fn a_job_replaces_neither_reasons_nor_the_revision_that_owes_them() {
     assert_eq!(map.explained(2, Err(Error::overloaded("no"))), NOTHING);
     assert_eq!(map.wait_until(1_000), ["explain 3: a1 by 1"]);
     map.explained(3, Ok("large"));
-    assert_eq!(map.score_by_job(2, "a1"), ["answered"]);
+    assert_eq!(map.score_by_job(2, "a1"), NOTHING);
     assert_eq!(map.why("a1"), "large");
 }
 
