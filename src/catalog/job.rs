@@ -88,7 +88,7 @@ pub struct Job {
     /// Rises when its partitions start over: for its next stage, to replay rows that were loaded meanwhile, or to repeat updates
     /// that a partition has lost.
     pub round: u32,
-    /// The sum of the generations of all partitions when a rebuild last started over.
+    /// The sum of the generations of all partitions when a rebuild or an erasure last started over.
     pub(super) generations: u32,
     /// The partitions that are finished in this round. Cleared when the job ends.
     pub(super) finished: BTreeSet<PartitionId>,
@@ -158,8 +158,6 @@ pub struct Erasure {
     pub counts: ErasureCounts,
     /// The purge that its last stage waits for.
     pub purge: CatalogVersion,
-    /// The sum of the partitions' generations when its first stage began.
-    pub(super) generations: u32,
 }
 
 impl From<Subjects> for JobTask {

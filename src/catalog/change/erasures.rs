@@ -7,7 +7,7 @@ use embergrid_base::{
     types::{JobId, Result},
 };
 
-use super::jobs::{job_mut, jobs_mut, next_round, round_of_updates};
+use super::jobs::job_mut;
 use crate::{Catalog, JobStage, JobTally, JobTask};
 
 pub(super) const STAGES: [JobStage; 4] =
@@ -30,17 +30,4 @@ pub(super) fn end_stage(catalog: &mut Catalog, id: JobId, stage: JobStage, tally
         }
     }
     Ok(stage != JobStage::EraseWindows)
-}
-
-/// Starts the erasures over if a partition has begun a new generation: it may be back at an older copy, with the erased rows.
-pub(super) fn follow_generations(catalog: &mut Catalog) {
-    let generations = round_of_updates(catalog);
-    for job in
-        jobs_mut(catalog, |job| job.erasure().is_some_and(|erasure| erasure.generations != generations))
-    {
-        next_round(job);
-        if let JobTask::Erase(erasure) = &mut job.task {
-            (job.stage, erasure.generations) = (STAGES[0], generations);
-        }
-    }
 }

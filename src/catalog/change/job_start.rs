@@ -37,10 +37,7 @@ pub(crate) fn start(catalog: &mut Catalog, mut new: NewJob) -> Change {
             check_update(catalog, &map, update, condition)?;
             add(catalog, new, &[JobStage::Update], None)
         }
-        JobTask::Erase(erasure) => {
-            erasure.generations = jobs::round_of_updates(catalog);
-            add(catalog, new, &super::erasures::STAGES, None)
-        }
+        JobTask::Erase(_) => add(catalog, new, &super::erasures::STAGES, None),
         JobTask::Backfill { features, recompute } => {
             start_backfill(catalog, &map, &features.clone(), *recompute, new)
         }

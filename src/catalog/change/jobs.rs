@@ -10,8 +10,10 @@ use embergrid_base::types::{Error, JobId, MapId, Result, SchemaId, Timestamp};
 /// updated. Their positions were lost with them, so no row is updated twice (protocol rule 83).
 pub(super) fn follow_generations(catalog: &mut Catalog) {
     let round = round_of_updates(catalog);
-    // A rebuild may have read rows that are gone, or have lost its window states (protocol rule 91).
-    for job in jobs_mut(catalog, |job| job.is_rebuild() && job.generations != round) {
+    // A rebuild may have read rows that are gone, or have lost its window states (protocol rule 91). Erased rows may be back (rule 95).
+    for job in
+        jobs_mut(catalog, |job| (job.is_rebuild() || job.erasure().is_some()) && job.generations != round)
+    {
         next_round(job);
         (job.stage, job.generations) = (job.stages[0], round);
     }
@@ -212,10 +214,7 @@ fn enter(job: &mut Job, state: JobState, at: Timestamp) {
 }
 
 /// Unfinished jobs, to be changed. Each raises the version of the jobs.
-pub(super) fn jobs_mut(
-    catalog: &mut Catalog,
-    is_affected: impl Fn(&Job) -> bool,
-) -> impl Iterator<Item = &mut Job> {
+fn jobs_mut(catalog: &mut Catalog, is_affected: impl Fn(&Job) -> bool) -> impl Iterator<Item = &mut Job> {
     let Catalog { jobs, jobs_version, .. } = catalog;
     let affected = jobs.values_mut().filter(move |job| !job.state.is_over() && is_affected(job));
     affected.map(Arc::make_mut).inspect(move |_| jobs_version.0 += 1)

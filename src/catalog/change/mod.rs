@@ -145,7 +145,6 @@ fn delete(catalog: &mut Catalog, kind: &str, name: &str) -> Change {
 fn bump_placement(catalog: &mut Catalog) {
     recovery::recover_partitions(catalog);
     jobs::follow_generations(catalog);
-    erasures::follow_generations(catalog);
     catalog.placement = PlacementVersion(catalog.placement.0 + 1);
 }
 
