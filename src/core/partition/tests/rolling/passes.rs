@@ -109,12 +109,9 @@ impl Payments {
             report: None.into(),
         });
         let any = Recorder::with_any_job(&self.bench, "payments").1;
-        let pass = Pass {
-            host: host.clone(),
-            job: Arc::new(Job { task, stage, ..Job::clone(&any.job) }),
-            budget: 32 << 10,
-            ..any
-        };
+        let mut job = Job::clone(&any.job);
+        (job.task, job.stage) = (task, stage);
+        let pass = Pass { host: host.clone(), job: Arc::new(job), budget: 32 << 10, ..any };
         let mut running = Running { host, future: Box::pin(pass.run(vec![PartitionId(0)])), end: None };
         running.advance();
         self.step(&mut running);
