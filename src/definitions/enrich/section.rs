@@ -185,9 +185,9 @@ impl Section {
         self.windows().into_iter().flat_map(|windows| windows.entity.columns())
     }
 
-    /// Whether a row lacks a column that the key or the entity is computed from. The section cannot be read then.
+    /// Whether a row lacks a column that the key is computed from. The section cannot be read then.
     pub fn lacks_key(&self, row: RowRef<'_>) -> bool {
-        self.key.columns().chain(self.entity_columns()).any(|at| row.lacks(at))
+        self.key.columns().any(|at| row.lacks(at))
     }
 
     /// Whether it is a lookup, and the row says that the other map did not have its key.

@@ -76,7 +76,10 @@ impl<'a> Gaps<'a> {
             let windows = section.windows()?;
             let series =
                 windows.plan.series_upto(filled)..windows.plan.series_upto(self.view.map.enrichment.ready);
-            (!series.is_empty() && !section.lacks_key(self.row)).then_some((section, windows, series))
+            // The predecessors of a row that lacks the entity lack it too, so their events are unknown.
+            let is_unknown =
+                section.lacks_key(self.row) || section.entity_columns().any(|at| self.row.lacks(at));
+            (!series.is_empty() && !is_unknown).then_some((section, windows, series))
         })
     }
 
