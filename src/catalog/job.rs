@@ -1,4 +1,4 @@
-//! The state of jobs, which score, backfill or update the stored rows of a map.
+//! The state of jobs, which work through the stored rows of a map.
 
 use std::{collections::BTreeSet, sync::Arc};
 

@@ -1,7 +1,7 @@
 //! Schedules the passes of jobs over the partitions that this node leads, and polls them on the score pool.
 
 use std::{
-    collections::BTreeSet,
+    collections::{BTreeMap, BTreeSet},
     panic::AssertUnwindSafe,
     sync::Arc,
     task::{Context, Poll, Wake},
@@ -20,7 +20,7 @@ use crate::runtime::Grid;
 use embergrid_base::types::{Error, JobId, PartitionId, Result};
 use embergrid_core::{
     catalog::{Catalog, Job, JobState},
-    job::{Pass, PassEnd},
+    job::{Host, Pass, PassEnd},
 };
 
 /// The rows that are committed as one entry. Large enough for efficient scoring and replication, and small enough not to delay
@@ -31,12 +31,14 @@ const MIN_BUDGET: u64 = 16 << 20;
 const MAX_BUDGET: u64 = 512 << 20;
 /// The delay before interrupted passes start over.
 const RETRY_AFTER: Duration = Duration::from_millis(500);
+/// A job whose passes keep starting over for so many microseconds is stalled.
+const STALL_US: u64 = 60_000_000;
 /// Partitions that finish within this interval are reported together.
 const REPORT_EVERY: Duration = Duration::from_secs(1);
 
 /// Runs jobs until the node shuts down.
 pub(in crate::runtime) async fn run(grid: Grid) {
-    let shares = Semaphore::new(slots(&grid));
+    let (shares, mut failing) = (Semaphore::new(slots(&grid)), BTreeMap::new());
     let (mut catalogs, mut busy, mut sweeps) =
         (grid.follow(), BTreeSet::new(), stream::FuturesUnordered::new());
     loop {
@@ -52,12 +54,17 @@ pub(in crate::runtime) async fn run(grid: Grid) {
             let is_queued = job.is_backtest() && busy.iter().any(is_backtest);
             if !open.is_empty() && !is_queued && busy.insert(id) {
                 let host = NodeHost { grid: grid.clone(), job: job.clone(), finished: Default::default() };
-                sweeps.push(sweep(Arc::new(host), open, &shares).map(move |()| id).boxed());
+                let swept = sweep(Arc::new(host), open, &shares, failing.remove(&id));
+                sweeps.push(swept.map(move |since_us| (id, since_us)).boxed());
             }
         }
+        failing.clear();
         tokio::select! {
             changed = catalogs.changed() => if changed.is_err() { return },
-            Some(job) = sweeps.next() => drop(busy.remove(&job)),
+            Some((job, since_us)) = sweeps.next() => {
+                busy.remove(&job);
+                failing.extend(since_us.map(|since_us| (job, since_us)));
+            }
         }
     }
 }
@@ -67,8 +74,14 @@ fn slots(grid: &Grid) -> usize {
     grid.inner.shared.pool.threads() + 1
 }
 
-/// Makes one pass over each of the open partitions, while the job's round is running.
-async fn sweep(host: Arc<NodeHost>, open: Vec<PartitionId>, shares: &Semaphore) {
+/// Makes one pass over each of the open partitions, while the job's round is running. Takes and returns the time since
+/// which all of its passes have been interrupted.
+async fn sweep(
+    host: Arc<NodeHost>,
+    open: Vec<PartitionId>,
+    shares: &Semaphore,
+    since_us: Option<u64>,
+) -> Option<u64> {
     let (Job { id, round, stage, .. }, mut catalogs) = (&*host.job, host.grid.follow());
     let groups = open.chunks(if stage.spans_node() { open.len() } else { 1 });
     let passes = stream::iter(Vec::from_iter(groups.map(|group| run_pass(&host, group.to_vec(), shares))));
@@ -82,7 +95,7 @@ async fn sweep(host: Arc<NodeHost>, open: Vec<PartitionId>, shares: &Semaphore) 
             host.send_reports().await;
         }
     };
-    let ends: Vec<_> = tokio::select! {
+    let ends: Vec<Result<()>> = tokio::select! {
         ends = passes.collect() => ends,
         _ = catalogs.wait_for(has_stopped) => Vec::new(),
         never = reporting => never,
@@ -90,10 +103,15 @@ async fn sweep(host: Arc<NodeHost>, open: Vec<PartitionId>, shares: &Semaphore) 
     while !host.send_reports().await {
         sleep(REPORT_EVERY).await;
     }
-    if let Some(error) = ends.into_iter().find_map(Result::err) {
-        tracing::debug!(job = %id, %error, "failed to process a partition of a job; retrying");
-        sleep(RETRY_AFTER).await;
-    }
+    let error = ends.iter().find_map(|end| end.as_ref().err())?;
+    tracing::debug!(job = %id, %error, "failed to process a partition of a job; retrying");
+    sleep(RETRY_AFTER).await;
+    let now_us = host.grid.mono_us();
+    // An update makes progress in a pass that is interrupted.
+    let since_us =
+        since_us.filter(|_| ends.iter().all(Result::is_err) && !host.job.is_update()).unwrap_or(now_us);
+    let is_reported = now_us - since_us > STALL_US && host.report_stall(error).await.is_ok();
+    (!is_reported).then_some(since_us)
 }
 
 /// Runs a pass, and pauses the job if it is stuck.
