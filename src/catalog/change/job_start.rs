@@ -46,7 +46,9 @@ pub(crate) fn start(catalog: &mut Catalog, mut new: NewJob) -> Change {
 
 fn add(catalog: &mut Catalog, new: NewJob, stages: &[JobStage], binding: Option<BindingId>) -> Change {
     // Backtests have limits of their own: any reader may start them, and must not displace the jobs of administrators.
-    let is_alike = |job: &&Arc<Job>| job.is_backtest() == (stages == [JobStage::Backtest]);
+    // So have erasures, which must not wait for the jobs of other maps.
+    let class = |first: JobStage| matches!(first, JobStage::Backtest | JobStage::EraseRows).then_some(first);
+    let is_alike = |job: &&Arc<Job>| class(job.stages[0]) == class(stages[0]);
     check_limit("unfinished jobs", active(catalog).filter(is_alike).count(), MAX_RUNNING_JOBS)?;
     let (id, map) = (JobId(take(&mut catalog.next.job, "job")?), catalog.map(&new.map)?);
     let job = Job {

@@ -238,6 +238,8 @@ fn only_so_many_jobs_are_under_way() {
         refused(&mut catalog, &start(&columns[MAX_RUNNING_JOBS])),
         "conflict: there are 16 unfinished jobs already, the limit"
     );
+    let erasure = NewJob::new("m0", JobTask::Erase(Default::default()), Timestamp(0));
+    catalog.apply(&Command::StartJob(erasure)).expect("erasures have a limit of their own");
 }
 
 #[test]
