@@ -25,7 +25,7 @@ async fn forgotten_windows_return_under_load_and_across_a_kill() {
     };
     tokio::join!(job, payments.pay_at_once(140..700));
     payments.check_window_states(700).await;
-    assert_eq!(number(&payments.map.get_features(0, None).await.unwrap(), "n"), Some(700 / CARDS));
+    assert_eq!(number(&payments.map.get_features(0).await.unwrap(), "n"), Some(700 / CARDS));
     assert_eq!(payments.feature(0, "frauds").await, Some(2));
     payments.map.execute_on_key(key(5), "SET is_fraud = false").await.unwrap();
     assert_eq!(payments.feature(0, "frauds").await, Some(1));
