@@ -24,7 +24,8 @@ impl<'a> Exchanges<'a> {
             return;
         }
         let (Some(turn), id) = (read.turn, read.id) else {
-            return self.answer_read(from, &mut read, effects);
+            self.answer_read(from, &mut read, effects);
+            return;
         };
         if let Some(row) = self.log.maintenance.in_flight.turns.kept_answer(turn, id) {
             effects.push(Effect::exchange(from, Exchange::Values { id, row }));
@@ -48,14 +49,20 @@ impl<'a> Exchanges<'a> {
             && !Mutant::AnnouncesAfterDelivery.is_on()
     }
 
-    /// Takes the message for a turn, and answers the reads that are due.
+    /// Takes the message for a turn, and answers the reads that are due. One that gets no answer keeps its turn for its repeat.
     fn take_turn(&mut self, turn: Turn, arrival: Arrival, effects: &mut Vec<Effect>) {
         let (in_flight, now_us) = (&mut self.log.maintenance.in_flight, self.log.env.now.mono_us);
         in_flight.schedule_sweep(now_us);
-        let mut first = in_flight.turns.arrive(turn, arrival, now_us);
-        while let Some(due) = first.take().or_else(|| self.log.maintenance.in_flight.turns.pop_due(turn)) {
-            if let Arrival::Read(from, mut read) = due {
-                self.answer_read(from, &mut read, effects);
+        let mut first = in_flight.turns.arrive(turn, arrival, now_us).map(|arrival| (turn, arrival));
+        while let Some((due, arrival)) =
+            first.take().or_else(|| self.log.maintenance.in_flight.turns.pop_due(turn))
+        {
+            let has_passed = match arrival {
+                Arrival::Read(from, mut read) => self.answer_read(from, &mut read, effects),
+                Arrival::Skip => true,
+            };
+            if has_passed {
+                self.log.maintenance.in_flight.turns.pass(due);
             }
         }
     }
@@ -71,9 +78,9 @@ impl<'a> Exchanges<'a> {
             .then_some((enricher, section))
     }
 
-    /// Answers a read from the committed state and the pending events.
-    fn answer_read(&mut self, from: PartitionId, read: &mut Read, effects: &mut Vec<Effect>) {
-        let Some((enricher, section)) = self.readable_section(read) else { return };
+    /// Answers a read from the committed state and the pending events. Returns false if it cannot now.
+    fn answer_read(&mut self, from: PartitionId, read: &mut Read, effects: &mut Vec<Effect>) -> bool {
+        let Some((enricher, section)) = self.readable_section(read) else { return false };
         let (store, in_flight, now_us) =
             (&self.log.state.store, &mut self.log.maintenance.in_flight, self.log.env.now.mono_us);
         let record = store.read(section.table(), store.hash(read.key.packed()), read.key.packed());
@@ -88,11 +95,12 @@ impl<'a> Exchanges<'a> {
             }
             None => Some(values(enricher, section, record.as_ref().map(Record::value), read)),
         };
-        let Some(row) = answer else { return };
+        let Some(row) = answer else { return false };
         if let Some(turn) = turn_without_event {
             in_flight.turns.keep_answer(turn, read.id, row.clone());
         }
         effects.push(Effect::exchange(from, Exchange::Values { id: read.id, row }));
+        true
     }
 }
 

@@ -62,7 +62,6 @@ impl Turns {
         });
         cursor.used_us = now_us;
         if turn.rank <= cursor.due || Mutant::IgnoresTurns.is_on() {
-            cursor.pass(turn);
             return Some(arrival);
         }
         match &arrival {
@@ -76,14 +75,18 @@ impl Turns {
     }
 
     /// Takes out the first held message of the batch and the window state of `turn`, if it is due.
-    pub(super) fn pop_due(&mut self, turn: Turn) -> Option<Arrival> {
+    pub(super) fn pop_due(&mut self, turn: Turn) -> Option<(Turn, Arrival)> {
         let (&first, _) =
             self.held.range(Turn { rank: 0, ..turn }..=Turn { rank: u8::MAX, ..turn }).next()?;
-        self.cursors
-            .get_mut(&(turn.window, turn.batch))
-            .filter(|cursor| first.rank <= cursor.due)?
-            .pass(first);
-        self.held.remove(&first).inspect(|arrival| self.bytes -= arrival.size())
+        self.cursors.get(&(turn.window, turn.batch)).filter(|cursor| first.rank <= cursor.due)?;
+        self.held.remove_entry(&first).inspect(|(_, arrival)| self.bytes -= arrival.size())
+    }
+
+    /// Makes the next rank due.
+    pub(super) fn pass(&mut self, turn: Turn) {
+        if let Some(cursor) = self.cursors.get_mut(&(turn.window, turn.batch)) {
+            cursor.due = cursor.due.max(turn.rank.saturating_add(1));
+        }
     }
 
     pub(super) fn is_held(&self, turn: Turn) -> bool {
@@ -133,12 +136,6 @@ impl Turns {
         let sizes =
             held.values().map(Arrival::size).chain(answers.values().map(|(_, values)| answer_size(values)));
         *bytes = cursors.len() * ITEM_BYTES + sizes.sum::<usize>();
-    }
-}
-
-impl Cursor {
-    fn pass(&mut self, turn: Turn) {
-        self.due = self.due.max(turn.rank.saturating_add(1));
     }
 }
 

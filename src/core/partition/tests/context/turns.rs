@@ -92,3 +92,16 @@ fn a_transfer_counts_what_its_sender_has_received_earlier_in_the_batch() {
     replies.sort();
     assert_eq!(replies, ["a1 n=0 received=0", "b1 n=0 received=1", "c1 n=0 received=1", "d1 n=0 received=0"]);
 }
+
+#[test]
+fn a_read_that_cannot_be_answered_keeps_its_turn() {
+    let mut map = Payments::new(&[ROLLING, SALES]);
+    let [a, b, c] = map.batch([("a1", "s"), ("b1", "s"), ("c1", "s")]);
+    map.write(c);
+    map.write(b);
+    map.input(Input::Lease { until_us: 0 });
+    map.receive(vec![Exchange::Skip(a.turns[0])]);
+    map.input(Input::Lease { until_us: u64::MAX });
+    map.wait_until(13);
+    assert_eq!(map.settle(), ["b1 n=0 sales=0", "c1 n=0 sales=1"]);
+}
