@@ -9,7 +9,7 @@ use embergrid_api::resource::processor::{MAX_VALUE_BYTES, check_argument};
 use embergrid_base::{
     row::{self, MAX_ROW_BYTES, Patch, RowRef, Writer},
     types::{
-        Error, Key, KeyKind, MapId, Precedence, RequestId, Result, RowVersion, SessionId, Timestamp,
+        Error, Key, KeyKind, MapId, Precedence, RequestId, Result, RowVersion, SessionId, Timestamp, Turn,
         WindowKey,
     },
 };
@@ -170,7 +170,7 @@ impl<'a> BatchEnv<'a> {
         }
         let precedence = if let Verb::Put(put) = &verb { put.precedence() } else { Precedence::default() };
         let turns = match &verb {
-            Verb::Put(put) if !put.turns.is_empty() => put.checked_turns()?,
+            Verb::Put(put) if !put.turns.is_empty() => own_turns(map, &key, put)?,
             _ => Vec::new(),
         };
         let op = match verb {
@@ -257,6 +257,18 @@ fn check_value(map: &MapView, key: &Key, value: &[u8], mode: PutMode) -> Result<
         ))),
         None => Ok(()),
     }
+}
+
+/// The turns of a put, at most one for each window state that its row reads or counts in. Others would let any client fill the
+/// reorder buffers of any partition.
+fn own_turns(map: &MapView, key: &Key, put: &v1::PutOp) -> Result<Vec<Turn>> {
+    let mut turns = put.checked_turns()?;
+    let is_live = !matches!(put.mode(), v1::PutMode::DryRun | v1::PutMode::History);
+    let windows = if is_live { map.window_keys(key, &put.value) } else { Vec::new() };
+    turns.retain(|turn| windows.contains(&turn.window));
+    turns.sort_unstable();
+    turns.dedup_by_key(|turn| turn.window);
+    Ok(turns)
 }
 
 fn remove(op: v1::RemoveOp) -> Result<Op> {
