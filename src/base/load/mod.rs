@@ -169,11 +169,6 @@ impl<T> Load<T> {
         self.pace.retries = retries;
     }
 
-    /// Limits the batches of the parts that are queued from now on to so many rows.
-    pub fn limit_batches(&mut self, rows: usize) {
-        self.pace.max_rows = rows.clamp(1, BATCH_ROWS);
-    }
-
     /// The load's plan.
     pub fn plan(&self) -> &LoadPlan {
         &self.plan

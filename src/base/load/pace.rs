@@ -25,8 +25,6 @@ pub(super) struct Pace {
     /// The maximum number of rows in the next batch.
     pub(super) batch: usize,
     max_batch: usize,
-    /// The upper bound of `max_batch`, however short the rows are.
-    pub(super) max_rows: usize,
     stalls: u32,
     overloads: u32,
     /// The number of consecutive rows that were given up after a transient error.
@@ -37,21 +35,12 @@ pub(super) struct Pace {
 impl Pace {
     pub(super) fn new() -> Self {
         let batch = BATCH_ROWS;
-        Pace {
-            retries: false,
-            batch,
-            max_batch: batch,
-            max_rows: batch,
-            stalls: 0,
-            overloads: 0,
-            lost: 0,
-            backoff: RETRY,
-        }
+        Pace { retries: false, batch, max_batch: batch, stalls: 0, overloads: 0, lost: 0, backoff: RETRY }
     }
 
     /// Limits the batches for rows of this average size.
     pub(super) fn fit(&mut self, row_bytes: usize) {
-        self.max_batch = (BATCH_BYTES / row_bytes.max(1)).clamp(1, self.max_rows);
+        self.max_batch = (BATCH_BYTES / row_bytes.max(1)).clamp(1, BATCH_ROWS);
         self.batch = self.batch.min(self.max_batch);
     }
 

@@ -5,8 +5,8 @@ use crate::{
     types::{Key, KeyRef, Turn, WindowKey},
 };
 
-/// The maximum number of rows in a batch with turns. A window state stays exact if so many events overtake each other.
-pub const ORDERED_ROWS: usize = 256;
+/// The maximum number of rows in a batch with turns: one for each rank. A window state stays exact if so many events overtake each other.
+pub const ORDERED_ROWS: usize = 1 << u8::BITS;
 
 /// The turns of each row, given the window states that each reads or counts in. A row that shares none gets no turn, and neither
 /// do those beyond [`ORDERED_ROWS`]. `batch` must be random.

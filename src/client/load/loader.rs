@@ -78,6 +78,8 @@ pub struct Loader {
     queue: Queue,
     occurrences: Occurrences,
     repacker: Repacker,
+    /// Whether a row of the last batch has found no primary within the timeout.
+    has_outage: bool,
 }
 
 impl Loader {
@@ -90,6 +92,7 @@ impl Loader {
             map,
             load,
             queue: Queue::default(),
+            has_outage: false,
             occurrences: Occurrences::default(),
         }
     }
@@ -235,13 +238,11 @@ impl Loader {
 
     /// Sends batches until each row has its answer.
     async fn write(&mut self, part: &mut [Entry]) -> Vec<Result<Put>> {
-        let has_turns =
-            self.load.plan().has_live_events() && !self.map.description().window_columns.is_empty();
-        if has_turns {
-            self.load.limit_batches(self.map.client().ordered_rows().per_batch);
-        }
         self.load.queue(part.iter().map(|entry| (&entry.key, entry.verb.row())));
-        while let Some(mut batch) = self.load.next_batch(BATCH_ROWS) {
+        loop {
+            let has_turns = self.takes_turns();
+            let most = if has_turns { self.map.client().ordered_rows().per_batch } else { BATCH_ROWS };
+            let Some(mut batch) = self.load.next_batch(most) else { break };
             let turns =
                 if has_turns && batch.len() > 1 { self.turns(&batch, part).await } else { Vec::new() };
             for (at, attempt) in batch.iter().enumerate() {
@@ -253,6 +254,8 @@ impl Loader {
             let permit = self.map.client().ordered_rows().admit(&turns).await;
             let mut puts = self.attempt(&batch, part).await;
             drop(permit);
+            self.has_outage =
+                puts.iter().any(|put| put.as_ref().is_err_and(|error| error.class == Class::Unavailable));
             let is_outdated =
                 |put: &Result<Put>| put.as_ref().is_err_and(|error| error.class == Class::Outdated);
             if puts.iter().any(is_outdated) && self.repacker.follow(&self.map).await {
@@ -268,6 +271,13 @@ impl Loader {
             }
         }
         self.load.take_answers()
+    }
+
+    /// Whether the next batch is ordered. In an outage it is not, because each of these short batches would wait for the timeout.
+    fn takes_turns(&self) -> bool {
+        self.load.plan().has_live_events()
+            && !self.has_outage
+            && !self.map.description().window_columns.is_empty()
     }
 
     async fn turns(&self, batch: &[Attempt], part: &[Entry]) -> Vec<Vec<Turn>> {

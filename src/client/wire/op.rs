@@ -3,7 +3,7 @@
 use std::num::NonZeroU64;
 
 use embergrid_base::{
-    row::Patch,
+    row::{Patch, enrichment::MAX_SECTIONS},
     types::{Error, Precedence, Turn, WindowKey},
 };
 use prost::{
@@ -167,7 +167,7 @@ impl v1::PutOp {
     /// `invalid` if there are too many, or one is malformed.
     pub fn checked_turns(&self) -> Result<Vec<Turn>, Error> {
         /// Each section that a map can have is read under one entity, and counts under another.
-        const MAX_TURNS: usize = 32;
+        const MAX_TURNS: usize = 2 * MAX_SECTIONS;
         let turn = |turn: &v1::Turn| {
             Some(Turn {
                 window: turn.window?.checked()?,

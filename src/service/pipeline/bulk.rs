@@ -21,7 +21,7 @@ use crate::{
 };
 use embergrid_base::{
     load::{Attempt, Load, assign_turns},
-    types::{Class, Error, Key, Result, SessionId},
+    types::{Class, Error, Key, PartitionId, Result, SessionId},
 };
 use embergrid_client::wire::v1::op::Verb;
 use embergrid_core::partition::MapView;
@@ -97,9 +97,12 @@ impl Bulk {
         load: &mut Load<Done>,
         puts: &[BulkOperation],
     ) -> Vec<Result<Done>> {
+        // The partitions whose last row has failed. Their rows get no turns, for which each window would wait in vain.
+        let (grid, mut down) = (self.service.grid.clone(), HashSet::<PartitionId>::new());
         while let Some(batch) = load.next_batch(self.max_writes()) {
             let is_ordered = batch.len() > 1 && load.plan().has_live_events();
-            let windows = Vec::from_iter(batch.iter().map(|attempt| match is_ordered {
+            let is_up = |attempt: &Attempt| !down.contains(&grid.partition_of(load.key(attempt)));
+            let windows = Vec::from_iter(batch.iter().map(|attempt| match is_ordered && is_up(attempt) {
                 true => self.map.window_keys(load.key(attempt), puts[attempt.row].verb.row()),
                 false => Vec::new(),
             }));
@@ -112,8 +115,18 @@ impl Bulk {
             };
             let window: Vec<_> =
                 batch.iter().zip(assign_turns(fastrand::u64(..), &windows)).map(chained).collect();
+            let results = self.execute(&window).await;
+            for (put, result) in window.iter().zip(&results) {
+                if result.as_ref().is_err_and(|error| {
+                    !matches!(error.class, Class::Invalid | Class::Conflict | Class::Overloaded)
+                }) {
+                    down.insert(grid.partition_of(&put.key));
+                } else if result.is_ok() && !down.is_empty() {
+                    down.remove(&grid.partition_of(&put.key));
+                }
+            }
             // `execute` retries, so the load does not, and asks for no backoff.
-            load.answer(batch, self.execute(&window).await, 0);
+            load.answer(batch, results, 0);
         }
         load.take_answers()
     }
