@@ -11,7 +11,7 @@ use xxhash_rust::xxh3::xxh3_64;
 pub struct RebuildScope {
     /// The map or the [sections](MapId::section) that keep them.
     pub ids: Vec<MapId>,
-    /// The hashes of the entities; empty for all. An entity may be a person, and no erasure reaches the catalog's log.
+    /// The hashes of the entities; empty for all. No erasure reaches the catalog's log, so it gets no plain values.
     hashes: BTreeSet<u64>,
 }
 

@@ -164,7 +164,7 @@ pub(super) fn progress(
 
 /// Begins the next stage of a job, or ends the job.
 fn end_stage(job: &mut Job, at: Timestamp) {
-    if job.binding.is_none() && job.tally.done == 0 && job.tally.refused > 0 {
+    if job.binding.is_none() && !job.is_rebuild() && job.tally.done == 0 && job.tally.refused > 0 {
         let reason = match job.is_update() {
             true => "it has refused rows, and has updated none",
             false => {

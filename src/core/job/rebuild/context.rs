@@ -9,7 +9,7 @@ use embergrid_base::{
     types::{PartitionId, Result},
 };
 
-use super::{barrier, check_unexpired, swap::fold_and_swap};
+use super::{barrier, check_unexpired, failure_for_refusals, swap::fold_and_swap};
 use crate::{
     catalog::JobPart,
     job::{
@@ -24,39 +24,52 @@ use crate::{
     partition::{Barrier, JobWork, Rebuild},
 };
 
-/// Rebuilds the open partitions of a node, in one pass for each range of entities that fits the memory budget.
+/// Rebuilds the open partitions of a node, in one pass for each range of entities that fits the memory budget. One that has moved,
+/// or whose journal has overflowed, does not hold up the others.
 pub(super) async fn rebuild(pass: &Pass, open: &[PartitionId], rebuild: Rebuild) -> Result<()> {
-    let targets: Vec<_> = open.iter().map(|partition| pass.target(*partition)).collect::<Result<_>>()?;
-    let wanted = Wanted::Sent {
-        scope: rebuild.scope.clone(),
-        targets: open.iter().copied().collect(),
-        level: pass.map()?.map.level(),
-    };
-    let (rebuild, mut streams) = (Arc::new(rebuild), Streams::new(0, pass.budget));
-    loop {
+    let mut targets: Vec<_> = open.iter().map(|partition| pass.target(*partition)).collect::<Result<_>>()?;
+    let (mut streams, mut outcome) = (Streams::new(0, pass.budget), Ok(()));
+    while !targets.is_empty() {
+        let mut journals = Vec::new();
         for target in &targets {
-            target.submit(JobWork::OpenJournal(rebuild.clone())).await?;
+            let journal = Arc::new(rebuild.clone());
+            target.submit(JobWork::OpenJournal(journal.clone())).await?;
             keep_live_states(target, &rebuild, &mut streams).await?;
+            journals.push(journal);
         }
+        let wanted = Wanted::Sent {
+            scope: rebuild.scope.clone(),
+            targets: targets.iter().map(|target| target.partition).collect(),
+            level: pass.map()?.map.level(),
+        };
         let parts = pull_all(pass, &wanted, &mut streams).await?;
-        let mut by_target = BTreeMap::<_, Vec<Stream>>::new();
-        for stream in streams.drain() {
-            by_target
-                .entry(partition_of_packed(&stream.entity, pass.partition_count))
-                .or_default()
-                .push(stream);
-        }
-        let is_last = !streams.begin_next_pass();
-        for target in &targets {
-            fold_and_swap(target, &rebuild, by_target.remove(&target.partition).unwrap_or_default()).await?;
-            if is_last {
-                pass.host.report(parts[usize::from(target.partition.0)].clone());
-            }
-        }
-        if is_last {
+        if let Some(failed) = parts.iter().find_map(|part| failure_for_refusals(pass, part)) {
+            pass.host.report(JobPart { partition: open[0], ..failed });
             return Ok(());
         }
+        let (mut by_target, has_next) = (by_partition(pass, streams.drain()), streams.begin_next_pass());
+        for (target, journal) in std::mem::take(&mut targets).into_iter().zip(journals) {
+            let swapped =
+                fold_and_swap(&target, &journal, by_target.remove(&target.partition).unwrap_or_default())
+                    .await;
+            match swapped {
+                Ok(()) if has_next => targets.push(target),
+                Ok(()) => pass.host.report(parts[usize::from(target.partition.0)].clone()),
+                Err(error) => outcome = Err(error),
+            }
+        }
     }
+    outcome.inspect_err(|error| {
+        pass.host.warn(&format!("failed to rebuild some partitions; starting them over: {error}"))
+    })
+}
+
+fn by_partition(pass: &Pass, streams: Vec<Stream>) -> BTreeMap<PartitionId, Vec<Stream>> {
+    let mut grouped = BTreeMap::<_, Vec<_>>::new();
+    for stream in streams {
+        grouped.entry(partition_of_packed(&stream.entity, pass.partition_count)).or_default().push(stream);
+    }
+    grouped
 }
 
 /// Gives each live window state a stream, so that it goes if no row has an event for it.

@@ -19,7 +19,7 @@ pub(super) async fn rebuild(pass: &Pass, open: &[PartitionId]) -> Result<()> {
     };
     let (mut scope, is_rolling) = (scope.clone(), pass.job.stage == JobStage::RebuildRolling);
     scope.ids.retain(|id| (*id == pass.job.map) == is_rolling);
-    let rebuild = Rebuild { scope, is_backfill: false, max_bytes: pass.budget };
+    let rebuild = Rebuild::new(scope, false, pass.budget);
     let result = match is_rolling {
         true => rolling::rebuild(&pass.target(open[0])?, rebuild).await,
         false => context::rebuild(pass, open, rebuild).await,
@@ -41,6 +41,13 @@ async fn check_unexpired(pass: &Pass, source: PartitionId) -> Result<()> {
         }
     }
     Ok(())
+}
+
+/// The report that ends a rebuild before it loses the events of refused rows; none if there are none, or it is forced.
+fn failure_for_refusals(pass: &Pass, part: &JobPart) -> Option<JobPart> {
+    let fails = matches!(pass.job.task, JobTask::Rebuild { force: false, .. }) && part.tally.refused > 0;
+    let failure = "some rows give no event: correct them, or rebuild without them with `--force`";
+    fails.then(|| JobPart { failure: Some(failure.to_owned()), ..part.clone() })
 }
 
 async fn barrier(pass: &Pass, source: PartitionId, barrier: Barrier) -> Result<RowVersion> {

@@ -7,7 +7,7 @@ use embergrid_base::{
     types::{Key, Result, Timestamp},
 };
 
-use super::{check_unexpired, swap::fold_and_swap};
+use super::{check_unexpired, failure_for_refusals, swap::fold_and_swap};
 use crate::{
     catalog::{JobPart, RebuildScope},
     expr::{Source, StepBudget},
@@ -27,7 +27,7 @@ use crate::{
 /// Rebuilds the series that were added to the rolling features, and makes them ready. `added` names the columns of the job.
 pub(in crate::job) async fn backfill(target: &Target<'_>, added: &[String]) -> Result<JobPart> {
     let scope = RebuildScope::new(vec![target.map.map.id], &[]);
-    let rebuild = Arc::new(Rebuild { scope, is_backfill: true, max_bytes: target.pass.budget });
+    let rebuild = Arc::new(Rebuild::new(scope, true, target.pass.budget));
     let Some(rows) = Rows::read(target, &rebuild).await? else { return Ok(JobPart::new(target.partition)) };
     let (part, failures) = rows.swap().await?;
     target.submit(JobWork::Activate).await?;
@@ -91,6 +91,9 @@ impl<'a> Rows<'a> {
                 let steps = StepBudget::for_row();
                 part.count(row.key(), self.add_event(row, &steps, &mut streams, &mut failures));
                 turn.spend(steps.spent()).await;
+            }
+            if let Some(failed) = failure_for_refusals(self.target.pass, &part) {
+                return Ok((failed, failures));
             }
             fold_and_swap(self.target, self.rebuild, streams.drain()).await?;
             if !streams.begin_next_pass() {

@@ -53,10 +53,9 @@ pub(super) fn admit_drop(
     definition: &Arc<Definition>,
     entity: &[u8],
 ) -> Option<Change> {
+    path.log.maintenance.journals.forget(map, entity);
     window_state_in(path.log.head.entities.latest(&path.log.state.store, map, entity).as_ref()).newest()?;
     let empty = Record::of(entity, &[]);
     path.admit_replacement(map, definition, &empty, WindowChange::Restore);
-    // A running rebuild starts over: it may hold events of rows that were removed since.
-    path.log.maintenance.journals.end(map, entity);
     Some(Change::Window { map, change: WindowChange::Drop(empty) })
 }

@@ -1,8 +1,11 @@
 //! Journals: the events that reach window states while a job rebuilds them from rows (protocol rules 36 and 91).
 
 use std::{
-    collections::BTreeMap,
-    sync::{Arc, Weak},
+    collections::{BTreeMap, BTreeSet},
+    sync::{
+        Arc, Weak,
+        atomic::{AtomicUsize, Ordering::Relaxed},
+    },
 };
 
 use embergrid_base::types::{Error, MapId, Result};
@@ -13,14 +16,24 @@ use crate::{
     rolling::{Event, Events},
 };
 
-/// The window states that a pass rebuilds. Its `Arc` identifies its journals, which end when the pass drops it.
-#[derive(Debug)]
+/// The overhead of an entity in a journal.
+const ENTITY_BYTES: usize = 3 * size_of::<Vec<u8>>();
+
+/// The window states that a pass rebuilds. Its `Arc` identifies a journal, which ends when the pass drops it.
+#[derive(Clone, Debug)]
 pub struct Rebuild {
     pub(crate) scope: RebuildScope,
     /// Whether it replaces only the series that are not ready.
     pub(crate) is_backfill: bool,
-    /// The size at which a journal is dropped, so that the pass starts over.
-    pub(crate) max_bytes: usize,
+    /// The limit for the journals of all its clones together. One that grows beyond it is dropped, and its partition starts over.
+    max_bytes: usize,
+    total_bytes: Arc<AtomicUsize>,
+}
+
+impl Rebuild {
+    pub(crate) fn new(scope: RebuildScope, is_backfill: bool, max_bytes: usize) -> Self {
+        Rebuild { scope, is_backfill, max_bytes, total_bytes: Arc::default() }
+    }
 }
 
 /// The journals of a primary.
@@ -31,47 +44,83 @@ pub(crate) struct Journals(Vec<Journal>);
 pub(super) struct Journal {
     rebuild: Weak<Rebuild>,
     events: BTreeMap<(MapId, Vec<u8>), Vec<u8>>,
+    /// The window states that were forgotten on request since it was opened.
+    forgotten: BTreeSet<(MapId, Vec<u8>)>,
     bytes: usize,
+    total_bytes: Arc<AtomicUsize>,
 }
 
 impl Journals {
     pub(super) fn open(&mut self, rebuild: &Arc<Rebuild>) {
         self.0.retain(|journal| journal.rebuild.upgrade().is_some_and(|other| !Arc::ptr_eq(&other, rebuild)));
-        self.0.push(Journal { rebuild: Arc::downgrade(rebuild), events: BTreeMap::new(), bytes: 0 });
+        self.0.push(Journal {
+            rebuild: Arc::downgrade(rebuild),
+            events: BTreeMap::new(),
+            forgotten: BTreeSet::new(),
+            bytes: 0,
+            total_bytes: rebuild.total_bytes.clone(),
+        });
     }
 
     pub(super) fn of(&self, rebuild: &Arc<Rebuild>) -> Result<&Journal> {
         let journal = self.0.iter().find(|journal| journal.rebuild.as_ptr() == Arc::as_ptr(rebuild));
-        journal.ok_or_else(|| Error::conflict("the events since the rows were read are no longer known"))
+        journal.ok_or_else(|| {
+            Error::conflict("the journal of new events has overflowed, or has ended with its primary")
+        })
     }
 
     /// Records an event that is appended to the log. Only a delivered one names its row.
     #[inline]
     pub(crate) fn note(&mut self, id: MapId, entity: &[u8], row: Option<RowId>, event: &[u8]) {
-        self.0.retain_mut(|journal| {
-            let Some(rebuild) = journal.rebuild.upgrade() else { return false };
-            if rebuild.scope.contains(id, entity) {
-                journal.push(id, entity, &[&row.map_or(0, |row| row.0).to_le_bytes(), event].concat());
-            }
-            journal.bytes <= rebuild.max_bytes
+        self.record(id, entity, |journal| {
+            journal.push(id, entity, &[&row.map_or(0, |row| row.0).to_le_bytes(), event].concat())
         });
     }
 
-    /// Makes the passes start over that rebuild a window state.
-    pub(crate) fn end(&mut self, id: MapId, entity: &[u8]) {
-        self.0.retain(|journal| {
-            journal.rebuild.upgrade().is_some_and(|rebuild| !rebuild.scope.contains(id, entity))
+    /// Keeps the rebuilds under way from bringing a forgotten window state back.
+    pub(crate) fn forget(&mut self, id: MapId, entity: &[u8]) {
+        self.record(id, entity, |journal| {
+            journal.forgotten.insert((id, entity.to_vec()));
+            entity.len() + ENTITY_BYTES
+        });
+    }
+
+    /// Frees the journals whose passes have ended.
+    pub(crate) fn sweep(&mut self) {
+        self.0.retain(|journal| journal.rebuild.strong_count() > 0);
+    }
+
+    /// Changes the journals that cover a window state. `change` returns the bytes that it has added.
+    #[inline]
+    fn record(&mut self, id: MapId, entity: &[u8], change: impl Fn(&mut Journal) -> usize) {
+        self.0.retain_mut(|journal| {
+            let Some(rebuild) = journal.rebuild.upgrade() else { return false };
+            if !rebuild.scope.contains(id, entity) {
+                return true;
+            }
+            let added = change(journal);
+            journal.bytes += added;
+            journal.total_bytes.fetch_add(added, Relaxed) + added <= rebuild.max_bytes
         });
     }
 }
 
+impl Drop for Journal {
+    fn drop(&mut self) {
+        self.total_bytes.fetch_sub(self.bytes, Relaxed);
+    }
+}
+
 impl Journal {
-    fn push(&mut self, id: MapId, entity: &[u8], event: &[u8]) {
+    pub(super) fn is_forgotten(&self, id: MapId, entity: &[u8]) -> bool {
+        self.forgotten.contains(&(id, entity.to_vec()))
+    }
+
+    fn push(&mut self, id: MapId, entity: &[u8], event: &[u8]) -> usize {
         let events = self.events.entry((id, entity.to_vec())).or_default();
         let before = events.capacity();
         Events::push(events, event);
-        self.bytes += events.capacity() - before
-            + if before == 0 { entity.len() + 3 * size_of::<Vec<u8>>() } else { 0 };
+        events.capacity() - before + if before == 0 { entity.len() + ENTITY_BYTES } else { 0 }
     }
 
     /// The packed events of an entity from an offset on.

@@ -54,7 +54,12 @@ impl WritePath<'_> {
             states.iter().map(|state| self.log.head.definition(state.id)).collect::<Result<_>>()?;
         let (mut changes, mut behind) = (SmallVec::new(), Vec::new());
         for (RebuiltState { id, state, offset }, definition) in states.iter().zip(&definitions) {
-            let missing = self.log.maintenance.journals.of(rebuild)?.since(*id, state.key(), *offset);
+            let journal = self.log.maintenance.journals.of(rebuild)?;
+            if journal.is_forgotten(*id, state.key()) {
+                behind.push(None);
+                continue;
+            }
+            let missing = journal.since(*id, state.key(), *offset);
             let missing = if Mutant::BackfillMissesEvents.is_on() { &[] } else { missing };
             behind.push((missing.len() > allowance).then(|| missing.to_vec()));
             if let Some(left) = allowance.checked_sub(missing.len()) {

@@ -230,6 +230,7 @@ impl Primary<'_> {
                 idempotency_keys::expire_keys(&mut self.log(), effects);
                 IdleRows::sweep(&mut self.write_path(), effects);
                 idle_entities::sweep(&mut self.log(), effects);
+                self.primary.maintenance.journals.sweep();
                 self.exchanges().tend_outbox(effects);
                 self.primary.maintenance.in_flight.sweep(self.env.now.mono_us, effects);
             }

@@ -4,6 +4,7 @@ use super::{passes::Running, *};
 use crate::{
     catalog::{JobPart, JobStage, JobTask, RebuildScope},
     job::PassEnd,
+    partition::{JobBatch, JobWork, Origin},
 };
 
 impl Payments {
@@ -80,4 +81,33 @@ fn a_row_that_has_expired_by_its_own_ttl_takes_force_until_it_has_left_the_windo
     assert_eq!(map.pay("a3", 1_000), ["a3 n=1"]);
     map.pass_until(13_000);
     assert_eq!(map.rebuild(&[], false).failure, None);
+}
+
+#[test]
+fn an_entity_that_is_forgotten_meanwhile_stays_so_and_the_pass_goes_on() {
+    let mut map = Payments::new();
+    map.pay("a1", 0);
+    map.pay("b1", 0);
+    map.request(remove("b1"));
+    let pass = map.begin_rebuild(&[], true);
+    let entities = vec![Key::new(KeyRef::Bytes(b"a"), None).unwrap()];
+    let work = JobWork::Forget { ids: vec![PAYMENTS], entities, idle_since: None };
+    map.input(Input::Job(JobBatch {
+        origin: Origin::default(),
+        map: map.view().maps[&PAYMENTS].clone(),
+        work,
+    }));
+    map.finish(pass);
+    assert_eq!([map.pay("a2", 0), map.pay("b2", 0)].concat(), ["a2 n=0", "b2 n=0"]);
+}
+
+#[test]
+fn a_row_that_gives_no_event_any_more_takes_force() {
+    let mut map = Payments::of(1, &rolling(&[&SUM.replace("amount", "cast(amount as bigint)")]));
+    map.pay("a1", 0);
+    map.request(map.payment("a1", 0, 1e300));
+    assert!(map.rebuild(&[], false).failure.unwrap().contains("--force"));
+    assert_eq!(map.pay("a2", 0), ["a2 sum=1"]);
+    assert_eq!(map.rebuild(&[], true).tally.refused, 1);
+    assert_eq!(map.pay("a3", 0), ["a3 sum=1"]);
 }
