@@ -103,7 +103,7 @@ impl Catalog {
             next_map: self.next.map,
             next_schema: self.next.schema,
             next_binding: self.next.binding,
-            next_job: self.next.job,
+            next_job: self.next.job - self.next.trailing_backtests,
         }
     }
 }

@@ -212,7 +212,7 @@ impl JobStage {
 
     /// Whether one pass takes all partitions of a node, because it asks all other nodes.
     pub fn spans_node(self) -> bool {
-        matches!(self, JobStage::Replay | JobStage::RebuildContext | JobStage::Purge)
+        matches!(self, JobStage::Replay | JobStage::RebuildContext | JobStage::Purge | JobStage::Backtest)
     }
 
     /// The name in messages and in JSON.

@@ -140,6 +140,8 @@ pub const MAX_CONFIGURATION_CHANGES: usize = MAX_PARTITIONS as usize;
 pub const MAX_JOBS: usize = 64;
 /// The most jobs that are running or paused.
 pub const MAX_RUNNING_JOBS: usize = 16;
+/// The most unfinished backtests of one user.
+pub const MAX_BACKTESTS_OF_A_USER: usize = 4;
 /// The longest request or result of a backtest, in bytes of JSON.
 pub const MAX_BACKTEST_BYTES: usize = 128 << 10;
 /// The longest condition or SQL update of a job, in bytes.

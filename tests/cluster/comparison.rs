@@ -13,7 +13,7 @@ use serde_json::Value;
 use crate::{
     jobs_failover::over,
     nodes::{Cluster, soon},
-    scoring::{model, patients, screening, text},
+    scoring::{model, patients, text},
 };
 
 const BINDING: &str = "screening-malignant";
@@ -32,6 +32,15 @@ async fn write(client: &Client, rows: &[(i64, Value)], total: u64) -> Comparison
         }
     })
     .await
+}
+
+/// Creates the map with its binding, and returns the file of that.
+async fn bind(client: &Client) -> String {
+    client.create_map("screening", Some(&text("cluster/screening.schema.toml"))).await.unwrap();
+    client.deploy(model()).await.unwrap();
+    let stable = text("cluster/screening.binding.toml").replace("deadline_ms = 50", "deadline_ms = 60000");
+    client.apply_binding(&stable).await.unwrap();
+    stable
 }
 
 async fn run(client: &Client, backtest: Backtest) -> Result<Comparison> {
@@ -54,10 +63,7 @@ fn guard_counts(cluster: &Cluster, step: u32) -> GuardCounts {
 async fn shadows_and_backtests_add_up_over_the_nodes() {
     let cluster = Cluster::found(3).await;
     let client = cluster.client(0).await;
-    client.create_map("screening", Some(&text("cluster/screening.schema.toml"))).await.unwrap();
-    client.deploy(model()).await.unwrap();
-    let stable = text("cluster/screening.binding.toml").replace("deadline_ms = 50", "deadline_ms = 60000");
-    client.apply_binding(&stable).await.unwrap();
+    let stable = bind(&client).await;
     let shadow = |file| Shadow { binding: BINDING.into(), model: None, file: Some(file) };
     let backtest = || Backtest { binding: BINDING.into(), ..Default::default() };
     let with_map = shadow(format!("[map.m]\n[binding.{BINDING}]"));
@@ -117,7 +123,7 @@ async fn shadows_and_backtests_add_up_over_the_nodes() {
 async fn a_backtest_outlives_a_pause_and_the_node_that_was_to_run_it() {
     let mut cluster = Cluster::found(3).await;
     let client = cluster.client(0).await;
-    screening(&client).await;
+    bind(&client).await;
     let map = client.map("screening").await.unwrap();
     map.put_all(patients()[..50].iter().map(|(id, row)| (*id, row))).await.unwrap();
     let backtest = Backtest { binding: BINDING.into(), baseline: Baseline::Stable, ..Default::default() };

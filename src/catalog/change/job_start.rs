@@ -8,8 +8,8 @@ use super::{
     take,
 };
 use crate::{
-    Catalog, Job, JobStage, JobState, JobTally, JobTask, MAX_BACKTEST_BYTES, MAX_CONDITION_BYTES, MAX_JOBS,
-    MAX_RUNNING_JOBS, Map, NewJob, RowUpdate,
+    Catalog, Job, JobStage, JobState, JobTally, JobTask, MAX_BACKTEST_BYTES, MAX_BACKTESTS_OF_A_USER,
+    MAX_CONDITION_BYTES, MAX_JOBS, MAX_RUNNING_JOBS, Map, NewJob, RowUpdate,
 };
 use embergrid_base::types::{BindingId, Error, JobId, MapId, Result, unversioned};
 use embergrid_definitions::expr::is_same_sql;
@@ -50,6 +50,12 @@ fn add(catalog: &mut Catalog, new: NewJob, stages: &[JobStage], binding: Option<
     let class = |first: JobStage| matches!(first, JobStage::Backtest | JobStage::EraseRows).then_some(first);
     let is_alike = |job: &&Arc<Job>| class(job.stages[0]) == class(stages[0]);
     check_limit("unfinished jobs", active(catalog).filter(is_alike).count(), MAX_RUNNING_JOBS)?;
+    let is_backtest = stages == [JobStage::Backtest];
+    if is_backtest && new.by.is_some() {
+        let own = active(catalog).filter(is_alike).filter(|job| job.owner == new.by).count();
+        check_limit("unfinished backtests of this user", own, MAX_BACKTESTS_OF_A_USER)
+            .map_err(|error| error.hint("wait for one, or cancel it: see `embergrid job list`"))?;
+    }
     let (id, map) = (JobId(take(&mut catalog.next.job, "job")?), catalog.map(&new.map)?);
     let job = Job {
         id,
@@ -80,6 +86,7 @@ fn add(catalog: &mut Catalog, new: NewJob, stages: &[JobStage], binding: Option<
         since: Some(new.at),
     };
     catalog.jobs.insert(id, Arc::new(job));
+    catalog.next.trailing_backtests = if is_backtest { catalog.next.trailing_backtests + 1 } else { 0 };
     // Beyond the limit there is always an ended job to forget, because the limit for active jobs is lower.
     let oldest = catalog.jobs.values().filter(is_alike).find(|job| job.state.is_over()).map(|job| job.id);
     if let Some(oldest) = oldest.filter(|_| catalog.jobs().filter(is_alike).count() > MAX_JOBS) {

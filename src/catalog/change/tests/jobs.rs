@@ -3,10 +3,11 @@
 use super::{
     metadata::{alias, binding, refused, toured},
     placement::{cluster, start},
+    users,
 };
 use crate::{
-    Catalog, Command, Job, JobPart, JobState, JobTally, JobTask, MAX_CONDITION_BYTES, MAX_JOBS,
-    MAX_RUNNING_JOBS, MapFile, NewJob, Response, RowUpdate,
+    Catalog, Command, Job, JobPart, JobState, JobTally, JobTask, MAX_BACKTESTS_OF_A_USER,
+    MAX_CONDITION_BYTES, MAX_JOBS, MAX_RUNNING_JOBS, MapFile, NewJob, Response, RowUpdate,
 };
 use embergrid_base::types::{JobId, PartitionId, Timestamp};
 
@@ -201,6 +202,37 @@ fn a_job_follows_its_binding_while_that_is_there() {
     let failed = job(&catalog, JobId(2));
     assert_eq!((failed.state, failed.reason.as_deref()), (JobState::Failed, Some("the binding was deleted")));
     assert_ne!(catalog.jobs_version, jobs);
+}
+
+#[test]
+fn the_backtests_of_one_user_hold_up_neither_a_backup_nor_other_users() {
+    let mut catalog = toured();
+    catalog.apply(&users::add("root", &["operate"], "root")).unwrap();
+    let [ada, bob] = ["ada", "bob"].map(|name| {
+        catalog.apply(&users::add(name, &["read:screening"], name)).unwrap();
+        let by = catalog.users().find(|user| user.name == name).map(|user| user.id);
+        let task = JobTask::Backtest {
+            binding: "screen".into(),
+            request: String::new(),
+            identity: String::new(),
+            other_model: None,
+            home: PartitionId(0),
+        };
+        Command::StartJob(NewJob { by, ..NewJob::new("screening", task, Timestamp(0)) })
+    });
+    let before = catalog.metadata();
+    for _ in 0..MAX_BACKTESTS_OF_A_USER {
+        step(&mut catalog, &ada);
+    }
+    assert!(catalog.apply(&ada).unwrap_err().message.contains("backtests of this user"));
+    step(&mut catalog, &bob);
+    assert!(catalog.metadata().has_same_definitions(&before));
+
+    step(&mut catalog, &pause(FIRST, 0));
+    catalog.apply(&users::remove("ada")).unwrap();
+    assert_eq!(catalog.jobs().filter(|job| !job.state.is_over()).count(), 1);
+    step(&mut catalog, &score("screen", 0));
+    assert_eq!(catalog.metadata().next_job, catalog.jobs().last().unwrap().id.0 + 1);
 }
 
 #[test]

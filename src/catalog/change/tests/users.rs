@@ -19,7 +19,7 @@ fn token(text: &str) -> Digest {
     Digest::of(text.as_bytes())
 }
 
-fn add(name: &str, grants: &[&str], secret: &str) -> Command {
+pub(super) fn add(name: &str, grants: &[&str], secret: &str) -> Command {
     let grants = grants.iter().map(|grant| grant.parse().unwrap()).collect();
     Command::add_user(name, grants, token(secret))
 }
@@ -28,7 +28,7 @@ fn rotate(name: &str, secret: &str, at: i64, overlap_ms: u64) -> Command {
     Command::RotateToken { name: name.into(), token: token(secret), at: Timestamp(at), overlap_ms }
 }
 
-fn remove(name: &str) -> Command {
+pub(super) fn remove(name: &str) -> Command {
     Command::delete("user", name)
 }
 
