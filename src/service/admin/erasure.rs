@@ -160,8 +160,9 @@ impl Places<'_> {
             );
             self.add(UnreachedKind::DriftReference, Some(&binding.name), note);
         }
-        let may_quote =
-            |job: &catalog::Job| job.is_update() || job.condition.is_some() || job.refusal.is_some();
+        let may_quote = |job: &catalog::Job| {
+            job.is_update() || job.is_backtest() || job.condition.is_some() || job.refusal.is_some()
+        };
         for job in catalog.jobs().filter(|job| job.map == map.id && may_quote(job)) {
             let note = format!(
                 "the record of job {} keeps its SQL and its first error, which may quote a value",
