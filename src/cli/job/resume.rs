@@ -6,7 +6,7 @@ use super::answer;
 use crate::{command_env::CommandEnv, failure::Result};
 use embergrid_api::admin::ResumeJob;
 
-/// Resume a paused job. Rows that it has already finished are skipped.
+/// Resume a paused job. Rows that it has already finished are skipped, but a backtest starts over.
 #[derive(Debug, Args)]
 #[command(after_help = "Example:\n  embergrid job resume 1")]
 pub(super) struct Resume {

@@ -1,8 +1,8 @@
 //! Backtests: the start of their jobs, and their reports.
 
-use std::sync::Arc;
+use std::{sync::Arc, time::Duration};
 
-use crate::{Context, Handle, Service, audit::detail, query::within_time_limit};
+use crate::{Context, Handle, Service, audit::detail};
 use embergrid_api::{
     admin::{self, BacktestReport},
     report::{comparison::Comparison, job::Job},
@@ -56,7 +56,9 @@ impl Handle<BacktestReport> for Service {
         let stopped = async {
             catalogs.wait_for(has_stopped).await.map_err(|_| Error::shutting_down())?.job(id).cloned()
         };
-        let job = within_time_limit(self.limits, stopped).await?;
+        let limit = Duration::from_secs(self.limits.query_timeout_s.into());
+        let running = |_| Error::deadline(format!("job {id} is still running")).hint("ask again later");
+        let job = tokio::time::timeout(limit, stopped).await.map_err(running)??;
         // The grant may have been revoked during the wait.
         cx.check(Need::Indirect(Action::Read(&job.map_name)))?;
         let missing = || {

@@ -20,8 +20,8 @@ use std::sync::Arc;
 
 use futures_util::stream::BoxStream;
 
+pub(crate) use self::keys::complete_key;
 pub(super) use self::lookups::Lookups;
-pub(crate) use self::{keys::complete_key, task::within_time_limit};
 pub use self::{selection::RowForm, sql::SqlResult};
 
 use self::{

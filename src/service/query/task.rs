@@ -54,7 +54,7 @@ where
 }
 
 /// Cancels a query at its time limit.
-pub(crate) async fn within_time_limit<T>(
+pub(super) async fn within_time_limit<T>(
     limits: Limits,
     query: impl Future<Output = Result<T>>,
 ) -> Result<T> {
