@@ -28,6 +28,8 @@ pub(super) struct Log {
     /// The lowest catalog version of the entries in the open segment and the buffer.
     pub(super) oldest: CatalogVersion,
     pub(super) horizon: Horizon,
+    /// The last snapshot that was tried did not fit on the disk.
+    pub(super) lacks_space: bool,
     /// Bytes written since the start.
     pub(super) total_bytes: u64,
     /// Nothing is written any more.
@@ -42,6 +44,7 @@ impl Log {
             slots: Vec::new(),
             oldest: NO_ENTRY,
             horizon: Horizon::default(),
+            lacks_space: false,
             total_bytes: 0,
             is_closed: false,
         }

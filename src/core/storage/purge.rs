@@ -30,6 +30,8 @@ pub enum PurgeProgress {
     Done,
     /// Some files have yet to be replaced or deleted.
     Pending,
+    /// The same, and a snapshot does not fit on the disk.
+    LacksSpace,
     /// The same, and the files of a damaged partition are kept for its repair (rule 45).
     Damaged,
 }
@@ -39,6 +41,9 @@ impl Storage {
     pub fn purge_progress(&self, purge: CatalogVersion) -> PurgeProgress {
         if self.failure().is_none() && self.check(self.has_purged(purge)) == Some(true) {
             return PurgeProgress::Done;
+        }
+        if self.log.lock().lacks_space {
+            return PurgeProgress::LacksSpace;
         }
         if self.manifest.lock().held.is_empty() { PurgeProgress::Pending } else { PurgeProgress::Damaged }
     }

@@ -137,9 +137,9 @@ impl Storage {
     }
 
     fn save(&self, partition: PartitionId, head: &Head, parts: &[Part]) -> bool {
-        let is_saved = self.has_space_for(parts)
-            && self.sync()
-            && self.check(self.install(partition, head, parts)).is_some();
+        let has_space = self.has_space_for(parts);
+        self.log.lock().lacks_space = !has_space;
+        let is_saved = has_space && self.sync() && self.check(self.install(partition, head, parts)).is_some();
         if is_saved {
             let mut log = self.log.lock();
             let slot = log.slot(partition);

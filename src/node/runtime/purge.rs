@@ -113,7 +113,8 @@ impl Grid {
         let Some(handle) = &self.inner.shared.storage else {
             return Ok((!is_applied).then_some(PurgeCause::Working));
         };
-        if handle.disk_use(self.mono_us()).is_full {
+        // Each check of a disk that hangs would block another thread.
+        if handle.hangs(self.mono_us()) {
             return Ok(Some(PurgeCause::DiskFault));
         }
         let storage = handle.storage.clone();
@@ -121,6 +122,8 @@ impl Grid {
         let on_disk = timeout(DISK_TIMEOUT, on_disk).await.unwrap_or(Ok(PurgeProgress::Pending));
         Ok(match on_disk.map_err(|_| Error::shutting_down())? {
             PurgeProgress::Done if is_applied => None,
+            PurgeProgress::LacksSpace => Some(PurgeCause::DiskFault),
+            _ if handle.disk_use(self.mono_us()).is_full => Some(PurgeCause::DiskFault),
             PurgeProgress::Damaged => Some(PurgeCause::Damaged),
             _ if self.catalog().diverged().contains_key(&self.me()) => Some(PurgeCause::Diverged),
             _ => Some(PurgeCause::Working),

@@ -84,9 +84,13 @@ impl StorageHandle {
 
     /// The disk usage to report in heartbeats.
     pub(in crate::runtime) fn disk_use(&self, now_us: u64) -> DiskUse {
-        let hangs = now_us.saturating_sub(self.syncing_since_us.load(Ordering::Relaxed)) > HANGS_US;
         let disk = *self.disk.lock();
-        DiskUse { is_full: disk.is_full || hangs, ..disk }
+        DiskUse { is_full: disk.is_full || self.hangs(now_us), ..disk }
+    }
+
+    /// Whether a sync takes so long that the disk counts as failed.
+    pub(in crate::runtime) fn hangs(&self, now_us: u64) -> bool {
+        now_us.saturating_sub(self.syncing_since_us.load(Ordering::Relaxed)) > HANGS_US
     }
 
     fn is_running(&self) -> bool {
