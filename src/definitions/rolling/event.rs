@@ -63,6 +63,12 @@ impl<'a> Event<'a> {
         })
     }
 
+    /// The start and the row of the interval that a label begins or a reversal ends; none for the creation of a row.
+    #[inline]
+    pub fn interval(self) -> Option<(i64, u64)> {
+        self.label().map(|label| (label.from, label.row))
+    }
+
     /// Packs a change of a label with the samples of this event.
     pub(crate) fn with_label(self, LabelChange { row, sent, from, until }: LabelChange) -> Vec<u8> {
         let (time, kind) = until.map_or((from, LABEL), |until| (until, REVERSAL));

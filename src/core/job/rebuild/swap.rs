@@ -37,7 +37,9 @@ pub(super) async fn fold_and_swap(
         let id = stream.section.map_or(map, |number| map.section(number));
         let Some((_, plan)) = target.map.plans().find(|(of, _)| *of == id) else { continue };
         stream.sort();
-        let events = stream.events().map(|(_, event)| event).collect();
+        let mut events = Vec::from_iter(stream.events().map(|(_, event)| event));
+        // Each reversal follows its label at once, so no tile has to subtract it, and every aggregate is known again.
+        events.sort_by_key(|event| event.interval());
         let state = fold(&plan.layout, &Record::of(&stream.entity, &[]), events, &mut turn).await;
         bytes += state.size();
         batch.push(Folded {

@@ -19,13 +19,15 @@ use crate::{
         producers::positions::{Monotonic, Positions},
         replica::window_states::Fold,
     },
-    rolling::Events,
+    rolling::{Event, Events},
     store::Record,
 };
 
 /// The bytes of events after which no more deliveries are taken until the next flush, of which a tick has two. When a target returns
 /// after an outage, all partitions send full deliveries at once, and folding them in one tick would outlast its lease.
 const BYTES_PER_FLUSH: usize = 256 << 10;
+/// Each label or reversal copies its window state, which may be long. So many bytes of these copies count as one byte of events.
+const COPIED_PER_BYTE: usize = 256;
 
 /// The deliveries that a primary has not yet acknowledged.
 #[derive(Debug, Default)]
@@ -72,6 +74,12 @@ impl Exchanges<'_> {
             return;
         }
         inbox.bytes += delivery.events.iter().map(|event| event.0.size()).sum::<usize>();
+        for (section, entity, event) in delivery.events.iter().filter_map(OutboxEvent::parts) {
+            if Event(event).interval().is_some() {
+                let state = committed(&self.log.state.store, delivery.map.section(section), entity);
+                inbox.bytes += state.map_or(0, |state| state.size() / COPIED_PER_BYTE);
+            }
+        }
         // Every delivery begins with the oldest unacknowledged event, so the one that ends last has all that are new.
         let (source, last) =
             ((delivery.map, from), |events: &[OutboxEvent]| events.last().map(OutboxEvent::number));

@@ -2,14 +2,15 @@
 
 use embergrid_base::row::{Scalar, rolling_file::Aggregate};
 
-use super::{Ledger, entries::Entry, moments::Moments, partial::Partial, tiles};
+use super::{Ledger, entries::OPEN, moments::Moments, partial::Partial, tiles};
 use crate::{
     expr::Source,
     rolling::{
         Features,
+        layout::SeriesKind,
         plan::{FeaturePlan, SeriesPlan},
         set::hash_of,
-        timeline::Timeline,
+        timeline::{Timeline, Window},
     },
 };
 
@@ -27,13 +28,11 @@ pub(in crate::rolling) fn read<'a>(
     if at < ledger.known_from || tiles.last().is_some_and(|tile| tile.last > at) {
         return;
     }
-    let (mut entries, mut labels, mut partial) = (ledger.true_at(at), 0, Partial::new(series.kind));
+    let (mut upto, mut labels, mut partial) = (at, 0, Partial::new(series.kind));
     for feature in &series.features {
         let after = at - feature.window_ms;
-        while let Some(entry) = entries.pop_if(|entry| entry.from > after) {
-            labels += 1;
-            partial.add(entry);
-        }
+        labels += ledger.add_entries(Window { after, until: upto }, at, series.kind, &mut partial) as i64;
+        upto = after;
         while let Some(tile) = tiles.pop_if(|tile| tile.last > after) {
             labels += tile.labels;
             partial.merge(tile.partial);
@@ -56,13 +55,32 @@ pub(in crate::rolling) fn read<'a>(
 }
 
 impl<'a> Ledger<'a> {
-    /// The entries whose intervals hold a time, oldest first. So later reversals do not change how a result is rounded.
-    fn true_at(&self, at: i64) -> Vec<Entry<'a>> {
-        let unended = self.entries.partition_point(|entry| entry.until <= at)..self.entries.len();
-        let mut entries = Vec::with_capacity(unended.len());
-        entries.extend(self.entries.range(unended).filter(|entry| entry.from <= at));
-        entries.sort_unstable_by_key(|entry| entry.rank());
-        entries
+    /// Adds the entries that began in a window and are true at the time `at`, and returns their number. It takes the newest first,
+    /// so later reversals do not change how a result is rounded.
+    fn add_entries(&self, window: Window, at: i64, kind: SeriesKind, partial: &mut Partial<'a>) -> usize {
+        let entries = self.entries;
+        let upto = |time: i64| entries.partition_point(|entry| (entry.until, entry.from) <= (OPEN, time));
+        let open = upto(window.after)..upto(window.until);
+        // Only a late row finds labels that were taken back after its time.
+        let unended = entries.range(entries.partition_point(|entry| entry.until <= at)..entries.closed());
+        let mut closed =
+            Vec::from_iter(unended.filter(|entry| entry.from > window.after && entry.from <= window.until));
+        closed.sort_unstable_by_key(|entry| entry.rank());
+        let count = open.len() + closed.len();
+        let needed = match kind {
+            SeriesKind::Times => return count,
+            SeriesKind::First => open.start..open.end.min(open.start + 1),
+            SeriesKind::Last => open.start.max(open.end.saturating_sub(1))..open.end,
+            SeriesKind::Numbers | SeriesKind::Set => open,
+        };
+        for entry in entries.range(needed).rev() {
+            while let Some(newer) = closed.pop_if(|other| other.rank() > entry.rank()) {
+                partial.add(newer);
+            }
+            partial.add(entry);
+        }
+        closed.into_iter().rev().for_each(|entry| partial.add(entry));
+        count
     }
 }
 

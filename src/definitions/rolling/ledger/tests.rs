@@ -196,6 +196,27 @@ fn a_late_row_counts_a_folded_label_until_its_reversal() {
 }
 
 #[test]
+fn windows_of_several_lengths_count_each_label_once() {
+    let plan = Entity::plan(&AGGREGATES, &[1, 24], "lateness = '1h'").over_labels();
+    let mut shop = Shop { plan, ..Shop::new(&AGGREGATES) };
+    (0..9).for_each(|n| shop.label(n * HOUR / 2, n as f64));
+    [0, 6, 8].into_iter().for_each(|index| shop.take_back(index, 4 * HOUR + 1));
+    assert!(shop.check(4 * HOUR).is_empty() && shop.check(4 * HOUR + 1).is_empty());
+}
+
+#[test]
+fn labels_that_are_taken_back_at_once_as_in_a_rebuild_leave_nothing_missing() {
+    let mut shop = Shop::new(&["min", "max", "first", "last"]);
+    for index in 0..2 * MIN_ENTRIES {
+        shop.label(index as i64, index as f64);
+        if index % 2 == 0 {
+            shop.take_back(index, HOUR);
+        }
+    }
+    assert!(shop.check(HOUR).is_empty());
+}
+
+#[test]
 fn a_sum_that_has_lost_its_precision_is_missing() {
     for large in [[1e200, 1e100], [f64::INFINITY, 1.0]] {
         let mut shop = Shop::new(&["count", "sum", "stddev"]);
