@@ -328,7 +328,8 @@ fn labels_that_were_taken_back_replay_as_they_were_served() {
             format!("{{ name = '{name}', agg = 'sum', of = 'loss', where = 'not is_repaid', over = '30d' }}");
         schema.replace(r#"{ name = "frauds""#, &format!(r#"{sum}, {{ name = "frauds""#))
     };
-    let schema = with_sum(&PAYMENTS.replacen("columns = [", labels, 1), "lost");
+    let schema = with_sum(&PAYMENTS.replacen("columns = [", labels, 1), "lost")
+        .replace("[rolling]", "[rolling]\nlateness = '9d'");
     let grid = Grid::with_schema(Node::start(&[]), &schema);
     let pay = |day: u32| {
         let row = ROW.replace("01-11", &format!("01-0{day}"));
@@ -351,6 +352,9 @@ fn labels_that_were_taken_back_replay_as_they_were_served() {
     }
     let served = json!([0.0, 0.1, 0.1, 0.0, 0.0, 0.7, 0.0]);
     assert_eq!(grid.column("lost"), served);
+
+    let outdated = grid.send("update", "id,is_fraud,is_fraud_at\n1,true,2024-01-02T00:00:00Z\n", &[]);
+    assert!(outdated.stderr.contains("the stored label `is_fraud` was kept"), "{outdated:?}");
 
     for format in ["csv", "jsonl"] {
         let (copy, export) = (

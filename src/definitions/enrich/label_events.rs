@@ -192,8 +192,12 @@ impl Enricher {
                 .filter(is_changed)
                 .for_each(|at| former.remember(name(&self.schema, label.value), intervals, old, at));
         }
+        let relabels = self.labelled(row).any(|(.., label)| old.differs(&row, label.time));
         for at in (0..self.schema.data_columns()).filter(is_changed) {
-            let may_be_erasure = (write.is_job || row.is_null(at)) && self.may_identify(at);
+            let may_be_erasure = match self.may_identify(at) {
+                true => write.is_job || row.is_null(at),
+                false => write.is_job && row.is_null(at) && !relabels,
+            };
             if write.is_history || may_be_erasure {
                 former.forget(name(&self.schema, at));
             }

@@ -73,12 +73,13 @@ impl Labels {
     }
 
     /// Settles the labels of the written row in `editor`: keeps those that a put omits, dates their changes, and ignores outdated
-    /// reports.
+    /// reports. Returns the columns of the labels whose reports it has ignored.
     ///
     /// # Errors
     /// `invalid` if a time is not after the row's own, is in the future, belongs to a label that was not true, contradicts the
     /// stored ones, or is missing in a row of history or a pending one; and if a label changes too often.
-    pub fn apply(&self, write: &Rewrite<'_>, editor: &mut Editor<'_>) -> Result<()> {
+    pub fn apply(&self, write: &Rewrite<'_>, editor: &mut Editor<'_>) -> Result<Vec<usize>> {
+        let mut ignored = Vec::new();
         for Label { column, dated } in self.iter() {
             let kept = write.old.filter(|_| write.is_put && write.new.is_null(column));
             kept.map_or(Ok(()), |old| editor.set(column, old.value(column)))?;
@@ -92,9 +93,10 @@ impl Labels {
                 // The report is outdated, or it is a put that lists the reversal of a null label.
                 let row = write.old.filter(|old| label.is_true(*old) == changes.is_true());
                 editor.set(column, row.unwrap_or(write.new).value(column))?;
+                ignored.extend(row.map(|_| column));
             }
         }
-        Ok(())
+        Ok(ignored)
     }
 
     /// Refuses a write that sets other times for a label without reporting the label again: it would correct nothing.
@@ -186,6 +188,8 @@ impl Rewrite<'_> {
             (Some(_), _) => Ok(stated.filter(|_| stated > stored.last())),
             // The column became a label after it was set, so nobody knows when that was.
             (None, None) if self.old.is_some_and(|old| label.is_true(old)) => Ok(None),
+            // A put that knows no time of the label may be a redelivery of the row as it was first written.
+            (None, _) if self.is_put && !is_true && self.new.is_null(label.time) => Ok(None),
             (None, _) => self.present(label, stored).map(Some),
         }
     }

@@ -2,7 +2,7 @@
 //! 66).
 
 use embergrid_base::{
-    row::{Editor, RowRef, Scalar, enrichment::ContextStatus},
+    row::{Editor, RowRef, Scalar, enrichment::ContextStatus, label::KEPT},
     types::{Error, Key, Result, SchemaId, Timestamp},
 };
 use smallvec::SmallVec;
@@ -56,7 +56,9 @@ impl<'a, 'b> Enrichment<'a, 'b> {
         let (enricher, schema) = (self.enricher, &*self.enricher.schema);
         let rewrite = self.rewrite(op, &write.value, replaced)?;
         let mut editor = Editor::new(schema, &write.value)?;
-        enricher.labels.apply(&rewrite, &mut editor)?;
+        let ignored = enricher.labels.apply(&rewrite, &mut editor)?;
+        let kept = ignored.iter().map(|at| format!("{KEPT}{}", schema.columns()[*at].name));
+        write.uncounted = (!ignored.is_empty()).then(|| Vec::from_iter(kept).into());
         enricher.labels.check_corrections(&rewrite, |column| match &request.op {
             Op::Update(update) => update.assigns(column),
             Op::Patch(patch) => patch.assigns(schema, column),

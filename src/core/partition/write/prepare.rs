@@ -93,10 +93,11 @@ fn report_uncounted(op: &Operation, write: &mut Write, effects: &mut Vec<Effect>
     // A client that retries a put may read its clock again.
     let is_restamped = |at: usize| at == plan.time && matches!(op.request.op, Op::Put { .. });
     let changed = view.window_inputs.changed(old, new).filter(|at| !is_restamped(*at));
-    let names = Vec::from_iter(changed.map(|at| plan.schema.columns()[at].name.clone()));
+    let mut names = Vec::from_iter(changed.map(|at| plan.schema.columns()[at].name.clone()));
     for name in &names {
         effects.push(Effect::Incident(view.map.clone(), Incident::UndeclaredLabel(name.clone())));
     }
+    names.extend(write.uncounted.as_deref().into_iter().flatten().cloned());
     write.uncounted = (!names.is_empty()).then(|| names.into());
     Ok(())
 }

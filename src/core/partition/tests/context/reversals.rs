@@ -80,6 +80,17 @@ fn an_old_report_undoes_no_later_change() {
 }
 
 #[test]
+fn a_redelivered_row_does_not_take_its_label_back() {
+    let mut map = Payments::new(&[ROLLING, FRAUDS]);
+    map.report(PutMode::Always, &[NO_FRAUD]);
+    let labelled = map.update("a1", "SET is_fraud = true");
+    for mode in [PutMode::Always, PutMode::History] {
+        assert_eq!(map.report(mode, &[NO_FRAUD]), labelled);
+    }
+    assert_eq!(map.frauds("s", 100), 1.0);
+}
+
+#[test]
 fn a_row_that_is_read_and_written_back_changes_its_label_now() {
     let mut map = Payments::new(&[ROLLING, FRAUDS]);
     map.report(PutMode::Always, &[FRAUD, ("is_fraud_at", at(10))]);
@@ -100,7 +111,6 @@ fn changes_that_contradict_the_row_are_refused() {
         (changes(&[10, 20, 30]), "does not agree"),
         (changes(&[11, 20]), "never changes"),
         (changes(&[10, 100_000]), "in the future"),
-        (String::new(), "is taken back, but `is_fraud_at` is missing"),
     ] {
         assert_refused(
             &map.report(PutMode::History, &[NO_FRAUD, ("is_fraud_changes", Scalar::Str(&listed))]),
