@@ -97,7 +97,7 @@ fn an_erased_address_is_in_no_data_directory_after_a_kill() {
     let unreached = job()["erasure"]["unreached"].take();
     assert_eq!([&unreached[0]["name"], &unreached[1]["kind"]], ["device", "backups"]);
     assert_eq!(tom(2)["version"], replies[0]["version"], "a retry still gets its reply");
-    assert!(pay(&node, 1, "", [CARD, ADDRESS, "d-1"])["error"].is_object(), "and brings no row back");
+    assert_eq!(pay(&node, 1, "", [CARD, ADDRESS, "d-1"])["class"], "invalid", "and brings no row back");
     tom(12);
     for (row, uses) in [(row(2), 1), (row(12), 6)] {
         assert_eq!(

@@ -100,7 +100,7 @@ impl Selector {
             let shown = map
                 .schema
                 .and_then(|schema| schema.named(kind))
-                .map_or("that".into(), |_| format!("`{}`", shown_name(kind)));
+                .map_or("that name".into(), |_| format!("`{}`", shown_name(kind)));
             return Err(
                 Error::invalid(format!("cannot erase by {shown}: it is no entity of the map")).hint(hint)
             );

@@ -165,6 +165,12 @@ impl Service {
         let mut job = job.clone();
         job.tally = job_tally::of_paused_update(&self.grid, &job).await.unwrap_or(job.tally);
         let user = job.owner.and_then(|id| Some(self.grid.catalog().user_by_id(id)?.name.clone()));
+        // The last stage of an erasure visits no rows, so it shows those that the first has removed.
+        if let Some(removed) =
+            job.erasure().filter(|_| job.stage == catalog::JobStage::Purge).map(|erasure| erasure.counts.rows)
+        {
+            (job.tally.done, job.rows) = (removed, removed);
+        }
         let erasure = super::erasure::report(&self.grid.catalog(), caller, &job);
         Job {
             user,

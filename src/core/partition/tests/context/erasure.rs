@@ -123,7 +123,8 @@ impl Payments {
     fn cell(&self, row: &str, column: &str) -> String {
         let (record, at) = (self.record(row).unwrap(), self.schema().require(column).unwrap());
         let row = RowRef::new(self.schema(), record.value()).unwrap();
-        format!("{}{}", row.value(at), if row.lacks(at) { "?" } else { "" })
+        let text = row.value(at).as_str().map_or_else(|| row.value(at).to_string(), str::to_owned);
+        format!("{text}{}", if row.lacks(at) { "?" } else { "" })
     }
 }
 
@@ -283,7 +284,7 @@ fn a_map_without_windows_is_erased_by_affinity_key_or_column() {
 fn a_refusal_quotes_no_value() {
     for (parts, kind, message) in [
         (&[ROLLING][..], "shop", "cannot erase by `shop`: it is no entity of the map"),
-        (&[], "secret", "cannot erase by that: it is no entity of the map"),
+        (&[], "secret", "cannot erase by that name: it is no entity of the map"),
         (&[], "amount", "value 1 of `amount` is too long, or not of its type"),
     ] {
         let map = Payments::new(parts);
