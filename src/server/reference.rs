@@ -136,7 +136,7 @@ fn limits() -> Vec<(&'static str, usize)> {
         ("bytes of a processor's memory", sandbox::MAX_MEMORY_BYTES),
         ("scores that one call of a processor asks for", sandbox::MAX_SCORES),
         ("bytes of a job's condition, SQL update or argument", catalog::MAX_CONDITION_BYTES),
-        ("jobs that run at the same time", catalog::MAX_RUNNING_JOBS),
+        ("unfinished jobs; backtests and erasures each count apart", catalog::MAX_RUNNING_JOBS),
         ("users", catalog::MAX_USERS),
         ("grants of a user", catalog::MAX_GRANTS),
         ("nodes", catalog::MAX_NODES),
