@@ -331,6 +331,11 @@ impl Job {
         if let JobTask::Erase(erasure) = &self.task { Some(erasure) } else { None }
     }
 
+    /// Whether it is an unfinished erasure whose map may still have some of the data.
+    pub fn is_erasing(&self) -> bool {
+        self.erasure().is_some() && !self.state.is_over() && self.stage != JobStage::Purge
+    }
+
     /// Whether it is an update.
     pub fn is_update(&self) -> bool {
         matches!(self.task, JobTask::Update { .. })

@@ -60,6 +60,12 @@ pub(super) async fn answer(
             "\nfeatures that were added to {map} are null until `embergrid job backfill {map}` is done"
         );
     }
+    for map in &summary.partly_erased {
+        text += &format!(
+            "\nan erasure in {map} was unfinished: after a restore, run `embergrid map erase` again"
+        );
+    }
+    object["partly_erased"] = json!(summary.partly_erased);
     object["skipped_partitions"] = json!(summary.skipped_partitions);
     object["skipped_models"] = json!(summary.skipped_models);
     object["awaiting_backfill"] = json!(summary.awaiting_backfill);

@@ -38,6 +38,9 @@ pub struct BackupSummary {
     pub skipped_models: Vec<String>,
     /// The maps with features that stay null until a backfill.
     pub awaiting_backfill: Vec<String>,
+    /// The maps whose erasure was unfinished. It must be run again after a restore.
+    #[serde(default)]
+    pub partly_erased: Vec<String>,
     /// The checksum of each file, as the node has sent it.
     files: BTreeMap<String, u64>,
 }

@@ -258,6 +258,11 @@ pub(crate) fn drop(catalog: &mut Catalog, name: &str) -> Result<()> {
     let id = catalog.map(name)?.id;
     catalog.stored.map_ids.remove(name);
     catalog.stored.maps.remove(&id);
+    let is_erasure = |job: &Job| job.map == id && job.erasure().is_some();
+    if jobs::active(catalog).any(|job| is_erasure(job)) {
+        catalog.begin_purge(id);
+        jobs::fail(catalog, is_erasure, "the map was dropped; the log is purged all the same");
+    }
     jobs::fail(catalog, |job| job.map == id, "the map was dropped");
     Ok(())
 }

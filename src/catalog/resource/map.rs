@@ -12,7 +12,7 @@ use embergrid_api::resource::{
     map::{MapSpec, MapStatus},
 };
 use embergrid_base::{
-    row::enrichment::Lookup,
+    row::{ORIGIN_PREFIX, enrichment::Lookup},
     types::{Result, Timestamp},
 };
 
@@ -55,7 +55,7 @@ impl Kind for MapSpec {
 
     fn status(catalog: &Catalog, map: &Map, _: Timestamp) -> MapStatus {
         let columns = map.schema().into_iter().flat_map(|schema| schema.columns());
-        let rolling = columns.filter(|column| column.is_derived);
+        let rolling = columns.filter(|column| column.is_derived && !column.name.starts_with(ORIGIN_PREFIX));
         MapStatus {
             rolling_columns: rolling.map(|column| (column.name.clone(), column.kind)).collect(),
             bindings: catalog.bindings_of(map.id).map(|binding| binding.name.clone()).collect(),

@@ -1,7 +1,7 @@
 //! The text of an erasure's report.
 
 use embergrid_api::report::{
-    erasure::Erasure,
+    erasure::{Erasure, ErasureCounts},
     job::{Job, JobState},
 };
 use embergrid_base::types::counted;
@@ -15,22 +15,28 @@ pub(super) fn details(job: &Job) -> String {
         counted(counts.window_states, "window state"),
         counted(counts.copies, "other row")
     )];
-    lines.push(log_state(job).to_owned());
-    if counts.later_rows > 0 {
-        lines.push(format!(
-            "the entities have written {} meanwhile: stop their writes, and erase them again",
-            counted(counts.later_rows, "row")
-        ));
+    if job.state == JobState::Done && *counts == ErasureCounts::default() {
+        lines.push("nothing has matched: check the spelling; the value of an expression such as `lower(email)` is its result".to_owned());
     }
+    lines.push(log_state(job).to_owned());
     lines.push("out of reach:".to_owned());
     lines.extend(unreached.iter().map(|place| format!("  {}", place.note)));
     format!("\n{}", lines.join("\n"))
 }
 
+/// The number of rows that the entities of an erasure have written during it.
+pub(super) fn later_rows(job: &Job) -> u64 {
+    job.erasure.as_ref().and_then(|erasure| erasure.counts).map_or(0, |counts| counts.later_rows)
+}
+
 fn log_state(job: &Job) -> &'static str {
     match job.state {
+        JobState::Done if later_rows(job) > 0 => {
+            "the entities have written rows meanwhile, which stay; all earlier ones have left the log"
+        }
         JobState::Done => "the last byte has left the logs, the snapshots and the kept replies of all nodes",
-        JobState::Cancelled | JobState::Failed => "the erasure may be incomplete: run it again",
+        JobState::Failed => "the job has not waited for the purge of the log",
+        JobState::Cancelled => "the erasure may be incomplete: run it again",
         JobState::Running | JobState::Paused => {
             "the job is done when the last byte has left the log: `storage.purge_grace_s` or more after its stage `purge` begins"
         }

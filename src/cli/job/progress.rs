@@ -51,6 +51,11 @@ pub(crate) fn check_outcome(job: &Job) -> Result {
                 .hint(format!("remove the cause, then run `embergrid job resume {}`", job.job))
                 .into())
         }
+        JobState::Done if let rows @ 1.. = super::erasure::later_rows(job) => {
+            Err(Error::conflict(format!("rows that the erased entities have written meanwhile: {}", count(rows)))
+                .hint("stop their writes, and erase them again")
+                .into())
+        }
         JobState::Done if job.is_update() && refused > 0 => Err(Error::invalid(format!(
             "job {} has refused {} of {} rows",
             job.job,

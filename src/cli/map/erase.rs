@@ -46,9 +46,16 @@ impl Erase {
         let map = client.map(&self.map).await?.description();
         let values = counted((self.values.len() + self.also.len()) as u64, "value");
         let loss = format!(
-            "this erases all rows and windows of {values} in the map {}, and purges the log of all maps",
+            "this erases all rows and windows of {values} in the map {}, and purges the log of all maps, so paused sinks overrun",
             self.map
         );
+        let own = map.schema.as_ref().and_then(|schema| Some(&schema.columns()[schema.affinity()?].name));
+        if let Some((own, entity)) = own.zip(self.entity.as_ref()).filter(|_| map.event_time.is_some())
+            && entity != own
+            && self.also.iter().all(|(other, _)| other != own)
+        {
+            env.output.note(format_args!("some values can be traced only by `{own}`: look it up while the rows exist, and add `--also {own}=VALUE`"));
+        }
         confirm(env.output, self.yes, &loss)?;
         let mut also = BTreeMap::<_, Vec<_>>::new();
         self.also.into_iter().for_each(|(entity, value)| also.entry(entity).or_default().push(value));

@@ -5,6 +5,7 @@ use std::{future::ready, sync::Arc, time::Duration};
 
 use embergrid_base::{
     mutant::Mutant,
+    row::AS_LABELLED,
     types::{Backoff, Error, Key, PartitionId, Result, RowVersion, Timestamp},
 };
 
@@ -28,11 +29,13 @@ pub(super) async fn rows(target: &Target<'_>) -> Result<JobPart> {
     let mut select = |row: Record, _: &StepBudget| {
         let is_erased = target.map.is_erased(&eraser, &row)?;
         *(if is_erased { &mut part.tally.done } else { &mut part.tally.passed }) += 1;
-        let is_affected = is_erased || target.map.without_former_values(&eraser, &row)?.is_some();
-        Ok(is_affected.then_some((row.size(), Key::from_packed(row.key())?)))
+        Ok(is_erased.then_some((row.size(), Key::from_packed(row.key())?)))
     };
     while let Some(keys) = next_batch(&mut rows, target.pass.batch_rows, &mut select).await? {
         target.store(JobWork::Erase(eraser.clone(), EraseStep::Rows(keys))).await?;
+    }
+    if target.map.map.schema().is_some_and(|schema| schema.column(AS_LABELLED).is_some()) {
+        former_values(target, &eraser).await?;
     }
     let has_outbox = target.map.plans().any(|(id, _)| id != id.owner());
     if has_outbox && !Mutant::ErasesBeforeDelivery.is_on() {
@@ -41,6 +44,22 @@ pub(super) async fn rows(target: &Target<'_>) -> Result<JobPart> {
         target.pass.retry(|| ready(check_trimmed(target, upto))).await?;
     }
     Ok(part)
+}
+
+/// Amends the rows that have left the entities, and still name them for their labels. A rebuild would read them there.
+async fn former_values(target: &Target<'_>, eraser: &Arc<Eraser>) -> Result<()> {
+    let now = target.pass.time().await?;
+    let mut rows = target.rows()?.into_iter();
+    let select = |row: Record, _: &StepBudget| {
+        Ok(target
+            .map
+            .without_former_values(eraser, &row, now)?
+            .map(|amendment| (amendment.size(), amendment)))
+    };
+    while let Some(batch) = next_batch(&mut rows, target.pass.batch_rows, &select).await? {
+        target.amend(Traces::FormerValues(eraser.clone()), batch).await?;
+    }
+    Ok(())
 }
 
 /// A delivered event stays in the outbox for a moment, where a snapshot would find it.
@@ -90,17 +109,24 @@ pub(super) async fn copies(target: &Target<'_>) -> Result<JobPart> {
     };
     while let Some(batch) = next_batch(&mut rows, target.pass.batch_rows, &mut select).await? {
         part.tally.done += batch.len() as u64;
-        target.amend(Copies(eraser.clone()), batch).await?;
+        target.amend(Traces::Copies(eraser.clone()), batch).await?;
     }
     Ok(part)
 }
 
+/// The amendments of an erasure.
 #[derive(Debug)]
-struct Copies(Arc<Eraser>);
+enum Traces {
+    FormerValues(Arc<Eraser>),
+    Copies(Arc<Eraser>),
+}
 
-impl Rebase for Copies {
-    fn rebase(&self, _: &Amendment, latest: &Record, map: &MapView, _: Timestamp) -> Option<Amendment> {
-        Some(Amendment::new(latest, map.without_copies(&self.0, latest).ok()??))
+impl Rebase for Traces {
+    fn rebase(&self, _: &Amendment, latest: &Record, map: &MapView, now: Timestamp) -> Option<Amendment> {
+        match self {
+            Traces::FormerValues(eraser) => map.without_former_values(eraser, latest, now).ok()?,
+            Traces::Copies(eraser) => Some(Amendment::new(latest, map.without_copies(eraser, latest).ok()??)),
+        }
     }
 
     fn needs_memory(&self) -> bool {

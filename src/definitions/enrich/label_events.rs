@@ -7,7 +7,10 @@ use std::{collections::BTreeMap, ops::Range};
 
 use embergrid_base::{
     mutant::Mutant,
-    row::{AsLabelled, Editor, Kind, LABELS_SENT, RowRef, Scalar, Schema, label::BoolLabel, with_scores},
+    row::{
+        AS_LABELLED, AsLabelled, Editor, Kind, LABELS_SENT, RowRef, Scalar, Schema, label::BoolLabel,
+        with_scores,
+    },
     types::{Key, Result, SchemaId, Timestamp},
 };
 use xxhash_rust::xxh3::xxh3_64;
@@ -119,16 +122,38 @@ impl Enricher {
             .zip(write.time.map(Scalar::Timestamp));
         let admitted = with_scores(&self.schema, &settled, time.as_slice())?;
         let (events, sent) =
-            self.difference(key, write, RowRef::trusted(&self.schema, &admitted)?, failed)?;
+            self.difference(key, (write.old, write.now), RowRef::trusted(&self.schema, &admitted)?, failed)?;
         *value = if events.is_empty() { settled } else { sent.store(row)? };
         Ok(events)
+    }
+
+    /// The packed row without the former values that may name an erased entity, and the events by which its labels count with the
+    /// present ones instead (protocol rule 95). `is_erased` selects the columns of that entity. Other entities and numbers stay.
+    pub fn forget_former_values(
+        &self,
+        (key, old): (&Key, RowRef<'_>),
+        is_erased: impl Fn(usize) -> bool,
+        now: Timestamp,
+    ) -> Result<(Vec<u8>, Vec<SectionEvent>)> {
+        let (schema, mut former) = (&*self.schema, AsLabelled::of(old)?);
+        let is_entity =
+            |column: usize| self.sections.iter().flat_map(Section::entity_columns).any(|at| at == column);
+        let erased = (0..schema.data_columns())
+            .filter(|at| is_erased(*at) || (self.may_identify(*at) && !is_entity(*at)));
+        erased.for_each(|at| former.forget(name(schema, at)));
+        let former = former.into_text();
+        let former = (schema.require(AS_LABELLED)?, former.as_deref().map_or(Scalar::Null, Scalar::Str));
+        let value = with_scores(schema, old.bytes(), &[former])?;
+        let row = RowRef::trusted(schema, &value)?;
+        let (events, sent) = self.difference(key, (Some(old), now), row, &mut drop)?;
+        Ok((sent.store(row)?, events))
     }
 
     /// The events that turn the intervals of the replaced row into those of `row`.
     fn difference(
         &self,
         key: &Key,
-        write: &Rewrite<'_>,
+        (stored, now): (Option<RowRef<'_>>, Timestamp),
         row: RowRef<'_>,
         failed: &mut dyn FnMut(usize),
     ) -> Result<(Vec<SectionEvent>, SentTimes)> {
@@ -141,10 +166,10 @@ impl Enricher {
                 failed,
             )
         };
-        let replaced = write.old.filter(|_| !Mutant::CountsLabelsTwice.is_on());
+        let replaced = stored.filter(|_| !Mutant::CountsLabelsTwice.is_on());
         let before = replaced.map_or(Ok(Vec::new()), |old| intervals(old, &mut |_, _, _| ()))?;
         let mut after = intervals(row, &mut |label, from, column| {
-            if write.old.and_then(|old| old.i64(label.time)) < Some(from.0) {
+            if stored.and_then(|old| old.i64(label.time)) < Some(from.0) {
                 failed(column);
             }
         })?;
@@ -162,7 +187,7 @@ impl Enricher {
             }
         }
         for new in after {
-            sent.raise(new.counted.section, write.now.known()?);
+            sent.raise(new.counted.section, now.known()?);
             events.extend(new.events(key, &sent));
         }
         Ok((events, sent))
@@ -186,7 +211,9 @@ impl Enricher {
             let counted = plan.columns_of(0..plan.series_upto(self.progress_of(old).sent));
             let inputs = self
                 .computed
-                .roots(counted.flat_map(|at| plan.sources(at).chain(section.entity_columns())))
+                .roots(counted.flat_map(|at| {
+                    plan.sources(at).chain(section.entity_columns()).chain(plan.origin_inputs())
+                }))
                 .into_iter();
             inputs
                 .filter(is_changed)

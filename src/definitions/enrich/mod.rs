@@ -24,6 +24,7 @@ pub use columns::with_columns;
 pub use compile::{MapShape, OtherMaps};
 pub use computed::ComputedColumns;
 pub use enricher::{ContextColumns, Enricher, Incident, Progress};
+pub(crate) use entities::names_of;
 pub use labels::{Label, Labels, Rewrite};
 pub use section::{Lookup, Section, SectionEvent, SectionKind, Windows};
 pub use window_inputs::WindowInputs;

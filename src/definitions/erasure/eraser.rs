@@ -7,12 +7,9 @@ use embergrid_base::{
     types::{Key, KeyRef, MapId, Result},
 };
 
-use super::{
-    Subjects,
-    subjects::{Selector, names_of},
-};
+use super::{Subjects, subjects::Selector};
 use crate::{
-    enrich::MapShape,
+    enrich::{MapShape, names_of},
     rolling::{
         Layout, Tag, WindowState,
         origin::{is_copy, origin_of},
@@ -77,6 +74,11 @@ impl Eraser {
             .iter()
             .filter_map(|(kind, selector)| selector.tag(kind, key, row))
             .any(|tag| self.erases(tag))
+    }
+
+    /// Whether one of the erased kinds of entities is computed from a column.
+    pub fn reads(&self, column: usize) -> bool {
+        self.selectors.iter().any(|(_, selector)| matches!(selector, Selector::Value(kind) if kind.columns().any(|at| at == column)))
     }
 
     /// Whether a row belonged to an erased entity at a time when one of its labels turned true.

@@ -3,16 +3,13 @@
 use std::collections::BTreeSet;
 
 use embergrid_base::{
-    row::{
-        Kind, RowRef,
-        enrichment::{Section, Windows},
-    },
+    row::{Kind, RowRef, enrichment::Section},
     types::{Error, Key, KeyKind, KeyRef, Result, count, shown_name},
 };
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    enrich::MapShape,
+    enrich::{MapShape, names_of},
     rolling::{EntityKind, Tag, origin::is_copy},
 };
 
@@ -56,31 +53,13 @@ impl Subjects {
         Ok(())
     }
 
-    /// Whether they are of the kind that a section keeps its window states for.
-    pub fn are_counted_by(&self, windows: &Windows) -> bool {
-        names_of(windows).any(|name| self.kinds.contains(name))
+    /// Whether values of their rows may lack their tags. Only the affinity is sure to be traced: another entity may be newer than a
+    /// value, and numbers under `[rolling]` have no origins.
+    pub fn may_leave_values(&self, map: MapShape<'_>) -> bool {
+        let mut features =
+            map.rolling.into_iter().flat_map(|own| &own.features).chain(map.enrichment.features());
+        features.any(is_copy) && map.affinity().is_some_and(|own| !self.kinds.contains(own))
     }
-
-    /// Their kinds that the origins of some values lack, because the kind had no windows when those were counted.
-    pub fn untraced_kinds(&self, map: MapShape<'_>) -> impl Iterator<Item = &String> {
-        let features = map.rolling.into_iter().flat_map(|own| &own.features).chain(map.enrichment.features());
-        let copied_since = features
-            .filter(|feature| is_copy(feature))
-            .filter_map(|feature| feature.level(map.schema?))
-            .min();
-        self.kinds.iter().filter(move |kind| {
-            let features =
-                map.enrichment.windows().filter(|windows| windows.entity == **kind).flat_map(Windows::active);
-            let traced_since = features.filter_map(|feature| feature.level(map.schema?)).min();
-            map.affinity() != Some(kind)
-                && copied_since.is_some_and(|copied| traced_since.is_none_or(|traced| traced > copied))
-        })
-    }
-}
-
-/// The names for the entities of a section. With `read_by`, what an account has received is also the sender's window state.
-pub(super) fn names_of(windows: &Windows) -> impl Iterator<Item = &String> {
-    std::iter::once(&windows.entity).chain(&windows.read_by)
 }
 
 /// The part of a row that has its entity of one kind.
@@ -139,7 +118,8 @@ fn kinds_of(map: MapShape<'_>) -> BTreeSet<&str> {
                 .sections
                 .iter()
                 .filter_map(Section::windows)
-                .map(|windows| windows.entity.as_str()),
+                .flat_map(names_of)
+                .map(String::as_str),
         );
     } else {
         let columns = map.schema.into_iter().flat_map(|schema| &schema.columns()[..schema.data_columns()]);

@@ -13,22 +13,27 @@ use embergrid_base::{
         Column, Kind, ORIGIN_PREFIX, RowRef, Scalar, Schema,
         rolling_file::{Aggregate, Feature},
     },
-    types::KeyRef,
+    types::{Digest, KeyRef},
 };
 use serde::{Deserialize, Serialize};
-use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
+use smallvec::SmallVec;
 
 use super::{Event, Layout, timeline::take_section};
 use crate::expr::{Expr, Source, StepBudget};
 
-/// The 64-bit hash of one entity, such as the card `c-1`.
+/// 64 bits of the BLAKE3 hash of one entity, such as the card `c-1`. Rows are removed by it, so a client who chooses a device id must
+/// not be able to hit the tag of another.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Tag(pub [u8; 8]);
 
 impl Tag {
     /// The tag of a value of the entity `name`. An integer is spelled as an affinity is.
     pub fn of(name: &str, value: &[u8]) -> Tag {
-        Tag(xxh3_64_with_seed(value, xxh3_64(name.as_bytes())).to_le_bytes())
+        let mut input = SmallVec::<[u8; 64]>::from_slice(&(name.len() as u32).to_le_bytes());
+        input.extend_from_slice(name.as_bytes());
+        input.extend_from_slice(value);
+        let Digest(digest) = Digest::of(&input);
+        Tag(std::array::from_fn(|at| digest[at]))
     }
 
     /// Like [`of`](Self::of), for a typed value.
@@ -55,6 +60,11 @@ pub struct EntityKind {
 }
 
 impl EntityKind {
+    /// The columns that it is computed from.
+    pub(crate) fn columns(&self) -> impl Iterator<Item = usize> {
+        self.value.columns()
+    }
+
     /// The tag of a row's entity; none if that is null, or its expression fails.
     pub(crate) fn tag(&self, row: RowRef<'_>, key: KeyRef<'_>) -> Option<Tag> {
         // A budget of its own, so that the row's other expressions cannot cost a value its origin.
@@ -69,11 +79,9 @@ impl EntityKind {
     }
 }
 
-/// Appends the origin of a row.
-pub(super) fn push_origin(entities: &[EntityKind], row: &Source<'_>, out: &mut Vec<u8>) {
-    for Tag(tag) in entities.iter().filter_map(|entity| entity.tag(row.as_row()?, row.key())) {
-        out.extend_from_slice(&tag);
-    }
+/// The packed origin of a row.
+pub(super) fn of_row(entities: &[EntityKind], row: &Source<'_>) -> SmallVec<[u8; 32]> {
+    entities.iter().filter_map(|entity| entity.tag(row.as_row()?, row.key())).flat_map(|tag| tag.0).collect()
 }
 
 /// The origin and the value in the sample of a traced series; none if it is erased.

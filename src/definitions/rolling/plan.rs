@@ -18,8 +18,7 @@ use super::{
     layout::SeriesKind,
     ledger,
     numbers::{Scan, Summary},
-    origin::{self, push_origin},
-    set,
+    origin, set,
     timeline::{Timeline, Window, push_section},
     values,
 };
@@ -185,15 +184,20 @@ impl Plan {
         event.extend_from_slice(&time.0.to_le_bytes());
         event.push(u8::from(is_replaced));
         (0..taken.start).for_each(|_| push_sample(&mut event, None));
+        let mut packed_origin = None;
         for (series, packing) in self.series.iter().zip(&self.layout.series).take(taken.end).skip(taken.start)
         {
-            series.sample(row, packing.is_traced.then_some(&self.entities), &mut event, failed).map_err(
-                |error| {
-                    let of_values = series.features.iter().find(|feature| feature.aggregate.is_some());
-                    let column = of_values.unwrap_or(&series.features[0]).column;
-                    error.within(format_args!("rolling feature `{}`", self.schema.columns()[column].name))
-                },
-            )?;
+            let origin = match packing.is_traced {
+                true => {
+                    Some(packed_origin.get_or_insert_with(|| origin::of_row(&self.entities, row)).as_slice())
+                }
+                false => None,
+            };
+            series.sample(row, origin, &mut event, failed).map_err(|error| {
+                let of_values = series.features.iter().find(|feature| feature.aggregate.is_some());
+                let column = of_values.unwrap_or(&series.features[0]).column;
+                error.within(format_args!("rolling feature `{}`", self.schema.columns()[column].name))
+            })?;
         }
         Ok(event)
     }
@@ -261,6 +265,16 @@ impl Plan {
             .filter(|feature| names.contains(&self.schema.columns()[feature.column].name))
             .flat_map(FeaturePlan::columns)
             .collect()
+    }
+
+    /// The columns of the origins of its active features.
+    pub fn origin_columns(&self) -> impl Iterator<Item = usize> + '_ {
+        self.series.iter().flat_map(|series| &series.features).filter_map(|feature| feature.origin)
+    }
+
+    /// The columns that those origins are computed from.
+    pub(crate) fn origin_inputs(&self) -> impl Iterator<Item = usize> + '_ {
+        self.origin_columns().take(1).flat_map(|_| &self.entities).flat_map(EntityKind::columns)
     }
 
     /// The columns of the features that have a `where`.
@@ -331,11 +345,11 @@ impl SeriesPlan {
         }
     }
 
-    /// Appends what this series takes from a row. A traced series has the entities of its origins.
+    /// Appends what this series takes from a row. A traced series is given the row's origin.
     fn sample(
         &self,
         row: &Source<'_>,
-        traced: Option<&[EntityKind]>,
+        origin: Option<&[u8]>,
         event: &mut Vec<u8>,
         failed: &mut dyn FnMut(usize),
     ) -> Result<()> {
@@ -361,8 +375,8 @@ impl SeriesPlan {
                 #[inline(always)]
                 |packed| match packed {
                     Some(packed) if packed.len() > MAX_SAMPLE_BYTES => too_long = Some(packed.len()),
-                    Some(packed) if let Some(entities) = traced => write_sample(event, |sample| {
-                        push_section(sample, |origin| push_origin(entities, row, origin));
+                    Some(packed) if let Some(origin) = origin => write_sample(event, |sample| {
+                        push_section(sample, |sample| sample.extend_from_slice(origin));
                         sample.extend_from_slice(packed);
                     }),
                     _ => push_sample(event, packed),

@@ -1,6 +1,6 @@
 //! Erasures: their start, and their report of what they cannot reach.
 
-use std::collections::BTreeSet;
+use std::{collections::BTreeSet, sync::Arc};
 
 use embergrid_api::{
     admin::StartErasure,
@@ -11,10 +11,10 @@ use embergrid_api::{
 };
 use embergrid_base::{
     row::enrichment::Section,
-    types::{Result, counted, shown_name},
+    types::{Error, Result, counted, shown_name},
 };
 use embergrid_core::{
-    catalog::{self, Action, Catalog, Map, NewJob},
+    catalog::{self, Action, Catalog, Map, NewJob, RunState, Sink},
     erasure::{KEY, Subjects},
 };
 
@@ -34,9 +34,27 @@ impl Handle<StartErasure> for Service {
                 &values,
             )?;
         }
+        check_stopped_sinks(&cx.catalog, &cx.caller)?;
         cx.act.add_details([counted(subjects.tags.len() as u64, "value")]);
         self.start_job(cx, NewJob::new(&name, subjects.into(), self.grid.time_of_day())).await
     }
+}
+
+fn stopped_sinks(catalog: &Catalog) -> impl Iterator<Item = (&String, &Arc<Sink>)> {
+    catalog.sinks().iter().filter(|(_, sink)| sink.connector.state != RunState::Running)
+}
+
+/// The purge takes the backlog of every stopped sink, so the caller must be allowed to reset each of them.
+fn check_stopped_sinks(catalog: &Catalog, caller: &Caller) -> Result<()> {
+    if caller.may(Action::Operate)
+        || stopped_sinks(catalog).all(|(_, sink)| caller.may(Action::Define(&sink.spec.map)))
+    {
+        return Ok(());
+    }
+    Err(Error::conflict(
+        "a sink of another map is paused or has failed, and the purge of the log would take its backlog",
+    )
+    .hint("have it resumed first, or erase with the grant `operate`, or `admin` on its map"))
 }
 
 /// The report of a job, if it is an erasure.
@@ -49,6 +67,7 @@ pub(super) fn report(catalog: &Catalog, caller: &Caller, job: &catalog::Job) -> 
     if let Some(map) = catalog.maps().find(|map| map.id == job.map) {
         places.add_windows(map, subjects);
         places.add_connectors(map);
+        places.add_stopped_sinks();
         places.add_lookups(map);
         places.add_records(map);
     }
@@ -83,25 +102,42 @@ impl Places<'_> {
     }
 
     fn add_windows(&mut self, map: &Map, subjects: &Subjects) {
-        let own =
-            map.shape().affinity().filter(|own| map.rolling.is_some() && !subjects.kinds.contains(*own));
-        let sections = map
-            .enrichment
-            .sections
-            .iter()
-            .filter_map(Section::windows)
-            .filter(|windows| !subjects.are_counted_by(windows));
-        for name in BTreeSet::from_iter(sections.map(|windows| windows.entity.as_str()).chain(own)) {
-            let note = format!(
-                "the windows of `{name}` keep their keys, numbers and hashes: if a key identifies the person, erase that `{name}` too"
-            );
+        let is_erased = |name: &str| subjects.kinds.contains(name);
+        let own = map.shape().affinity().filter(|_| map.rolling.is_some());
+        let (mut others, mut namesakes) = (BTreeSet::from_iter(own), BTreeSet::new());
+        for windows in map.enrichment.sections.iter().filter_map(Section::windows) {
+            let names = [windows.entity.as_str(), windows.read_by.as_deref().unwrap_or(&windows.entity)];
+            others.insert(names[0]);
+            namesakes.extend(names.into_iter().filter(|_| names.into_iter().any(is_erased)));
+        }
+        for &name in others.union(&namesakes).filter(|name| !is_erased(name)) {
+            let note = match namesakes.contains(name) {
+                true => format!(
+                    "rows that name the person as `{name}` stay, and a rebuild counts them: erase that `{name}` too"
+                ),
+                false => format!(
+                    "the windows of `{name}` keep their keys, numbers and hashes: if a key identifies the person, erase that `{name}` too"
+                ),
+            };
             self.add(UnreachedKind::Windows, Some(name), note);
         }
-        for name in subjects.untraced_kinds(map.shape()) {
+        if let Some(own) = own.filter(|_| subjects.may_leave_values(map.shape())) {
             let note = format!(
-                "values that `first` and `last` took while `{name}` had no windows stay: erase by the affinity too"
+                "`first` and `last` keep numbers of `{own}`, and values from before a row had the entity: erase by `{own}` too"
             );
-            self.add(UnreachedKind::UntracedValues, Some(name), note);
+            self.add(UnreachedKind::UntracedValues, Some(own), note);
+        }
+    }
+
+    fn add_stopped_sinks(&mut self) {
+        for (name, sink) in stopped_sinks(self.catalog) {
+            let name = self.caller.may(Action::Describe(&sink.spec.map)).then_some(name.as_str());
+            let shown = name.map_or("a sink of another map".into(), |name| format!("the sink `{name}`"));
+            self.add(
+                UnreachedKind::Sink,
+                name,
+                format!("{shown} is not running: it overruns unless it resumes before the purge"),
+            );
         }
     }
 
@@ -168,7 +204,13 @@ impl Places<'_> {
                 "the record of job {} keeps its SQL and its first error, which may quote a value",
                 job.id
             );
-            self.add(UnreachedKind::Job, Some(&job.id.to_string()), note);
+            let has_position = job.is_update() && !job.state.is_over();
+            let position = if has_position {
+                ", and its position has a key: finish or cancel it, and erase again"
+            } else {
+                ""
+            };
+            self.add(UnreachedKind::Job, Some(&job.id.to_string()), note + position);
         }
     }
 }

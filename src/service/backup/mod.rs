@@ -54,6 +54,8 @@ struct Summary<M = MetadataJson> {
     awaiting_backfill: BTreeSet<String>,
     /// For each map whose rolling features await one, the number of series that are ready in all partitions.
     ready_series: BTreeMap<MapId, usize>,
+    /// The names of the maps with an erasure that had not reached its purge.
+    partly_erased: BTreeSet<String>,
     metadata: M,
 }
 

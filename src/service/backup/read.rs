@@ -91,6 +91,11 @@ impl Backup {
                 .map(|map| map.map.name.clone())
                 .collect(),
             ready_series: BTreeMap::new(),
+            partly_erased: catalog
+                .jobs()
+                .filter(|job| job.is_erasing())
+                .map(|job| job.map_name.clone())
+                .collect(),
             metadata: MetadataJson(catalog.metadata()),
         };
         let models = catalog.blobs().map(|(_, blob)| (blob.digest, blob.bytes)).collect();

@@ -103,6 +103,7 @@ async fn over_http(address: &str, call: &CallInfo, request: &Value, token: Optio
         let (text, segment) = (value.to_string().replace('"', ""), format!("{{{name}}}"));
         match name.as_str() {
             "documents" => body = value[0]["text"].as_str().unwrap(),
+            "values" => body = r#"{"values": []}"#,
             "module" => {}
             _ if target.contains(&segment) => target = target.replace(&segment, &text),
             _ => target += &format!("{name}={text}&"),

@@ -163,7 +163,8 @@ pub(super) fn amend(
         status.iter().try_for_each(|status| editor.set(context.status, Scalar::Str(status)))?;
     }
     let (filled, mut incidents) = (editor.finish()?, Vec::new());
-    let mut after = with_features(view, record, &filled, mode, &mut incidents)?;
+    let mut after =
+        view.without_untraceable(gaps.row, with_features(view, record, &filled, mode, &mut incidents)?)?;
     if gaps.is_pending() && !view.bindings.is_empty() {
         let owed = Record::new(&Parts { unscored: true, ..after.parts() });
         after = owed;

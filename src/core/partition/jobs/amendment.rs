@@ -86,7 +86,9 @@ impl WritePath<'_> {
                 // A write that holds the key was resolved over the row already, and would undo the amendment.
                 Some(_) if !self.table.locks.is_free(MapKeyHash::of(map, hash)) => locked += 1,
                 Some(Amendment { before: old, after: new, events: sent, incidents }) => {
-                    check_targets(log.env, &sent)?;
+                    if kind.needs_memory() {
+                        check_targets(log.env, &sent)?;
+                    }
                     events.extend(sent.into_iter().map(|event| (RowId::of(old.key()), event)));
                     stored.incidents.extend(incidents);
                     stored.changes.extend((new != old).then_some(Change::Scored { map, old, new }));

@@ -18,7 +18,7 @@ use crate::{
 /// A request of an erasure to the primary.
 #[derive(Clone, Debug)]
 pub enum EraseStep {
-    /// Removes rows, or their former values.
+    /// Removes rows.
     Rows(Vec<Key>),
     /// Drops pending events. A void one would show its values to other rows until it times out.
     PendingEvents,
@@ -54,8 +54,6 @@ impl WritePath<'_> {
                 locked += 1;
             } else if view.is_erased(eraser, &old)? {
                 changes.push(Change::Remove { map, old });
-            } else if let Some(new) = view.without_former_values(eraser, &old)? {
-                changes.push(Change::Scored { map, old, new });
             }
         }
         let obsolete = keys.len() - locked - changes.len();

@@ -2,15 +2,15 @@
 
 use embergrid_api::report::reasons::StoredReasons;
 use embergrid_base::{
-    row::{AS_LABELLED, Editor, RowRef, Scalar, with_scores},
-    types::{Key, Result},
+    row::{AS_LABELLED, Editor, RowRef, Scalar},
+    types::{Key, Result, Timestamp},
 };
 
 use super::{backfilled::with_features, overwrite::was_read};
 use crate::{
     erasure::Eraser,
     filter::read_scanned,
-    partition::{MapView, ReplayMode},
+    partition::{Amendment, MapView, ReplayMode},
     store::{Parts, Record},
 };
 
@@ -24,19 +24,22 @@ impl MapView {
         Ok(eraser.owns_row(&Key::from_packed(record.key())?, row))
     }
 
-    /// The row without the former values that its labels were counted with; none unless those name an erased entity.
-    pub(crate) fn without_former_values(&self, eraser: &Eraser, record: &Record) -> Result<Option<Record>> {
-        let Some((schema, column)) =
-            self.map.schema().and_then(|schema| Some((schema, schema.column(AS_LABELLED)?)))
-        else {
-            return Ok(None);
-        };
-        let row = read_scanned(schema, record)?;
-        if row.is_null(column) || !eraser.owned_row_when_labelled(&Key::from_packed(record.key())?, row)? {
+    /// The amendment of a row whose labels were counted while it belonged to an erased entity; none for any other row.
+    pub(crate) fn without_former_values(
+        &self,
+        eraser: &Eraser,
+        record: &Record,
+        now: Timestamp,
+    ) -> Result<Option<Amendment>> {
+        let Some(enricher) = &self.enricher else { return Ok(None) };
+        let (key, row) = (Key::from_packed(record.key())?, read_scanned(&enricher.schema, record)?);
+        let has_former = enricher.schema.column(AS_LABELLED).is_some_and(|at| !row.is_null(at));
+        if !has_former || !eraser.owned_row_when_labelled(&key, row)? {
             return Ok(None);
         }
-        let value = with_scores(schema, record.value(), &[(column, Scalar::Null)])?;
-        Ok(Some(Record::new(&Parts { value: &value, ..record.parts() })))
+        let (value, events) = enricher.forget_former_values((&key, row), |at| eraser.reads(at), now)?;
+        let after = Record::new(&Parts { value: &value, ..record.parts() });
+        Ok(Amendment { events, ..Amendment::new(record, after) }.if_effective())
     }
 
     /// The row without its copies of erased values, and without what was computed from them or quotes them; none if it has none.
@@ -48,19 +51,27 @@ impl MapView {
         if copies.is_empty() {
             return Ok(None);
         }
-        // The active computed columns are evaluated again. The inputs of retired ones are unknown.
-        let computed = self.map.enrichment.computed.iter().filter_map(|column| schema.column(&column.name));
         let mut editor = Editor::new(schema, record.value())?;
-        editor.unset(copies.into_iter().chain(computed))?;
+        editor.unset(copies)?;
         let erased = with_features(self, record, &editor.finish()?, ReplayMode::Recompute, &mut Vec::new())?;
         self.without_quotes(before, &erased).map(Some)
     }
 
-    /// Strips stored reasons and refusals. Scores whose inputs differ from those `before` become stale, which also strips the
-    /// reasons that are being computed.
+    /// A recomputed row. If it has lost an origin, it also loses the traces of that value, which no erasure would find any more.
+    pub(crate) fn without_untraceable(&self, before: RowRef<'_>, record: Record) -> Result<Record> {
+        let after = RowRef::trusted(before.schema(), record.value())?;
+        let mut origins = self.plans().flat_map(|(_, plan)| plan.origin_columns());
+        let has_lost = origins.any(|at| !before.is_null(at) && before.differs(&after, at));
+        if has_lost { self.without_quotes(before, &record) } else { Ok(record) }
+    }
+
+    /// Strips stored reasons, refusals and retired computed columns, whose inputs are unknown. Scores whose inputs differ from those
+    /// `before` become stale, which also strips the reasons that are being computed.
     fn without_quotes(&self, before: RowRef<'_>, record: &Record) -> Result<Record> {
         let row = RowRef::trusted(before.schema(), record.value())?;
         let (mut editor, mut lineage) = (Editor::new(row.schema(), record.value())?, record.parts().lineage);
+        let retired = self.map.enrichment.computed.iter().filter(|column| column.is_retired);
+        editor.unset(retired.filter_map(|column| row.schema().column(&column.name)))?;
         for from in &mut lineage {
             if from.is_refused() {
                 from.refusal = Some(ERASED);

@@ -122,7 +122,7 @@ pub(crate) fn shops() -> Vec<Client> {
 
 /// The clients of a run with erasures.
 pub(crate) fn visitors() -> Vec<Client> {
-    clients((0..4).map(|_| Box::new(visitors::Visitor::default()) as _).collect())
+    clients((0..7).map(|_| Box::new(visitors::Visitor::default()) as _).collect())
 }
 
 /// The clients of a run with connectors.

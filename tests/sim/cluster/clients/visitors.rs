@@ -11,10 +11,12 @@ use crate::{grid, visits};
 #[derive(Default)]
 pub(super) struct Visitor {
     last: Option<(Key, Op)>,
+    deeds: u64,
 }
 
 impl Work for Visitor {
     fn next(&mut self, desk: &mut Desk<'_>) -> Option<Deed> {
+        self.deeds += 1;
         let (key, op) = match desk.dice.below(10) {
             0 => self.last.take()?,
             1 => (self.last.take()?.0, Op::Remove { expected: None, want_old: false }),
@@ -24,6 +26,10 @@ impl Work for Visitor {
     }
 
     fn written(&mut self, _: &mut Desk<'_>, _: &Key, _: &Op, _: Option<&Result<Outcome, Error>>) {}
+
+    fn is_in_burst(&self) -> bool {
+        !self.deeds.is_multiple_of(3)
+    }
 
     fn is_patient(&self) -> bool {
         false

@@ -12,7 +12,7 @@ use super::{
 };
 use crate::{
     binding::{Compiled, Scores},
-    catalog::{BindingFile, Job, JobPart, NewJob, WhenFull},
+    catalog::{BindingFile, Job, JobPart, JobTask, NewJob, WhenFull},
     erasure::Subjects,
     job::{EventPage, EventQuery, Host, Pass, PassEnd, Pending, tests::finish},
     partition::{Barrier, JobBatch, JobWork, MapView, Origin, Ticket, WorkReply},
@@ -49,8 +49,18 @@ impl Host for Node {
             Input::Job(JobBatch { origin: Origin::default(), map, work }),
             &mut effects,
         );
-        let reply = |effect| if let Effect::WorkReply(_, reply) = effect { Some(reply) } else { None };
-        Box::pin(ready(effects.into_iter().find_map(reply).unwrap()))
+        // The reply to an amendment waits for the delivery of its events.
+        loop {
+            match effects.remove(0) {
+                Effect::WorkReply(_, reply) => return Box::pin(ready(reply)),
+                Effect::Exchange { message, .. } => {
+                    let core = &mut self.0.lock().bench.core;
+                    core.handle(now, Input::Exchange(PartitionId(0), message), &mut effects);
+                    core.flush(now, &mut effects);
+                }
+                _ => {}
+            }
+        }
     }
 
     fn has_purged(&self, _: CatalogVersion) -> Pending<'_, bool> {
@@ -72,7 +82,7 @@ impl Host for Node {
     }
 
     fn read_rows<'a>(&'a self, _: &'a [(MapId, Key)]) -> Pending<'a, Vec<Option<Record>>> {
-        unreachable!()
+        Box::pin(ready(Ok(Vec::new())))
     }
 
     fn rows_per_batch(&self, _: &Compiled) -> Result<usize> {
@@ -100,7 +110,8 @@ impl Payments {
         (0..stages).fold(self, |map, _| {
             let (job, view) = (map.last_job(), Arc::new(View::compile(map.catalog()).unwrap()));
             let node = Arc::new(Node(Mutex::new(map)));
-            let pass = Pass { host: node.clone(), job, view, partition_count: 1, batch_rows: 2, budget: 0 };
+            let pass =
+                Pass { host: node.clone(), job, view, partition_count: 1, batch_rows: 2, budget: usize::MAX };
             assert_eq!(finish(pass.run(vec![PartitionId(0)])), PassEnd::Done);
             Arc::into_inner(node).unwrap().0.into_inner()
         })
@@ -198,12 +209,21 @@ fn an_entity_of_the_context_leaves_the_windows_of_the_cards() {
 
 #[test]
 fn a_row_that_has_left_the_entity_loses_the_former_values_of_its_label() {
-    let mut map = Payments::new(&[ROLLING, FRAUDS]);
+    let mut map = Payments::new(&[ROLLING, &FRAUDS.replace("'count'", "'sum', of = 'amount'")]);
     map.pay("a1", &[("shop", Scalar::Str("secret")), ("is_fraud", Scalar::Bool(true))]);
-    map.update("a1", "SET shop = 's'");
+    map.update("a1", "SET shop = 's', amount = 2");
     assert!(map.cell("a1", "__as_labelled").contains("secret"));
-    let map = map.erase("shop", "secret");
-    assert!(!map.has_secret() && map.record("a1").is_some());
+    let mut map = map.erase("shop", "secret");
+    assert!(!map.has_secret());
+    map.pay("b2", &[]);
+    map.update("a1", "SET is_fraud = false");
+    map.wait_until(2_000);
+    map.pay("b3", &[]);
+    assert_eq!(
+        ["b2", "b3"].map(|row| map.cell(row, "frauds")),
+        ["1", "0"],
+        "the label has moved, with its amount"
+    );
 }
 
 #[test]
@@ -267,6 +287,26 @@ fn scores_stay_and_nothing_quotes_the_value() {
     for row in ["c3", "d4"] {
         assert!(map.cell(row, "why").contains("contribution") && map.cell(row, "risk").starts_with("0.5"));
     }
+}
+
+#[test]
+fn a_recompute_leaves_no_copy_without_its_origin() {
+    let mut map =
+        Payments::new(&["computed = [{ name = 'same', expr = 'first + 0' }]\n", ROLLING, FIRST_AMOUNT]);
+    map.pay("a1", &[SECRET_AMOUNT]);
+    map.pay("b2", &[]);
+    map.apply(payments(&[ROLLING, FIRST_AMOUNT]));
+    map.write(about("a1", Op::Remove { expected: None, want_old: false }));
+    let task = JobTask::Backfill { features: Vec::new(), recompute: true };
+    map.apply(Command::StartJob(NewJob::new("payments", task, Timestamp(0))));
+    assert!(!map.run_stages(2).erase("card", "a").has_secret());
+}
+
+#[test]
+fn the_log_is_purged_also_if_the_map_is_dropped_meanwhile() {
+    let mut map = Payments::new(&[]).start_erasure("card", "a");
+    map.apply(Command::delete("map", "payments"));
+    assert!(map.catalog().purge.is_pending());
 }
 
 #[test]
