@@ -1,6 +1,7 @@
 """Differential test: windows over transfers with bursts and reversed labels equal DuckDB's, on three nodes with a kill."""
 
 import itertools
+import time
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack
 
@@ -98,7 +99,7 @@ def define(grid: embergrid.Grid, name: str, sample: pd.DataFrame, has_features: 
     )
 
 
-@pytest.mark.filterwarnings("ignore:.*changed")
+@pytest.mark.filterwarnings("ignore:altered the map")
 @pytest.mark.parametrize(
     ("seed", "minutes"), [(0, 8), *(pytest.param(seed, 40, marks=pytest.mark.long) for seed in range(1, 4))]
 )
@@ -121,11 +122,21 @@ def test_live_backfilled_and_replayed_windows_equal_duckdb(tmp_path, seed, minut
             calls.append(next(puts))
             if minute == minutes // 2:
                 cluster.nodes[seed % 3].kill()
-            for each in [live, backfilled]:
-                each.put_all(rows[WRITTEN], history=False)
+            if minute < minutes // 2:
+                live.put_all(rows[WRITTEN], history=False)
+            else:
+                # A batch may lose its order when a partition gets another primary (protocol rule 93).
+                for row in rows[WRITTEN].to_dict("records"):
+                    live.put(row.pop("id"), row)
+            backfilled.put_all(rows[WRITTEN], history=False)
             calls += puts
             for each in [live, concurrent, backfilled]:
                 each.update_all(changes[changes["minute"] == minute].drop(columns="minute"), skip_errors=False)
+            if minute == 2:
+                assert live.forget(0, entity="device") and live.forget("a01", entity="receiver")
+                job = grid.call("StartRebuild", map="live")["job"]
+                while grid.call("GetJob", job=job)["state"] == "running":
+                    time.sleep(0.05)
 
         define(grid, "backfilled", transfers).backfill()
         export = live.query().to_pandas()
