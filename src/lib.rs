@@ -21,16 +21,17 @@
 //! | `definitions` | `expr` | SQL scalar expressions over rows, and their programs | types, row, mutant |
 //! | | `rolling` | PURE: aggregates over the earlier events of an entity | types, row, resource, expr |
 //! | | `enrich` | PURE: labels, context from other partitions, computed columns | types, row, topology, mutant, expr, rolling |
-//! | `catalog` | `catalog` | PURE: the cluster's metadata as a state machine | types, row, resource, report, admin, topology, mutant, expr, rolling, enrich |
+//! | | `erasure` | PURE: the rows, window states and copies that belong to an entity | types, row, rolling, enrich |
+//! | `catalog` | `catalog` | PURE: the cluster's metadata as a state machine | types, row, resource, report, admin, topology, mutant, expr, rolling, enrich, erasure |
 //! | `core` | `binding` | PURE: a binding's model inputs and rules, compiled for one catalog version | types, row, resource, report, mutant, expr, catalog |
 //! | | `drift` | PURE: reference histograms, summaries of rows, and their distances | base, api, expr, catalog, binding |
 //! | | `store` | a partition's rows: one writer, many readers | types, row, mutant |
 //! | | `filter` | PURE: the rows of a map that satisfy a SQL condition | types, row, expr, store, catalog |
 //! | | `query` | PURE: a `SELECT`: access paths, scan order, partial results and their merge | types, row, resource, topology, expr, store, catalog, filter |
-//! | | `partition` | PURE: one replica of one partition | base, api, expr, store, rolling, enrich, catalog, binding, drift, filter, query |
+//! | | `partition` | PURE: one replica of one partition | base, api, expr, store, rolling, enrich, erasure, catalog, binding, drift, filter, query |
 //! | | `ingest` | PURE: a source's reader: batches, retries and dead letters | base, api, catalog, partition |
 //! | | `comparison` | PURE: two revisions of a binding on the same rows: summaries, quality against labels | base, api, expr, store, catalog, binding, partition, filter |
-//! | | `job` | PURE: the stages of jobs, over a host that is given | base, api, expr, store, rolling, enrich, catalog, binding, filter, query, partition |
+//! | | `job` | PURE: the stages of jobs, over a host that is given | base, api, expr, store, rolling, enrich, erasure, catalog, binding, filter, query, partition |
 //! | | `feed` | PURE: subscriptions over committed entries | base, api, expr, store, catalog, partition, filter |
 //! | | `worker` | PURE: a node's workers: which replicas it holds, and what becomes of each message for them | base, api, expr, rolling, enrich, binding, store, catalog, partition, filter, feed |
 //! | | `storage` | PURE: write-ahead log, snapshots and recovery, over a disk that is given | base, api, catalog, partition, worker |
