@@ -1,4 +1,4 @@
-//! Cooperative scheduling: the pool cannot preempt a job, so it cuts its work into turns.
+//! Cooperative scheduling: the pool cannot preempt a job, so it cuts its work into time slices.
 
 use std::{future::poll_fn, mem, task::Poll};
 
@@ -26,9 +26,9 @@ pub(super) async fn yield_now() {
 
 /// The work since the last yield.
 #[derive(Debug, Default)]
-pub(super) struct Turn(u64);
+pub(super) struct TimeSlice(u64);
 
-impl Turn {
+impl TimeSlice {
     /// Counts one item that has taken `steps`, and yields every few milliseconds.
     pub(super) async fn spend(&mut self, steps: u64) {
         self.0 += ITEM_STEPS + steps;
@@ -46,7 +46,7 @@ pub(super) async fn next_batch<R, T>(
     mut select: impl FnMut(R, &StepBudget) -> Result<Option<(usize, T)>>,
 ) -> Result<Option<Vec<T>>> {
     yield_now().await;
-    let (mut batch, mut bytes, mut spent, mut turn) = (Vec::new(), 0, 0, Turn::default());
+    let (mut batch, mut bytes, mut spent, mut slice) = (Vec::new(), 0, 0, TimeSlice::default());
     for row in rows {
         let steps = StepBudget::for_row();
         if let Some((size, item)) = select(row, &steps)? {
@@ -57,7 +57,7 @@ pub(super) async fn next_batch<R, T>(
                 break;
             }
         }
-        turn.spend(steps.spent()).await;
+        slice.spend(steps.spent()).await;
     }
     Ok((!batch.is_empty()).then_some(batch))
 }

@@ -14,7 +14,7 @@ use crate::{
     catalog::JobPart,
     job::{
         Pass,
-        pace::Turn,
+        pace::TimeSlice,
         pass::Target,
         replay::{
             events::{Wanted, pull, stream_name},
@@ -74,7 +74,7 @@ fn by_partition(pass: &Pass, streams: Vec<Stream>) -> BTreeMap<PartitionId, Vec<
 
 /// Gives each live window state a stream, so that it goes if no row has an event for it.
 async fn keep_live_states(target: &Target<'_>, rebuild: &Rebuild, streams: &mut Streams) -> Result<()> {
-    let (Some(enricher), mut turn) = (&target.map.enricher, Turn::default()) else { return Ok(()) };
+    let (Some(enricher), mut slice) = (&target.map.enricher, TimeSlice::default()) else { return Ok(()) };
     for section in &enricher.sections {
         let id = enricher.map.section(section.number);
         let states =
@@ -83,7 +83,7 @@ async fn keep_live_states(target: &Target<'_>, rebuild: &Rebuild, streams: &mut 
             if rebuild.scope.contains(id, state.key()) {
                 streams.keep(&stream_name(Some(section.number), state.key()));
             }
-            turn.spend(0).await;
+            slice.spend(0).await;
         }
     }
     Ok(())

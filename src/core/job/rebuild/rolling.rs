@@ -12,7 +12,7 @@ use crate::{
     catalog::{JobPart, RebuildScope},
     expr::{Source, StepBudget},
     job::{
-        pace::Turn,
+        pace::TimeSlice,
         pass::Target,
         replay::{
             events::{StreamEvent, event_time, stream_name},
@@ -79,18 +79,18 @@ impl<'a> Rows<'a> {
     }
 
     async fn swap(&self) -> Result<(JobPart, Failures)> {
-        let (mut streams, mut turn) = (Streams::new(0, self.target.pass.budget), Turn::default());
+        let (mut streams, mut slice) = (Streams::new(0, self.target.pass.budget), TimeSlice::default());
         loop {
             let (mut part, mut failures) = (JobPart::new(self.target.partition), Failures::new());
             // A window state goes if no row has an event for it.
             for state in if self.rebuild.is_backfill { &[] } else { &self.states[..] } {
                 streams.keep(&stream_name(None, state.key()));
-                turn.spend(0).await;
+                slice.spend(0).await;
             }
             for row in &self.rows {
                 let steps = StepBudget::for_row();
                 part.count(row.key(), self.add_event(row, &steps, &mut streams, &mut failures));
-                turn.spend(steps.spent()).await;
+                slice.spend(steps.spent()).await;
             }
             if let Some(failed) = failure_for_refusals(self.target.pass, &part) {
                 return Ok((failed, failures));

@@ -6,7 +6,7 @@ use embergrid_base::{mutant::Mutant, types::Result};
 
 use crate::{
     job::{
-        pace::{BATCH_BYTES, Turn},
+        pace::{BATCH_BYTES, TimeSlice},
         pass::Target,
         replay::streams::Stream,
     },
@@ -32,7 +32,7 @@ pub(super) async fn fold_and_swap(
     rebuild: &Arc<Rebuild>,
     streams: Vec<Stream>,
 ) -> Result<()> {
-    let (map, mut batch, mut bytes, mut turn) = (target.map.map.id, Vec::new(), 0, Turn::default());
+    let (map, mut batch, mut bytes, mut slice) = (target.map.map.id, Vec::new(), 0, TimeSlice::default());
     for mut stream in streams {
         let id = stream.section.map_or(map, |number| map.section(number));
         let Some((_, plan)) = target.map.plans().find(|(of, _)| *of == id) else { continue };
@@ -40,7 +40,7 @@ pub(super) async fn fold_and_swap(
         let mut events = Vec::from_iter(stream.events().map(|(_, event)| event));
         // Each reversal follows its label at once, so no tile has to subtract it, and every aggregate is known again.
         events.sort_by_key(|event| event.interval());
-        let state = fold(&plan.layout, &Record::of(&stream.entity, &[]), events, &mut turn).await;
+        let state = fold(&plan.layout, &Record::of(&stream.entity, &[]), events, &mut slice).await;
         bytes += state.size();
         batch.push(Folded {
             rebuilt: RebuiltState { id, state, offset: 0 },
@@ -57,7 +57,7 @@ pub(super) async fn fold_and_swap(
 
 async fn swap(target: &Target<'_>, rebuild: &Arc<Rebuild>, mut batch: Vec<Folded<'_>>) -> Result<()> {
     // The primary folds nothing at first, because only the job can tell which events it has.
-    let (mut allowance, mut turn) = (0, Turn::default());
+    let (mut allowance, mut slice) = (0, TimeSlice::default());
     while !batch.is_empty() {
         let states = batch.iter().map(|folded| folded.rebuilt.clone()).collect();
         let reply = target.submit(JobWork::Swap { rebuild: rebuild.clone(), states, allowance }).await?;
@@ -65,7 +65,7 @@ async fn swap(target: &Target<'_>, rebuild: &Arc<Rebuild>, mut batch: Vec<Folded
         for (mut folded, packed) in std::mem::take(&mut batch).into_iter().zip(behind) {
             let Some(packed) = packed else { continue };
             let events = unseen(&packed, folded.pulled.take().as_ref(), folded.layout);
-            folded.rebuilt.state = fold(folded.layout, &folded.rebuilt.state, events, &mut turn).await;
+            folded.rebuilt.state = fold(folded.layout, &folded.rebuilt.state, events, &mut slice).await;
             folded.rebuilt.offset += packed.len();
             batch.push(folded);
         }
@@ -95,11 +95,11 @@ fn unseen<'a>(packed: &'a [u8], pulled: Option<&Stream>, layout: &Layout) -> Vec
     unseen
 }
 
-async fn fold(layout: &Layout, before: &Record, events: Vec<Event<'_>>, turn: &mut Turn) -> Record {
+async fn fold(layout: &Layout, before: &Record, events: Vec<Event<'_>>, slice: &mut TimeSlice) -> Record {
     let mut state = before.value().to_vec();
     for event in events {
         state = WindowState(&state).fold(layout, event);
-        turn.spend(state.len() as u64).await;
+        slice.spend(state.len() as u64).await;
     }
     Record::of(before.key(), &state)
 }

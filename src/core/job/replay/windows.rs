@@ -15,7 +15,7 @@ use super::{
 use crate::{
     enrich::Section,
     expr::{Source, StepBudget},
-    job::{Pass, pace::Turn},
+    job::{Pass, pace::TimeSlice},
     partition::{MapView, ReplayMode, created, entity_of},
     rolling::{Plan, WindowState},
     store::Record,
@@ -36,7 +36,7 @@ pub(crate) struct WindowReplay {
     /// The index of the first row of each partition.
     starts: Vec<usize>,
     streams: Streams,
-    turn: Turn,
+    slice: TimeSlice,
 }
 
 /// A row of a partition that is replayed.
@@ -58,8 +58,8 @@ impl WindowReplay {
         let values: Vec<_> = sections.flat_map(Section::without_key).collect();
         let blank = with_scores(&schema, &Builder::of(&schema, Writer::Grid).finish_partial()?, &values)?;
         let (rows, starts, streams) = (Vec::new(), Vec::new(), Streams::new(0, budget));
-        let (now, turn) = (Timestamp(0), Turn::default());
-        Ok(WindowReplay { view, schema, mode, now, blank, rows, starts, streams, turn })
+        let (now, slice) = (Timestamp(0), TimeSlice::default());
+        Ok(WindowReplay { view, schema, mode, now, blank, rows, starts, streams, slice })
     }
 
     /// Adds all rows of the map in a partition, read by cluster time `now`. Returns about how many bytes
@@ -118,7 +118,7 @@ impl WindowReplay {
             if let Err(error) = visit(self, index, &steps) {
                 self.rows[index].refuse(error);
             }
-            self.turn.spend(steps.spent()).await;
+            self.slice.spend(steps.spent()).await;
         }
     }
 
@@ -195,7 +195,7 @@ impl WindowReplay {
                         }
                     }
                 }
-                self.turn.spend(window_state.len() as u64).await;
+                self.slice.spend(window_state.len() as u64).await;
             }
         }
     }
