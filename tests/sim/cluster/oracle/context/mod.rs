@@ -203,6 +203,7 @@ impl Ledger {
                 return self.replays.check(partitions, &self.enricher, key, [old, new], &mut self.seen);
             }
             Some(old) if self.replays.unserved.contains(key) => return replayed::check_kept(old, new),
+            Some(old) if rows::has_time_of_history(new) => return rows::check_overtaken_history(old, new),
             None if purchases::is_pending(new) => {
                 return replayed::check_pending(new)
                     .and_then(|()| self.check_card(partitions, key, entry, new));

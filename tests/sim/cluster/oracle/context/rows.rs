@@ -8,7 +8,10 @@ use embergrid_base::types::SchemaId;
 use embergrid_core::enrich::Enricher;
 
 use super::super::{History, Verdict, ensure};
-use crate::purchases::{SERIES, Series, integer, label_changes, value};
+use crate::{
+    cluster::clock,
+    purchases::{SERIES, Series, integer, label_changes, value},
+};
 
 /// The schema that added a series; none before it has.
 pub(super) fn since(series: &Series, row: RowRef<'_>) -> Option<SchemaId> {
@@ -93,6 +96,22 @@ pub(super) fn check_kept(old: RowRef<'_>, new: RowRef<'_>) -> Verdict {
     ensure(old.features().filter(is_kept).eq(new.features().filter(is_kept)), || {
         format!("a later write changes the context of {old:?}")
     })
+}
+
+/// Whether a row is dated minutes before it was sent. If it was served, its live repeat has overtaken its load.
+pub(super) fn has_time_of_history(row: RowRef<'_>) -> bool {
+    let sent = clock::elapsed(integer(row, "sent_us").unwrap() as u64);
+    sent.0 - integer(row, "time").unwrap() > 90_000
+}
+
+/// History over a served row keeps its context and its decision. The lookup of another customer is missing (rule 59).
+pub(super) fn check_overtaken_history(old: RowRef<'_>, new: RowRef<'_>) -> Verdict {
+    let is_kept = |name: &str| value(old, name) == value(new, name);
+    let is_marked = is_kept("customer_id") || new.lacks(new.schema().require("customer").unwrap());
+    ensure(is_marked && ["customer", "customer_amount", "decision"].into_iter().all(is_kept), || {
+        format!("history changes the lookup or the decision of {old:?}")
+    })?;
+    check_kept(old, new)
 }
 
 /// Once the added series are ready, every row has been sent with them. A recovery may have undone that (rule 64).
