@@ -14,7 +14,7 @@ use crate::{
     catalog::{Erasure, JobPart},
     erasure::Eraser,
     expr::StepBudget,
-    partition::{Amendment, Barrier, EraseStep, JobWork, MapView, Rebase, WorkReply},
+    partition::{Amendment, Barrier, EraseStep, JobWork, MapView, Mark, Rebase},
     rolling::WindowState,
     store::Record,
 };
@@ -41,7 +41,7 @@ pub(super) async fn rows(target: &Target<'_>) -> Result<JobPart> {
     if has_outbox && !Mutant::ErasesBeforeDelivery.is_on() {
         let upto = target.barrier(Barrier::Committed).await?;
         target.barrier(Barrier::Delivered(upto)).await?;
-        target.pass.retry(|| ready(check_trimmed(target, upto))).await?;
+        target.pass.retry(|| ready(check_trimmed(target, upto.version))).await?;
     }
     Ok(part)
 }
@@ -146,9 +146,10 @@ pub(super) async fn purge(pass: &Pass, partitions: &[PartitionId]) -> Result<()>
 
 /// Waits for the commit of the writes in flight, which may have read what the previous stage has erased.
 async fn begin(target: &Target<'_>) -> Result<Arc<Eraser>> {
-    let reply = target.submit(JobWork::LastOperation).await?;
-    let WorkReply::LastOperation(last) = reply else { return Err(reply.unexpected()) };
-    target.barrier(Barrier::Finished(if Mutant::ErasesBeforeWrites.is_on() { 0 } else { last })).await?;
+    let mark = target.barrier(Barrier::Committed).await?;
+    target
+        .barrier(Barrier::Finished(if Mutant::ErasesBeforeWrites.is_on() { Mark::default() } else { mark }))
+        .await?;
     Eraser::compile(target.map.map.shape(), &erasure(target.pass)?.subjects).map(Arc::new)
 }
 

@@ -4,13 +4,13 @@ use std::{future::ready, sync::Arc, time::Duration};
 
 use embergrid_base::{
     mutant::Mutant,
-    types::{Backoff, Class, Error, MapId, PartitionId, Result, RowVersion, Timestamp},
+    types::{Backoff, Class, Error, MapId, PartitionId, Result, Timestamp},
 };
 
 use super::{Host, erase, rebuild::rebuild, replay::replay, score::score, seed::seed, update::update};
 use crate::{
     catalog::{Job, JobPart, JobStage},
-    partition::{Amendment, Barrier, JobWork, MapView, Rebase, View, WorkReply},
+    partition::{Amendment, Barrier, JobWork, MapView, Mark, Rebase, View, WorkReply},
     store::{Reader, Record, TableReader},
 };
 
@@ -84,6 +84,20 @@ impl Pass {
         Ok(Target { pass: self, partition, map: self.map()?, reader: self.host.reader(partition)? })
     }
 
+    /// Waits for the writes in flight, which may have been admitted under an older definition. All partitions wait at the same time.
+    pub(super) async fn await_writes(&self, open: &[PartitionId]) -> Result<Vec<(Target<'_>, Mark)>> {
+        let mut targets = Vec::new();
+        for partition in open {
+            let target = self.target(*partition)?;
+            let mark = target.barrier(Barrier::Definition).await?;
+            targets.push((target, mark));
+        }
+        for (target, mark) in &mut targets {
+            *mark = target.barrier(Barrier::Finished(*mark)).await?;
+        }
+        Ok(targets)
+    }
+
     /// Cluster time, once the node knows it.
     pub(super) async fn time(&self) -> Result<Timestamp> {
         self.retry(|| ready(self.host.now().wall.known())).await
@@ -147,12 +161,9 @@ impl Target<'_> {
         self.pass.retry(move || first.take().unwrap_or_else(&send))
     }
 
-    /// Waits for a barrier. Returns the seq of the last entry before it.
-    pub(super) async fn barrier(&self, barrier: Barrier) -> Result<RowVersion> {
-        match self.submit(JobWork::Barrier(barrier)).await? {
-            WorkReply::Reached(version) => Ok(version),
-            other => Err(other.unexpected()),
-        }
+    /// Waits for a barrier.
+    pub(super) async fn barrier(&self, barrier: Barrier) -> Result<Mark> {
+        self.submit(JobWork::Barrier(barrier)).await?.into_mark()
     }
 
     /// Submits amendments until each is stored or obsolete.

@@ -20,7 +20,7 @@ pub(super) async fn seed(target: &Target<'_>) -> Result<JobPart> {
     let job = &target.pass.job;
     let added = if let JobTask::Backfill { features, .. } = &job.task { &features[..] } else { &[] };
     let own = backfill(target, added).await?;
-    target.barrier(Barrier::Definition).await?;
+    target.pass.await_writes(&[target.partition]).await?;
     let rows = target.rows()?;
     if job.recomputes() && rows.iter().any(|row| row.expires_at().is_some()) {
         let failure = "some rows have an expiry, so others may be gone that the windows count; no window was recomputed";

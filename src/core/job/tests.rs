@@ -8,7 +8,7 @@ use std::{
 };
 
 use embergrid_base::types::{
-    Backoff, CatalogVersion, Error, Key, MapId, Now, PartitionId, Result, RowVersion, Timestamp,
+    Backoff, CatalogVersion, Error, Key, MapId, Now, PartitionId, Result, Timestamp,
 };
 use parking_lot::{Mutex, MutexGuard};
 
@@ -17,7 +17,7 @@ use crate::{
     binding::{Compiled, Score, ScoreValue, Scores},
     catalog::{Command, JobPart, JobStage, JobTask, NewJob, RowUpdate},
     partition::{
-        Barrier, Input, JobWork, MapView, View, WorkReply,
+        Barrier, Input, JobWork, MapView, Mark, View, WorkReply,
         tests::bench::{Bench, card},
     },
     store::{Reader, Record},
@@ -86,7 +86,7 @@ impl Host for Recorder {
 
     fn submit(&self, _: PartitionId, _: Arc<MapView>, work: JobWork) -> Pending<'_, WorkReply> {
         let reply = match work {
-            JobWork::Barrier(_) => WorkReply::Reached(RowVersion(0)),
+            JobWork::Barrier(_) => WorkReply::Reached(Mark::default()),
             _ => WorkReply::Amended { locked: 0, obsolete: 0 },
         };
         self.log().submitted.push(work);

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use super::{
-    BatchReply, Decided, Entry, Exchange, FillKind, Frame, LogRange, MapView, NewLabel, Origin,
+    BatchReply, Decided, Entry, Exchange, FillKind, Frame, LogRange, MapView, Mark, NewLabel, Origin,
     ProcessorTask, Proposal, Request, Served,
 };
 use crate::{
@@ -182,8 +182,8 @@ pub enum WorkReply {
     Done,
     /// To the records of a source.
     Source(BatchReply),
-    /// To a barrier: the seq of the last entry before it.
-    Reached(RowVersion),
+    /// To a barrier.
+    Reached(Mark),
     /// To amendments. All are stored, except for those that it counts.
     Amended {
         /// A write holds the key: the job may try again.
@@ -193,13 +193,15 @@ pub enum WorkReply {
     },
     /// So many window states were dropped.
     Forgotten(usize),
-    /// The primary's number for the last operation that has had to wait.
-    LastOperation(u64),
     /// To a swap: for each window state, the journalled events that the job must fold first; none if it is swapped.
     Behind(Vec<Option<Vec<u8>>>),
 }
 
 impl WorkReply {
+    pub(crate) fn into_mark(self) -> Result<Mark, Error> {
+        if let WorkReply::Reached(mark) = self { Ok(mark) } else { Err(self.unexpected()) }
+    }
+
     /// The error for a reply that does not belong to its request.
     pub fn unexpected(self) -> Error {
         Error::internal(format!("a partition has given an unexpected reply: {self:?}"))

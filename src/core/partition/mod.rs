@@ -49,7 +49,7 @@ pub use effect::{Difference, Effect, Outcome, ReasonsTask, ScoreTask, Ticket, Wo
 pub use input::{Input, Op, Origin, PutMode, Request, Ttl};
 pub use jobs::{
     amendment::{Amendment, Rebase},
-    barrier::Barrier,
+    barrier::{Barrier, Mark},
     batch::{JobBatch, JobWork},
     erase::EraseStep,
     journal::Rebuild,

@@ -27,7 +27,7 @@ use crate::{
 /// Rebuilds the open partitions of a node, in one pass for each range of entities that fits the memory budget. One that has moved,
 /// or whose journal has overflowed, does not hold up the others.
 pub(super) async fn rebuild(pass: &Pass, open: &[PartitionId], rebuild: Rebuild) -> Result<()> {
-    let mut targets: Vec<_> = open.iter().map(|partition| pass.target(*partition)).collect::<Result<_>>()?;
+    let mut targets = Vec::from_iter(pass.await_writes(open).await?.into_iter().map(|(target, _)| target));
     let (mut streams, mut outcome) = (Streams::new(0, pass.budget), Ok(()));
     while !targets.is_empty() {
         let mut journals = Vec::new();

@@ -4,12 +4,12 @@ mod context;
 pub(super) mod rolling;
 mod swap;
 
-use embergrid_base::types::{Class, Error, PartitionId, Result, RowVersion};
+use embergrid_base::types::{Class, Error, PartitionId, Result};
 
 use super::Pass;
 use crate::{
     catalog::{JobPart, JobStage, JobTask},
-    partition::{Barrier, Rebuild, WorkReply},
+    partition::{Barrier, Mark, Rebuild},
 };
 
 /// Runs either stage of a rebuild.
@@ -50,9 +50,6 @@ fn failure_for_refusals(pass: &Pass, part: &JobPart) -> Option<JobPart> {
     fails.then(|| JobPart { failure: Some(failure.to_owned()), ..part.clone() })
 }
 
-async fn barrier(pass: &Pass, source: PartitionId, barrier: Barrier) -> Result<RowVersion> {
-    match pass.retry(|| pass.host.barrier(source, pass.job.map, barrier)).await? {
-        WorkReply::Reached(version) => Ok(version),
-        other => Err(other.unexpected()),
-    }
+async fn barrier(pass: &Pass, source: PartitionId, barrier: Barrier) -> Result<Mark> {
+    pass.retry(|| pass.host.barrier(source, pass.job.map, barrier)).await?.into_mark()
 }

@@ -68,11 +68,12 @@ impl<'a> Rows<'a> {
     /// None if there is nothing to rebuild.
     async fn read(target: &'a Target<'a>, rebuild: &'a Arc<Rebuild>) -> Result<Option<Self>> {
         let Some(plan) = &target.map.rolling else { return Ok(None) };
+        target.pass.await_writes(&[target.partition]).await?;
         let WorkReply::Reached(opened) = target.submit(JobWork::OpenJournal(rebuild.clone())).await? else {
             return Ok(None);
         };
         let (mut rows, mut states) = (target.rows()?, target.records(target.map.map.id.window_states())?);
-        rows.retain(|row| created(plan, row) <= opened.0 as i64);
+        rows.retain(|row| created(plan, row) <= opened.version.0 as i64);
         states.retain(|state| rebuild.scope.contains(target.map.map.id, state.key()));
         states.sort_unstable_by(|one, other| one.key().cmp(other.key()));
         Ok(Some(Rows { target, rebuild, plan, rows, states, now: target.pass.time().await? }))

@@ -16,10 +16,7 @@ use super::{
     pace::yield_now,
     pass::{Pass, RETRY, Target},
 };
-use crate::{
-    partition::{Barrier, ReplayMode},
-    store::Record,
-};
+use crate::{partition::ReplayMode, store::Record};
 
 /// The job stops waiting for scores if none comes for so many microseconds. The rows stay marked, and get them later.
 const SCORES_STALL_US: u64 = 15_000_000;
@@ -29,14 +26,10 @@ const SCORES_STALL_US: u64 = 15_000_000;
 pub(super) async fn replay(pass: &Pass, open: &[PartitionId]) -> Result<()> {
     let mode = if pass.job.recomputes() { ReplayMode::Recompute } else { ReplayMode::Fill };
     let mut replay = WindowReplay::new(pass.map()?.clone(), mode, pass.budget)?;
-    let (mut barriers, mut targets, mut bytes) = (Vec::new(), Vec::new(), 0);
-    for partition in open {
-        let target = pass.target(*partition)?;
-        barriers.push((target.barrier(Barrier::Definition).await?, target));
-    }
-    for (barrier, target) in barriers {
+    let (mut targets, mut bytes) = (Vec::new(), 0);
+    for (target, mark) in pass.await_writes(open).await? {
         yield_now().await;
-        bytes += replay.add_partition(target.rows()?, barrier, pass.time().await?);
+        bytes += replay.add_partition(target.rows()?, mark.version, pass.time().await?);
         targets.push(target);
         if bytes >= pass.budget {
             break;

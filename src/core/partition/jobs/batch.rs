@@ -43,8 +43,6 @@ pub enum JobWork {
     },
     /// Makes the added rolling features ready for new rows.
     Activate,
-    /// No change. The reply names the last operation that has had to wait, for a [`Barrier::Finished`].
-    LastOperation,
     /// A step of an erasure. It is taken at the memory limit too.
     Erase(Arc<Eraser>, EraseStep),
     /// Rows of a backup, which keep their versions. Those that are there already are skipped.

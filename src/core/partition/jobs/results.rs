@@ -1,6 +1,6 @@
 //! Takes the batches of jobs.
 
-use embergrid_base::types::{Error, MapId, Result, RowVersion};
+use embergrid_base::types::{Error, MapId, Result};
 use smallvec::{SmallVec, smallvec};
 
 use super::forget::forget;
@@ -49,17 +49,11 @@ impl WritePath<'_> {
         }
         let resolved = match work {
             JobWork::Update(job, keys) => return self.begin_update(origin, job, keys, effects),
-            JobWork::Barrier(barrier) => {
-                let reply = WorkReply::Reached(RowVersion(self.log.head.seq.0));
-                self.check_barrier(&map, barrier).map(|()| Stored { reply, ..Stored::default() })
-            }
+            JobWork::Barrier(barrier) => self.barrier(&map, barrier),
             JobWork::Amend(kind, amendments) => self.amend(&map, &*kind, &amendments),
             JobWork::OpenJournal(rebuild) => self.open_journal(&map, &rebuild),
             JobWork::Swap { rebuild, states, allowance } => self.swap(&map, &rebuild, &states, allowance),
             JobWork::Activate => self.activate(&map),
-            JobWork::LastOperation => {
-                Ok(Stored { reply: WorkReply::LastOperation(self.table.last_id().0), ..Stored::default() })
-            }
             JobWork::Erase(eraser, step) => self.erase(&map, &eraser, step),
             JobWork::RestoreRows(rows) => self.restored(&map, map.map.id, rows),
             JobWork::RestoreWatermarks(rows) => self.restored(&map, MapId::WATERMARKS, rows),

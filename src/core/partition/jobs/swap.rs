@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use embergrid_base::{
     mutant::Mutant,
-    types::{MapId, Result, RowVersion},
+    types::{MapId, Result},
 };
 use smallvec::{SmallVec, smallvec};
 
@@ -31,13 +31,13 @@ pub struct RebuiltState {
 
 impl WritePath<'_> {
     pub(super) fn open_journal(&mut self, known: &MapView, rebuild: &Arc<Rebuild>) -> Result<Stored> {
-        self.check_barrier(known, Barrier::Definition)?;
+        let reached = self.barrier(known, Barrier::Definition)?;
         let definition = self.log.head.definition(known.map.id)?;
         if rebuild.is_backfill && definition.ready == definition.layout.series() {
             return Ok(Stored::default());
         }
         self.log.maintenance.journals.open(rebuild);
-        Ok(Stored { reply: WorkReply::Reached(RowVersion(self.log.head.seq.0)), ..Stored::default() })
+        Ok(reached)
     }
 
     pub(super) fn swap(

@@ -1,7 +1,7 @@
 //! The entities with changes that are not committed yet: their window states as they will be, and the order of their events
 //! (protocol rules 29 and 30).
 
-use std::{collections::VecDeque, sync::Arc};
+use std::collections::VecDeque;
 
 use embergrid_base::{
     mutant::Mutant,
@@ -10,7 +10,7 @@ use embergrid_base::{
 use xxhash_rust::xxh3::xxh3_64;
 
 use crate::{
-    partition::{Definition, replica::window_states::Fold, write::key_locks::OpId},
+    partition::{replica::window_states::Fold, write::key_locks::OpId},
     store::{Record, Writer},
 };
 
@@ -19,8 +19,6 @@ use crate::{
 pub(crate) struct AdmittedEvent {
     pub(crate) entity: Key,
     pub(crate) event: Record,
-    /// The definition that its features were read under.
-    pub(crate) definition: Arc<Definition>,
     /// Whether its write is in the entity's queue. One that need not wait never is.
     pub(crate) is_queued: bool,
 }

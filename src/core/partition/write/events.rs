@@ -155,11 +155,8 @@ impl<'a, 'b> Events<'a, 'b> {
         write.is_too_late = untimely == Some(Untimely::TooLate);
         if op.policy.stores {
             let change = WindowChange::Event(event.clone());
-            self.log
-                .head
-                .entities
-                .admit(map, Fold { before: record, change, definition: definition.clone(), after });
-            write.event = Some(AdmittedEvent { entity, event, definition, is_queued: false });
+            self.log.head.entities.admit(map, Fold { before: record, change, definition, after });
+            write.event = Some(AdmittedEvent { entity, event, is_queued: false });
         }
         Ok(())
     }

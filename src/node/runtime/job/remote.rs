@@ -9,10 +9,10 @@ use crate::runtime::{
     Grid,
     comparison::{Page, TestPage},
 };
-use embergrid_base::types::{Key, MapId, NodeId, PartitionId, Result, RowVersion};
+use embergrid_base::types::{Key, MapId, NodeId, PartitionId, Result};
 use embergrid_core::{
     job::{EventPage, EventQuery},
-    partition::{Barrier, JobWork, WorkReply},
+    partition::{Barrier, JobWork, Mark, WorkReply},
     store::{Record, TableReader},
     worker::Primaries,
 };
@@ -47,7 +47,7 @@ pub(super) struct AwaitBarrier {
 impl Call for AwaitBarrier {
     const NAME: &'static str = "job.await_barrier";
     const LANE: Lane = Lane::Bulk;
-    type Answer = RowVersion;
+    type Answer = Mark;
 }
 
 /// Asks for rows of partitions that the node leads.
@@ -119,7 +119,7 @@ impl AwaitBarrier {
         }))
     }
 
-    async fn run(self, grid: &Grid) -> Result<RowVersion> {
+    async fn run(self, grid: &Grid) -> Result<Mark> {
         match grid.submit_work(self.map, self.partition, JobWork::Barrier(self.barrier)).await? {
             WorkReply::Reached(version) => Ok(version),
             other => Err(other.unexpected()),

@@ -52,6 +52,8 @@ struct Mail {
     /// The reader and the monotonic clock of each primary.
     primaries: BTreeMap<PartitionId, (Reader, u64)>,
     last_tag: u64,
+    /// Whether the last request only marks the writes that the pass will wait for.
+    awaits_writes: bool,
     submitted: Vec<Input>,
     /// The barriers for whichever nodes lead their partitions.
     remote: Vec<(PartitionId, Input)>,
@@ -92,6 +94,7 @@ impl Host for Mailbox {
     fn submit(&self, partition: PartitionId, map: Arc<MapView>, work: JobWork) -> Pending<'_, WorkReply> {
         let mut mail = self.0.lock();
         mail.last_tag += 1;
+        mail.awaits_writes = matches!(work, JobWork::Barrier(Barrier::Definition));
         let origin = Origin { connection: JOBS, tag: mail.last_tag };
         mail.submitted.push(Input::Job(partition, JobBatch { origin, map, work }));
         mail.replies.insert(origin.tag, None);
@@ -253,10 +256,16 @@ impl World {
     /// Shows the oracle of rolling features the rows that a pass reads in this turn, if it has reached a barrier.
     fn note_read(&mut self, pass: &RunningPass) -> Option<()> {
         let (mail, partition) = (pass.host.0.lock(), pass.partitions[0]);
-        if let Some(Some(Ok(WorkReply::Reached(as_of)))) = mail.replies.values().next_back() {
+        if let Some(Some(Ok(WorkReply::Reached(as_of)))) = mail.replies.values().next_back()
+            && !mail.awaits_writes
+        {
             mail.own[&partition].check(mail.now.mono_us).ok()?;
             let timeline = self.oracles.timeline_mut(partition, pass.generation);
-            timeline.ledger.read_by_job(&timeline.payments(), Seq(as_of.0), mail.now.wall.known().ok()?);
+            timeline.ledger.read_by_job(
+                &timeline.payments(),
+                Seq(as_of.version.0),
+                mail.now.wall.known().ok()?,
+            );
         }
         Some(())
     }

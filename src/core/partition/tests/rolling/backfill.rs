@@ -130,6 +130,7 @@ fn events_during_a_backfill_count_once_whether_committed_or_queued() {
     map.score(3, Ok(0.5));
     assert_eq!(map.pay("a6", 0), ["score 4: a6 n=5 sum=5"]);
     map.finish(seed);
+    map.score(4, Ok(0.6));
     map.run(Replay);
     assert_eq!(map.row("a4"), "a4 n=3 sum=3 by 1");
 }

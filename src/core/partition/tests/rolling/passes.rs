@@ -96,7 +96,7 @@ impl Running {
 }
 
 impl Payments {
-    /// Begins a pass, and hands in its first request. Unless that barrier holds it up, it has then read its rows.
+    /// Begins a pass, and hands in its first barriers. Unless one holds it up, it has then read its rows.
     pub(super) fn begin(&mut self, task: JobTask, stage: JobStage) -> Running {
         let (reader, map, now) =
             (self.bench.core.reader(), self.view().maps[&PAYMENTS].clone(), self.bench.now().into());
@@ -114,7 +114,10 @@ impl Payments {
         let pass = Pass { host: host.clone(), job: Arc::new(job), budget: 32 << 10, ..any };
         let mut running = Running { host, future: Box::pin(pass.run(vec![PartitionId(0)])), end: None };
         running.advance();
-        self.step(&mut running);
+        (0..2).for_each(|_| self.step(&mut running));
+        if matches!(*running.host.request.lock(), Some(JobWork::OpenJournal(_))) {
+            self.step(&mut running);
+        }
         running
     }
 

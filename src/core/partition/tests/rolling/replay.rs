@@ -13,7 +13,7 @@ use crate::{
         seed::send_events,
         tests::{Recorder, finish},
     },
-    partition::{Barrier, Cause, JobBatch, JobWork, MapView, Origin, ReplayMode, WorkReply},
+    partition::{Barrier, Cause, JobBatch, JobWork, MapView, Mark, Origin, ReplayMode, WorkReply},
 };
 
 /// Counts the payments of the same amount, whatever their cards.
@@ -70,12 +70,8 @@ impl Payments {
     }
 
     /// None if its condition does not hold.
-    fn barrier(&mut self, barrier: Barrier) -> Option<RowVersion> {
-        if let Ok(WorkReply::Reached(version)) = self.submit(JobWork::Barrier(barrier))? {
-            Some(version)
-        } else {
-            None
-        }
+    fn barrier(&mut self, barrier: Barrier) -> Option<Mark> {
+        self.submit(JobWork::Barrier(barrier))?.and_then(WorkReply::into_mark).ok()
     }
 
     fn seed(&mut self, added: &[String]) -> Vec<JobWork> {
@@ -258,7 +254,7 @@ fn a_recompute_leaves_the_rows_that_were_created_after_its_barrier() {
     let barrier = map.barrier(Barrier::Definition).unwrap();
     map.load("b1", -1, 1.0);
     for step in map
-        .replay_upto(barrier, ReplayMode::Recompute, usize::MAX, &map.rows(), &[])
+        .replay_upto(barrier.version, ReplayMode::Recompute, usize::MAX, &map.rows(), &[])
         .log()
         .submitted
         .drain(..)
