@@ -175,7 +175,7 @@ pub struct Ticket {
 }
 
 /// The reply to the batch of a source or a job. It is sent when the batch and all earlier entries are committed.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum WorkReply {
     /// All of the work is done.
     #[default]

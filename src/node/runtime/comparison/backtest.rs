@@ -5,7 +5,10 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use serde::{Deserialize, Serialize};
 
 use super::batch::{BatchSize, compare, measured};
-use crate::{runtime::Grid, scoring::Models};
+use crate::{
+    runtime::{Grid, job::JobCall},
+    scoring::Models,
+};
 use embergrid_api::resource::Json;
 use embergrid_base::types::{Error, JobId, Key, PartitionId, Result, RowVersion};
 use embergrid_core::{
@@ -71,8 +74,8 @@ pub(crate) fn compile_backtest(catalog: &Catalog, job: &Job) -> Result<Backtest>
     if backtest.identity() == *identity { Ok(backtest) } else { Err(changed.hint("run it again")) }
 }
 
-impl TestPage {
-    pub(crate) async fn run(self, grid: &Grid) -> Result<Page> {
+impl JobCall for TestPage {
+    async fn run(self, grid: &Grid) -> Result<Page> {
         let (shared, node) = (&grid.inner.shared, grid.clone());
         let (backtest, mut cursor) = shared.in_background(move || self.open(&node)).await??;
         let (mut page, mut size, until_us) =
@@ -92,7 +95,9 @@ impl TestPage {
             }
         }
     }
+}
 
+impl TestPage {
     fn open(&self, grid: &Grid) -> Result<(Arc<Backtest>, ScanCursor)> {
         let catalog = grid.catalog();
         let job =

@@ -8,6 +8,7 @@ use futures_util::{StreamExt, TryStreamExt, stream};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
+use super::remote::ask;
 use crate::runtime::{
     Grid,
     comparison::{Source, TestPage, compile_backtest},
@@ -71,8 +72,9 @@ async fn test(grid: &Grid, pass: &Pass, partition: PartitionId, sum: &Mutex<Sum>
     let (job, home, mut part, mut after) =
         (pass.job.id, sum.lock().last.partition, JobPart::new(partition), None);
     while grid.is_here(home) {
-        let page =
-            pass.retry(|| TestPage { job, partition, after: after.clone(), only: None }.send(grid)).await?;
+        let page = pass
+            .retry(|| ask(grid, partition, TestPage { job, partition, after: after.clone(), only: None }))
+            .await?;
         let mut sum = sum.lock();
         sum.failed_rows.extend(page.errors.iter().map(|(source, (row, _))| (*source, (partition, *row))));
         if page.errors.contains_key(&Source::Selection) {
@@ -113,7 +115,7 @@ impl Grid {
     pub async fn backtest_report(&self, job: JobId, result: &str) -> Result<Comparison> {
         let Stored { mut report, failed_rows } = Json::parse_str(result)?;
         for (source, (partition, row)) in failed_rows {
-            let page = TestPage { job, partition, after: None, only: Some(row) }.send(self).await;
+            let page = ask(self, partition, TestPage { job, partition, after: None, only: Some(row) }).await;
             let Some((_, error)) = page.ok().and_then(|mut page| page.errors.remove(&source)) else {
                 continue;
             };

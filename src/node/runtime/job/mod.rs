@@ -6,7 +6,7 @@ mod host;
 mod remote;
 
 pub(super) use driver::run;
-pub(super) use remote::answer;
+pub(super) use remote::{JobCall, answer};
 
 use super::{Grid, shared::Shared};
 use embergrid_base::types::{Error, JobId, MapId, PartitionId, Result};

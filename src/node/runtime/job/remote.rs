@@ -1,18 +1,15 @@
 //! The calls of jobs to the primaries of other partitions: barriers, events, the rows of static lookups, and the pages of backtests.
 
-use std::{collections::BTreeMap, time::Duration};
+use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
 use super::unknown_map;
-use crate::runtime::{
-    Grid,
-    comparison::{Page, TestPage},
-};
-use embergrid_base::types::{Key, MapId, NodeId, PartitionId, Result};
+use crate::runtime::{Grid, comparison::TestPage};
+use embergrid_base::types::{Key, MapId, PartitionId, Result};
 use embergrid_core::{
     job::{EventPage, EventQuery},
-    partition::{Barrier, JobWork, Mark, WorkReply},
+    partition::{Barrier, JobWork, WorkReply},
     store::{Record, TableReader},
     worker::Primaries,
 };
@@ -22,6 +19,20 @@ use embergrid_net::{Call, Lane, Net};
 const CALL_TIMEOUT: Duration = Duration::from_secs(30);
 /// The bytes at which an answer with rows is full.
 const ANSWER_BYTES: usize = 1 << 20;
+
+/// A call of a job, which its own node answers without the network.
+pub(in crate::runtime) trait JobCall: Call {
+    /// Answers at the node that leads the partition.
+    fn run(self, grid: &Grid) -> impl Future<Output = Result<Self::Answer>> + Send;
+}
+
+/// Asks whichever node leads the partition.
+pub(super) async fn ask<C: JobCall>(grid: &Grid, partition: PartitionId, call: C) -> Result<C::Answer> {
+    match grid.primary_of(partition).ok_or_else(|| Primaries::elsewhere(partition, None))? {
+        node if node == grid.me() => call.run(grid).await,
+        node => grid.call_node(node, &call, CALL_TIMEOUT).await,
+    }
+}
 
 /// Asks for one page of a partition's events.
 #[derive(Serialize, Deserialize)]
@@ -47,7 +58,7 @@ pub(super) struct AwaitBarrier {
 impl Call for AwaitBarrier {
     const NAME: &'static str = "job.await_barrier";
     const LANE: Lane = Lane::Bulk;
-    type Answer = Mark;
+    type Answer = WorkReply;
 }
 
 /// Asks for rows of partitions that the node leads.
@@ -63,34 +74,21 @@ impl Call for ReadRows {
 
 /// Registers the handlers of the calls. They do not keep the node alive.
 pub(in crate::runtime) fn answer(grid: &Grid, net: &Net) {
-    let weak = grid.downgrade();
-    net.answer(move |_, test: TestPage| {
-        let grid = weak.upgrade();
-        async move { test.run(&grid?).await }
-    });
-    let weak = grid.downgrade();
-    net.answer(move |_, pull: PullEvents| {
-        let grid = weak.upgrade();
-        async move { pull.run(&grid?).await }
-    });
-    let weak = grid.downgrade();
-    net.answer(move |_, barrier: AwaitBarrier| {
-        let grid = weak.upgrade();
-        async move { barrier.run(&grid?).await }
-    });
-    let weak = grid.downgrade();
-    net.answer(move |_, read: ReadRows| std::future::ready(weak.upgrade().and_then(|grid| read.run(&grid))));
+    serve::<TestPage>(grid, net);
+    serve::<PullEvents>(grid, net);
+    serve::<AwaitBarrier>(grid, net);
+    serve::<ReadRows>(grid, net);
 }
 
-impl PullEvents {
-    /// Asks whichever node leads the partition.
-    pub(super) async fn send(self, grid: &Grid) -> Result<EventPage> {
-        match primary(grid, self.partition)? {
-            node if node == grid.me() => self.run(grid).await,
-            node => grid.call_node(node, &self, CALL_TIMEOUT).await,
-        }
-    }
+fn serve<C: JobCall>(grid: &Grid, net: &Net) {
+    let weak = grid.downgrade();
+    net.answer(move |_, call: C| {
+        let grid = weak.upgrade();
+        async move { call.run(&grid?).await }
+    });
+}
 
+impl JobCall for PullEvents {
     async fn run(self, grid: &Grid) -> Result<EventPage> {
         let (map, node) =
             (grid.view().maps.get(&self.query.map).cloned().ok_or_else(unknown_map)?, grid.clone());
@@ -100,35 +98,14 @@ impl PullEvents {
     }
 }
 
-impl TestPage {
-    /// Asks whichever node leads the partition.
-    pub(super) async fn send(self, grid: &Grid) -> Result<Page> {
-        match primary(grid, self.partition)? {
-            node if node == grid.me() => self.run(grid).await,
-            node => grid.call_node(node, &self, CALL_TIMEOUT).await,
-        }
+impl JobCall for AwaitBarrier {
+    async fn run(self, grid: &Grid) -> Result<WorkReply> {
+        grid.submit_work(self.map, self.partition, JobWork::Barrier(self.barrier)).await
     }
 }
 
-impl AwaitBarrier {
-    /// Asks whichever node leads the partition.
-    pub(super) async fn send(self, grid: &Grid) -> Result<WorkReply> {
-        Ok(WorkReply::Reached(match primary(grid, self.partition)? {
-            node if node == grid.me() => self.run(grid).await?,
-            node => grid.call_node(node, &self, CALL_TIMEOUT).await?,
-        }))
-    }
-
-    async fn run(self, grid: &Grid) -> Result<Mark> {
-        match grid.submit_work(self.map, self.partition, JobWork::Barrier(self.barrier)).await? {
-            WorkReply::Reached(version) => Ok(version),
-            other => Err(other.unexpected()),
-        }
-    }
-}
-
-impl ReadRows {
-    fn run(&self, grid: &Grid) -> Result<Vec<Option<Record>>> {
+impl JobCall for ReadRows {
+    async fn run(self, grid: &Grid) -> Result<Vec<Option<Record>>> {
         let (mut rows, mut bytes) = (Vec::new(), 0);
         for (map, key) in &self.0 {
             let row = grid.read(grid.partition_of(key), *map, key)?;
@@ -145,24 +122,14 @@ impl ReadRows {
 /// The rows under these keys, in their order, with one call for each node.
 pub(super) async fn read_rows(grid: &Grid, wanted: &[(MapId, Key)]) -> Result<Vec<Option<Record>>> {
     let (mut found, mut open) = (vec![None; wanted.len()], (0..wanted.len()).collect::<Vec<_>>());
-    while !open.is_empty() {
-        let mut by_node: BTreeMap<NodeId, Vec<usize>> = BTreeMap::new();
-        for index in std::mem::take(&mut open) {
-            by_node.entry(primary(grid, grid.partition_of(&wanted[index].1))?).or_default().push(index);
-        }
-        for (node, indexes) in by_node {
-            let read = ReadRows(indexes.iter().map(|index| wanted[*index].clone()).collect());
-            let rows = match node == grid.me() {
-                true => read.run(grid)?,
-                false => grid.call_node(node, &read, CALL_TIMEOUT).await?,
-            };
-            open.extend(indexes.iter().skip(rows.len()));
-            indexes.into_iter().zip(rows).for_each(|(index, row)| found[index] = row);
-        }
+    let partition = |index: usize| grid.partition_of(&wanted[index].1);
+    while let Some(first) = open.first().copied().map(partition) {
+        let node = grid.primary_of(first);
+        let asked = Vec::from_iter(open.extract_if(.., |index| grid.primary_of(partition(*index)) == node));
+        let read = ReadRows(asked.iter().map(|index| wanted[*index].clone()).collect());
+        let rows = ask(grid, first, read).await?;
+        open.extend(asked.iter().skip(rows.len()));
+        asked.into_iter().zip(rows).for_each(|(index, row)| found[index] = row);
     }
     Ok(found)
-}
-
-fn primary(grid: &Grid, partition: PartitionId) -> Result<NodeId> {
-    grid.primary_of(partition).ok_or_else(|| Primaries::elsewhere(partition, None))
 }
