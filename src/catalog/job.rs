@@ -316,6 +316,11 @@ impl Job {
         matches!(self.task, JobTask::Backfill { .. })
     }
 
+    /// The names of the columns that it backfills.
+    pub fn added_columns(&self) -> &[String] {
+        if let JobTask::Backfill { features, .. } = &self.task { features } else { &[] }
+    }
+
     /// Whether it is a backtest.
     pub fn is_backtest(&self) -> bool {
         self.stage == JobStage::Backtest

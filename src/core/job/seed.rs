@@ -7,26 +7,26 @@ use embergrid_base::{
     types::{Key, Result, Timestamp},
 };
 
-use super::{pace::next_batch, pass::Target, rebuild::rolling::backfill, replay::events::section_events};
+use super::{pace::next_batch, pass::Target, rebuild::rolling::rebuild, replay::events::section_events};
 use crate::{
-    catalog::{JobPart, JobTask},
+    catalog::{JobPart, RebuildScope},
     enrich::{Enricher, Incident, Progress},
     expr::StepBudget,
-    partition::{Amendment, Barrier, MapView, Rebase, ReplayMode, with_features},
+    partition::{Amendment, Barrier, MapView, Rebase, Rebuild, ReplayMode, with_features},
     store::Record,
 };
 
 pub(super) async fn seed(target: &Target<'_>) -> Result<JobPart> {
     let job = &target.pass.job;
-    let added = if let JobTask::Backfill { features, .. } = &job.task { &features[..] } else { &[] };
-    let own = backfill(target, added).await?;
+    let scope = RebuildScope::new(vec![job.map], &[]);
+    let own = rebuild(target, Rebuild::new(scope, true, target.pass.budget)).await?;
     target.pass.await_writes(&[target.partition]).await?;
     let rows = target.rows()?;
     if job.recomputes() && rows.iter().any(|row| row.expires_at().is_some()) {
         let failure = "some rows have an expiry, so others may be gone that the windows count; no window was recomputed";
         return Ok(JobPart { failure: Some(failure.to_owned()), ..own });
     }
-    let seeded = send_events(target, rows, added).await?;
+    let seeded = send_events(target, rows, job.added_columns()).await?;
     target.barrier(Barrier::Delivered(target.barrier(Barrier::Committed).await?)).await?;
     // Both have counted the same rows.
     Ok(if own.tally.refused > seeded.tally.refused { own } else { seeded })

@@ -5,20 +5,18 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use embergrid_base::{
     mutant::Mutant,
-    topology::partition_of_packed,
+    topology::partition_of,
     types::{PartitionId, Result},
 };
 
-use super::{barrier, check_unexpired, failure_for_refusals, swap::fold_and_swap};
+use super::{barrier, check_unexpired, failure_for_refusals, keep_live_states, swap::fold_and_swap};
 use crate::{
     catalog::JobPart,
     job::{
         Pass,
-        pace::TimeSlice,
-        pass::Target,
         replay::{
-            events::{Wanted, pull, stream_name},
-            streams::{Stream, Streams},
+            events::{Wanted, pull},
+            streams::Streams,
         },
     },
     partition::{Barrier, JobWork, Rebuild},
@@ -47,12 +45,14 @@ pub(super) async fn rebuild(pass: &Pass, open: &[PartitionId], rebuild: Rebuild)
             pass.host.report(JobPart { partition: open[0], ..failed });
             return Ok(());
         }
-        let (mut by_target, has_next) = (by_partition(pass, streams.drain()), streams.begin_next_pass());
+        let mut by_target = BTreeMap::<_, BTreeMap<_, _>>::new();
+        for (id, stream) in streams.drain() {
+            by_target.entry(partition_of(&id.1, pass.partition_count)).or_default().insert(id, stream);
+        }
+        let has_next = streams.begin_next_pass();
         for (target, journal) in std::mem::take(&mut targets).into_iter().zip(journals) {
-            let swapped =
-                fold_and_swap(&target, &journal, by_target.remove(&target.partition).unwrap_or_default())
-                    .await;
-            match swapped {
+            let own = by_target.remove(&target.partition).unwrap_or_default();
+            match fold_and_swap(&target, &journal, own).await {
                 Ok(()) if has_next => targets.push(target),
                 Ok(()) => pass.host.report(parts[usize::from(target.partition.0)].clone()),
                 Err(error) => outcome = Err(error),
@@ -62,31 +62,6 @@ pub(super) async fn rebuild(pass: &Pass, open: &[PartitionId], rebuild: Rebuild)
     outcome.inspect_err(|error| {
         pass.host.warn(&format!("failed to rebuild some partitions; starting them over: {error}"))
     })
-}
-
-fn by_partition(pass: &Pass, streams: Vec<Stream>) -> BTreeMap<PartitionId, Vec<Stream>> {
-    let mut grouped = BTreeMap::<_, Vec<_>>::new();
-    for stream in streams {
-        grouped.entry(partition_of_packed(&stream.entity, pass.partition_count)).or_default().push(stream);
-    }
-    grouped
-}
-
-/// Gives each live window state a stream, so that it goes if no row has an event for it.
-async fn keep_live_states(target: &Target<'_>, rebuild: &Rebuild, streams: &mut Streams) -> Result<()> {
-    let (Some(enricher), mut slice) = (&target.map.enricher, TimeSlice::default()) else { return Ok(()) };
-    for section in &enricher.sections {
-        let id = enricher.map.section(section.number);
-        let states =
-            if rebuild.scope.ids.contains(&id) { target.records(id.window_states())? } else { continue };
-        for state in states {
-            if rebuild.scope.contains(id, state.key()) {
-                streams.keep(&stream_name(Some(section.number), state.key()));
-            }
-            slice.spend(0).await;
-        }
-    }
-    Ok(())
 }
 
 /// Pulls the events of all partitions, and waits until they are delivered: one that arrived after the swap would count twice.

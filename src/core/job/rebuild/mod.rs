@@ -4,9 +4,14 @@ mod context;
 pub(super) mod rolling;
 mod swap;
 
-use embergrid_base::types::{Class, Error, PartitionId, Result};
+use embergrid_base::types::{Class, Error, Key, PartitionId, Result};
 
-use super::Pass;
+use super::{
+    Pass,
+    pace::TimeSlice,
+    pass::Target,
+    replay::streams::{StreamId, Streams},
+};
 use crate::{
     catalog::{JobPart, JobStage, JobTask},
     partition::{Barrier, Mark, Rebuild},
@@ -21,7 +26,7 @@ pub(super) async fn rebuild(pass: &Pass, open: &[PartitionId]) -> Result<()> {
     scope.ids.retain(|id| (*id == pass.job.map) == is_rolling);
     let rebuild = Rebuild::new(scope, false, pass.budget);
     let result = match is_rolling {
-        true => rolling::rebuild(&pass.target(open[0])?, rebuild).await,
+        true => rolling::rebuild(&pass.target(open[0])?, rebuild).await.map(|part| pass.host.report(part)),
         false => context::rebuild(pass, open, rebuild).await,
     };
     match result {
@@ -31,6 +36,20 @@ pub(super) async fn rebuild(pass: &Pass, open: &[PartitionId]) -> Result<()> {
         }
         result => result,
     }
+}
+
+/// Gives each live window state a stream, so that it goes if no row has an event for it.
+async fn keep_live_states(target: &Target<'_>, rebuild: &Rebuild, streams: &mut Streams) -> Result<()> {
+    let mut slice = TimeSlice::default();
+    for (id, _) in Vec::from_iter(target.map.plans().filter(|(id, _)| rebuild.scope.ids.contains(id))) {
+        for state in target.records(id.window_states())? {
+            if rebuild.scope.contains(id, state.key()) {
+                streams.keep(&StreamId(id, Key::from_packed(state.key())?));
+            }
+            slice.spend(0).await;
+        }
+    }
+    Ok(())
 }
 
 /// Fails as `invalid` if the rows that were read from a partition may lack events, unless the job is forced.

@@ -7,16 +7,16 @@ use embergrid_base::{
     types::{Key, Result, Timestamp},
 };
 
-use super::{check_unexpired, failure_for_refusals, swap::fold_and_swap};
+use super::{check_unexpired, failure_for_refusals, keep_live_states, swap::fold_and_swap};
 use crate::{
-    catalog::{JobPart, RebuildScope},
+    catalog::JobPart,
     expr::{Source, StepBudget},
     job::{
         pace::TimeSlice,
         pass::Target,
         replay::{
-            events::{StreamEvent, event_time, stream_name},
-            streams::Streams,
+            events::{StreamEvent, event_time},
+            streams::{StreamId, Streams},
         },
     },
     partition::{JobWork, Rebuild, WorkReply, created, entity_of},
@@ -24,30 +24,21 @@ use crate::{
     store::Record,
 };
 
-/// Rebuilds the series that were added to the rolling features, and makes them ready. `added` names the columns of the job.
-pub(in crate::job) async fn backfill(target: &Target<'_>, added: &[String]) -> Result<JobPart> {
-    let scope = RebuildScope::new(vec![target.map.map.id], &[]);
-    let rebuild = Arc::new(Rebuild::new(scope, true, target.pass.budget));
-    let Some(rows) = Rows::read(target, &rebuild).await? else { return Ok(JobPart::new(target.partition)) };
+/// Rebuilds all series or, in a backfill, the added ones, which it then makes ready.
+pub(in crate::job) async fn rebuild(target: &Target<'_>, rebuild: Rebuild) -> Result<JobPart> {
+    let (Target { pass, partition, .. }, rebuild) = (target, Arc::new(rebuild));
+    let Some(rows) = Rows::read(target, &rebuild).await? else { return Ok(JobPart::new(*partition)) };
+    check_unexpired(pass, *partition).await?;
     let (part, failures) = rows.swap().await?;
-    target.submit(JobWork::Activate).await?;
+    if rebuild.is_backfill {
+        target.submit(JobWork::Activate).await?;
+    }
     let failures =
         failures.into_iter().map(|(column, count)| (&rows.plan.schema.columns()[column].name, count));
-    for (feature, count) in failures.filter(|(feature, _)| added.contains(feature)) {
-        target.pass.host.count_window_errors(feature, count);
+    for (feature, count) in failures.filter(|(feature, _)| pass.job.added_columns().contains(feature)) {
+        pass.host.count_window_errors(feature, count);
     }
     Ok(part)
-}
-
-/// Rebuilds all series, and reports the partition.
-pub(super) async fn rebuild(target: &Target<'_>, rebuild: Rebuild) -> Result<()> {
-    let (rebuild, mut part) = (Arc::new(rebuild), JobPart::new(target.partition));
-    if let Some(rows) = Rows::read(target, &rebuild).await? {
-        check_unexpired(target.pass, target.partition).await?;
-        part = rows.swap().await?.0;
-    }
-    target.pass.host.report(part);
-    Ok(())
 }
 
 /// The number of rows on which the `where` of a feature has failed, by its column.
@@ -83,10 +74,8 @@ impl<'a> Rows<'a> {
         let (mut streams, mut slice) = (Streams::new(0, self.target.pass.budget), TimeSlice::default());
         loop {
             let (mut part, mut failures) = (JobPart::new(self.target.partition), Failures::new());
-            // A window state goes if no row has an event for it.
-            for state in if self.rebuild.is_backfill { &[] } else { &self.states[..] } {
-                streams.keep(&stream_name(None, state.key()));
-                slice.spend(0).await;
+            if !self.rebuild.is_backfill {
+                keep_live_states(self.target, self.rebuild, &mut streams).await?;
             }
             for row in &self.rows {
                 let steps = StepBudget::for_row();
@@ -112,16 +101,15 @@ impl<'a> Rows<'a> {
     ) -> Result<()> {
         let (key, row) =
             (Key::from_packed(record.key())?, RowRef::trusted(&self.plan.schema, record.value())?);
-        let entity = entity_of(&key)?;
-        if !self.rebuild.scope.contains(self.target.map.map.id, entity.packed()) {
+        let (map, entity) = (self.target.map.map.id, entity_of(&key)?);
+        if !self.rebuild.scope.contains(map, entity.packed()) {
             return Ok(());
         }
-        let stream = &stream_name(None, entity.packed());
-        streams.keep(stream);
+        streams.keep(&StreamId(map, entity.clone()));
         let (time, source) = (event_time(self.plan, row, self.now)?, Source::row(row, key.payload(), steps));
         let failed = &mut |column| *failures.entry(column).or_default() += 1;
-        let packed = &self.plan.event(&source, time, self.is_outlier(&entity, time), failed)?;
-        streams.add_event(StreamEvent { stream, is_label: false, key: record.key(), packed });
+        let packed = self.plan.event(&source, time, self.is_outlier(&entity, time), failed)?;
+        streams.add_event(&StreamEvent::of_rolling(map, key, packed)?);
         Ok(())
     }
 

@@ -1,6 +1,9 @@
 //! Folds streams into window states, and catches up with the journal until the primary has swapped them.
 
-use std::{collections::HashMap, sync::Arc};
+use std::{
+    collections::{BTreeMap, HashMap},
+    sync::Arc,
+};
 
 use embergrid_base::{mutant::Mutant, types::Result};
 
@@ -8,7 +11,7 @@ use crate::{
     job::{
         pace::{BATCH_BYTES, TimeSlice},
         pass::Target,
-        replay::streams::Stream,
+        replay::streams::{Stream, StreamId},
     },
     partition::{JobWork, Rebuild, RebuiltState, RowId, WorkReply, journalled},
     rolling::{Event, Layout, WindowState},
@@ -30,17 +33,16 @@ struct Folded<'a> {
 pub(super) async fn fold_and_swap(
     target: &Target<'_>,
     rebuild: &Arc<Rebuild>,
-    streams: Vec<Stream>,
+    streams: BTreeMap<StreamId, Stream>,
 ) -> Result<()> {
-    let (map, mut batch, mut bytes, mut slice) = (target.map.map.id, Vec::new(), 0, TimeSlice::default());
-    for mut stream in streams {
-        let id = stream.section.map_or(map, |number| map.section(number));
+    let (mut batch, mut bytes, mut slice) = (Vec::new(), 0, TimeSlice::default());
+    for (StreamId(id, entity), mut stream) in streams {
         let Some((_, plan)) = target.map.plans().find(|(of, _)| *of == id) else { continue };
         stream.sort();
-        let mut events = Vec::from_iter(stream.events().map(|(_, event)| event));
+        let mut events = Vec::from_iter(stream.items().map(|(.., event)| event));
         // Each reversal follows its label at once, so no tile has to subtract it, and every aggregate is known again.
         events.sort_by_key(|event| event.interval());
-        let state = fold(&plan.layout, &Record::of(&stream.entity, &[]), events, &mut slice).await;
+        let state = fold(&plan.layout, &Record::of(entity.packed(), &[]), events, &mut slice).await;
         bytes += state.size();
         batch.push(Folded {
             rebuilt: RebuiltState { id, state, offset: 0 },
@@ -79,8 +81,8 @@ async fn swap(target: &Target<'_>, rebuild: &Arc<Rebuild>, mut batch: Vec<Folded
 fn unseen<'a>(packed: &'a [u8], pulled: Option<&Stream>, layout: &Layout) -> Vec<Event<'a>> {
     let mut seen: HashMap<_, _> =
         journalled(packed).filter_map(|(row, _)| Some((row?, Vec::new()))).collect();
-    for (key, event) in
-        pulled.filter(|_| !Mutant::RebuildCountsTwice.is_on()).into_iter().flat_map(Stream::events)
+    for (.., key, event) in
+        pulled.filter(|_| !Mutant::RebuildCountsTwice.is_on()).into_iter().flat_map(Stream::items)
     {
         seen.entry(RowId::of(key)).and_modify(|events| events.push(event));
     }

@@ -1,9 +1,4 @@
 //! The events of stored rows, and the pages in which a job pulls them from other partitions.
-//!
-//! ```text
-//! for each event   the lengths of the three fields below (4 each), 1 for a label or else 0,
-//!                  the name of its stream, the packed key of its row, the packed event
-//! ```
 
 use std::{
     collections::BTreeSet,
@@ -15,16 +10,14 @@ use embergrid_base::{
     types::{Error, Key, MapId, PartitionId, Result, SchemaId, Timestamp},
 };
 use serde::{Deserialize, Serialize};
-use smallvec::SmallVec;
-use xxhash_rust::xxh3::xxh3_64;
 
-use super::streams::Streams;
+use super::streams::{StreamId, Streams};
 use crate::{
     catalog::{JobPart, JobTally, RebuildScope},
     enrich::SectionEvent,
     expr::{Source, StepBudget, TURN_STEPS},
     job::{Pass, pace::yield_now},
-    partition::MapView,
+    partition::{MapView, entity_of},
     query::ScanCursor,
     rolling::Plan,
     store::Record,
@@ -63,63 +56,27 @@ pub(in crate::job) fn section_events(
     Ok(events)
 }
 
-/// Identifies the events of one window state: the number of a section, or none for the map's own entity, and the entity.
-pub(in crate::job) fn stream_name(section: Option<u8>, entity: &[u8]) -> SmallVec<[u8; 32]> {
-    let mut name = SmallVec::from_slice(&[u8::from(section.is_some()), section.unwrap_or(0)]);
-    name.extend_from_slice(entity);
-    name
+/// An event of a stored row, for one window state.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(in crate::job) struct StreamEvent {
+    pub(super) stream: StreamId,
+    pub(super) is_label: bool,
+    /// The key of its row.
+    pub(super) key: Key,
+    pub(super) packed: Vec<u8>,
 }
 
-/// The inverse of [`stream_name`].
-pub(super) fn split_name(name: &[u8]) -> Option<(Option<u8>, &[u8])> {
-    let (&[is_section, number], entity) = name.split_first_chunk()?;
-    Some(((is_section == 1).then_some(number), entity))
-}
-
-/// An event in a replay.
-#[derive(Clone, Copy, Debug)]
-pub(in crate::job) struct StreamEvent<'a> {
-    pub(in crate::job) stream: &'a [u8],
-    pub(in crate::job) is_label: bool,
-    /// The packed key of its row.
-    pub(in crate::job) key: &'a [u8],
-    pub(in crate::job) packed: &'a [u8],
-}
-
-impl<'a> StreamEvent<'a> {
-    /// Passes the events of a row's sections to `take`.
-    pub(in crate::job) fn each(
-        view: &MapView,
-        key: &[u8],
-        events: &[SectionEvent],
-        mut take: impl FnMut(StreamEvent<'_>),
-    ) {
-        for SectionEvent { section, entity, event } in events {
-            let windows = view.enricher.as_ref().and_then(|enricher| enricher.section(*section)?.windows());
-            let is_label = windows.is_some_and(|windows| windows.on.is_some());
-            take(StreamEvent {
-                stream: &stream_name(Some(*section), entity.packed()),
-                is_label,
-                key,
-                packed: event,
-            });
-        }
+impl StreamEvent {
+    pub(super) fn of_section(view: &MapView, key: &Key, event: SectionEvent) -> Self {
+        let windows = view.enricher.as_ref().and_then(|enricher| enricher.section(event.section)?.windows());
+        let is_label = windows.is_some_and(|windows| windows.on.is_some());
+        let stream = StreamId(view.map.id.section(event.section), event.entity);
+        StreamEvent { stream, is_label, key: key.clone(), packed: event.event }
     }
 
-    fn pack(self, page: &mut Vec<u8>) {
-        let fields = [self.stream, self.key, self.packed];
-        fields.iter().for_each(|field| page.extend_from_slice(&(field.len() as u32).to_le_bytes()));
-        page.push(u8::from(self.is_label));
-        fields.iter().for_each(|field| page.extend_from_slice(field));
-    }
-
-    fn unpack(page: &mut &'a [u8]) -> Option<Self> {
-        let mut length = || Some(u32::from_le_bytes(*page.split_off(..4)?.first_chunk()?) as usize);
-        let (stream, key, packed) = (length()?, length()?, length()?);
-        let is_label = *page.split_off_first()? == 1;
-        let (stream, key, packed) =
-            (page.split_off(..stream)?, page.split_off(..key)?, page.split_off(..packed)?);
-        Some(StreamEvent { stream, is_label, key, packed })
+    /// The event for the map's own entity.
+    pub(in crate::job) fn of_rolling(map: MapId, key: Key, packed: Vec<u8>) -> Result<Self> {
+        Ok(StreamEvent { stream: StreamId(map, entity_of(&key)?), is_label: false, key, packed })
     }
 }
 
@@ -138,7 +95,7 @@ pub struct EventQuery {
     /// The map.
     pub map: MapId,
     wanted: Wanted,
-    /// The hashes of the names of the streams.
+    /// The hashes of the streams.
     hashes: RangeInclusive<u64>,
     now: Timestamp,
     /// The last key of the page before.
@@ -148,7 +105,7 @@ pub struct EventQuery {
 /// Some events of one partition.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct EventPage {
-    packed: Vec<u8>,
+    events: Vec<StreamEvent>,
     /// The key after which the next page begins; none after the last page.
     last_key: Option<Key>,
     /// Its rows. One on which an expression fails is refused, and is no event.
@@ -170,10 +127,9 @@ pub(in crate::job) async fn pull(
         let query =
             EventQuery { map: pass.job.map, wanted: wanted.clone(), hashes: streams.hashes(), now, after };
         let page = pass.retry(|| pass.host.pull_events(source, query.clone())).await?;
-        let mut rest = &page.packed[..];
-        while let Some(event) = StreamEvent::unpack(&mut rest) {
+        for event in &page.events {
             if matches!(wanted, Wanted::Sent { .. }) {
-                streams.keep(event.stream);
+                streams.keep(&event.stream);
             }
             streams.add_event(event);
         }
@@ -195,20 +151,22 @@ impl EventQuery {
         let behind = || Error::unavailable("this node does not know the map's latest definition yet");
         let (Wanted::Ready(level) | Wanted::Sent { level, .. }) = self.wanted;
         let schema = view.map.schema().filter(|_| view.map.level() >= level).ok_or_else(behind)?;
-        let (mut page, mut spent) = (EventPage::default(), 0);
+        let (mut page, mut bytes, mut spent) = (EventPage::default(), 0, 0);
         for (count, record) in (1..).zip(ScanCursor::new(rows, self.after.as_ref())) {
             let (row, steps) =
                 (RowRef::trusted(schema, record.value()).map_err(|_| behind())?, StepBudget::for_row());
             let key = Key::from_packed(record.key())?;
             let events = self.events(view, (&key, row), &steps);
             page.tally.count(&mut page.refusal, record.key(), events.as_ref().err());
-            StreamEvent::each(view, record.key(), &events.unwrap_or_default(), |event| {
-                if self.hashes.contains(&xxh3_64(event.stream)) {
-                    event.pack(&mut page.packed);
+            for event in events.into_iter().flatten().map(|event| StreamEvent::of_section(view, &key, event))
+            {
+                if self.hashes.contains(&event.stream.stable_hash()) {
+                    bytes += event.stream.1.packed().len() + record.key().len() + event.packed.len();
+                    page.events.push(event);
                 }
-            });
+            }
             spent += steps.spent();
-            if count >= PAGE_ROWS || page.packed.len() >= PAGE_BYTES || spent >= PAGE_STEPS {
+            if count >= PAGE_ROWS || bytes >= PAGE_BYTES || spent >= PAGE_STEPS {
                 return Ok(EventPage { last_key: Some(key), ..page });
             }
         }

@@ -6,16 +6,30 @@ use std::{
     ops::{Range, RangeInclusive},
 };
 
-use embergrid_base::{mutant::Mutant, types::Timestamp};
-use xxhash_rust::xxh3::xxh3_64;
+use embergrid_base::{
+    mutant::Mutant,
+    types::{Key, MapId, Timestamp},
+};
+use serde::{Deserialize, Serialize};
+use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-use super::events::{StreamEvent, split_name};
+use super::events::StreamEvent;
 use crate::rolling::Event;
 
-/// The streams whose names have hashes in a range. The range shrinks whenever they exceed the budget.
+/// A window state: the map or the section that keeps it, and its entity.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+pub(in crate::job) struct StreamId(pub(in crate::job) MapId, pub(in crate::job) Key);
+
+impl StreamId {
+    pub(super) fn stable_hash(&self) -> u64 {
+        xxh3_64_with_seed(self.1.packed(), self.0.0.into())
+    }
+}
+
+/// The streams whose hashes are in a range. The range shrinks whenever they exceed the budget.
 #[derive(Debug)]
 pub(in crate::job) struct Streams {
-    by_name: HashMap<Vec<u8>, Stream>,
+    by_id: HashMap<StreamId, Stream>,
     hashes: RangeInclusive<u64>,
     bytes: usize,
     budget: usize,
@@ -24,10 +38,6 @@ pub(in crate::job) struct Streams {
 /// The reads and events of one window state.
 #[derive(Debug)]
 pub(in crate::job) struct Stream {
-    /// None for the map's own entity.
-    pub(in crate::job) section: Option<u8>,
-    /// The packed key of its entity.
-    pub(in crate::job) entity: Vec<u8>,
     items: Vec<Item>,
     /// The keys and the packed events of the items.
     arena: Vec<u8>,
@@ -46,58 +56,49 @@ struct Item {
 
 /// At equal times, labels come first. Then rows follow by key, each with its read before its event.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-enum Role {
+pub(in crate::job) enum Role {
     Label,
+    /// The row of this index reads the window state.
     Read(u32),
     Creation,
-}
-
-/// The next thing that happens to a window state.
-#[derive(Debug)]
-pub(in crate::job) enum Action<'a> {
-    /// The row of this index reads it.
-    Read(usize, Timestamp),
-    Fold(Event<'a>),
 }
 
 impl Streams {
     /// Begins a pass over the hashes from `first` on.
     pub(in crate::job) fn new(first: u64, budget: usize) -> Self {
-        Streams { by_name: HashMap::new(), hashes: first..=u64::MAX, bytes: 0, budget }
+        Streams { by_id: HashMap::new(), hashes: first..=u64::MAX, bytes: 0, budget }
     }
 
     pub(in crate::job) fn hashes(&self) -> RangeInclusive<u64> {
         self.hashes.clone()
     }
 
-    /// Whether the [section](Stream::section) of any stream satisfies a condition.
-    pub(super) fn has(&self, condition: fn(&Option<u8>) -> bool) -> bool {
-        self.by_name.values().any(|stream| condition(&stream.section))
+    /// Whether the map or section of any stream satisfies a condition.
+    pub(super) fn has(&self, condition: impl Fn(MapId) -> bool) -> bool {
+        self.by_id.keys().any(|id| condition(id.0))
     }
 
     /// Adds the read of the row with this index and key. All reads are added before the first event.
-    pub(in crate::job) fn add_read(&mut self, name: &[u8], Timestamp(time): Timestamp, key: &[u8], row: u32) {
-        if let Some(stream) = self.open(name, time) {
+    pub(super) fn add_read(&mut self, id: &StreamId, Timestamp(time): Timestamp, key: &[u8], row: u32) {
+        if let Some(stream) = self.open(id, time) {
             self.bytes += stream.push(time, Role::Read(row), key, &[]);
             self.shrink();
         }
     }
 
     /// Keeps all events of a stream from now on, if it belongs to this pass.
-    pub(in crate::job) fn keep(&mut self, name: &[u8]) {
-        self.open(name, i64::MAX);
+    pub(in crate::job) fn keep(&mut self, id: &StreamId) {
+        self.open(id, i64::MAX);
         self.shrink();
     }
 
-    fn open(&mut self, name: &[u8], last_read: i64) -> Option<&mut Stream> {
-        let (section, entity) = split_name(name).filter(|_| self.hashes.contains(&xxh3_64(name)))?;
-        if !self.by_name.contains_key(name) {
-            let stream =
-                Stream { section, entity: entity.to_vec(), items: Vec::new(), arena: Vec::new(), last_read };
-            self.bytes += name.len() + stream.size();
-            self.by_name.insert(name.to_vec(), stream);
+    fn open(&mut self, id: &StreamId, last_read: i64) -> Option<&mut Stream> {
+        if !self.by_id.contains_key(id) && self.hashes.contains(&id.stable_hash()) {
+            let stream = Stream { items: Vec::new(), arena: Vec::new(), last_read };
+            self.bytes += id.1.packed().len() + stream.size();
+            self.by_id.insert(id.clone(), stream);
         }
-        let stream = self.by_name.get_mut(name)?;
+        let stream = self.by_id.get_mut(id)?;
         stream.last_read = stream.last_read.max(last_read);
         Some(stream)
     }
@@ -109,41 +110,38 @@ impl Streams {
     }
 
     /// Adds an event, unless nobody reads it in this pass.
-    pub(in crate::job) fn add_event(&mut self, event: StreamEvent<'_>) {
-        let time = Event(event.packed).time();
-        if let Some(stream) = self.by_name.get_mut(event.stream).filter(|stream| time <= stream.last_read) {
+    pub(in crate::job) fn add_event(&mut self, event: &StreamEvent) {
+        let time = Event(&event.packed).time();
+        if let Some(stream) = self.by_id.get_mut(&event.stream).filter(|stream| time <= stream.last_read) {
             let role = if event.is_label && !Mutant::ReplaySortsLabelsByKey.is_on() {
                 Role::Label
             } else {
                 Role::Creation
             };
-            self.bytes += stream.push(time, role, event.key, event.packed);
+            self.bytes += stream.push(time, role, event.key.packed(), &event.packed);
             self.shrink();
         }
     }
 
     /// Leaves the upper half of the hashes to a later pass until the rest fits. One stream is never split.
     fn shrink(&mut self) {
-        while self.bytes > self.budget && self.by_name.len() > 1 && self.hashes.start() < self.hashes.end() {
+        while self.bytes > self.budget && self.by_id.len() > 1 && self.hashes.start() < self.hashes.end() {
             let (first, last) = (*self.hashes.start(), self.hashes.start().midpoint(*self.hashes.end()));
             self.hashes = first..=last;
-            self.by_name.retain(|name, _| xxh3_64(name) <= last);
-            self.bytes = self.by_name.iter().map(|(name, stream)| name.len() + stream.size()).sum();
+            self.by_id.retain(|id, _| id.stable_hash() <= last);
+            self.bytes = self.by_id.iter().map(|(id, stream)| id.1.packed().len() + stream.size()).sum();
         }
     }
 
-    /// Takes out the streams, by name: where a pass yields must not depend on a hasher.
-    pub(in crate::job) fn drain(&mut self) -> Vec<Stream> {
-        BTreeMap::from_iter(std::mem::take(&mut self.by_name)).into_values().collect()
+    /// Takes out the streams in order: where a pass yields must not depend on a hasher.
+    pub(in crate::job) fn drain(&mut self) -> BTreeMap<StreamId, Stream> {
+        BTreeMap::from_iter(std::mem::take(&mut self.by_id))
     }
 }
 
 impl Stream {
     fn size(&self) -> usize {
-        size_of::<(Vec<u8>, Stream)>()
-            + self.items.capacity() * size_of::<Item>()
-            + self.arena.capacity()
-            + self.entity.len()
+        size_of::<(StreamId, Stream)>() + self.items.capacity() * size_of::<Item>() + self.arena.capacity()
     }
 
     /// Returns the bytes by which it has grown.
@@ -155,7 +153,7 @@ impl Stream {
         self.size() - before
     }
 
-    /// Puts the items into the order in which [`Stream::pop`] returns them.
+    /// Puts the items into the order in which [`Stream::items`] returns them.
     pub(in crate::job) fn sort(&mut self) {
         let arena = &self.arena;
         self.items.sort_unstable_by_key(|item| {
@@ -163,20 +161,10 @@ impl Stream {
         });
     }
 
-    /// The events of a sorted stream without reads, earliest first, each with the key of its row.
-    pub(in crate::job) fn events(&self) -> impl Iterator<Item = (&[u8], Event<'_>)> {
-        self.items
-            .iter()
-            .rev()
-            .map(|Item { key, end, .. }| (&self.arena[key.clone()], Event(&self.arena[key.end..*end])))
-    }
-
-    /// Takes out the earliest item of a sorted stream.
-    pub(in crate::job) fn pop(&mut self) -> Option<Action<'_>> {
-        let Item { time, role, key, end } = self.items.pop()?;
-        Some(match role {
-            Role::Read(row) => Action::Read(row as usize, Timestamp(time)),
-            Role::Label | Role::Creation => Action::Fold(Event(&self.arena[key.end..end])),
+    /// The items of a sorted stream, earliest first, each with the key of its row. The event of a read is empty.
+    pub(in crate::job) fn items(&self) -> impl Iterator<Item = (Role, Timestamp, &[u8], Event<'_>)> {
+        self.items.iter().rev().map(|Item { time, role, key, end }| {
+            (*role, Timestamp(*time), &self.arena[key.clone()], Event(&self.arena[key.end..*end]))
         })
     }
 }

@@ -9,8 +9,8 @@ use embergrid_base::{
 
 use super::{
     completion::Gaps,
-    events::{StreamEvent, Wanted, event_time, pull, section_events, stream_name},
-    streams::{Action, Streams},
+    events::{StreamEvent, Wanted, event_time, pull, section_events},
+    streams::{Role, StreamId, Streams},
 };
 use crate::{
     enrich::Section,
@@ -91,10 +91,10 @@ impl WindowReplay {
     ) -> Result<Vec<Vec<ReplayedRow>>> {
         loop {
             self.sweep(Self::add_reads).await;
-            if self.streams.has(Option::is_none) {
+            if self.streams.has(|id| id == pass.job.map) {
                 self.sweep(Self::add_rolling_event).await;
             }
-            if self.streams.has(Option::is_some) {
+            if self.streams.has(|id| id != pass.job.map) {
                 self.sweep(Self::add_events).await;
                 let wanted = Wanted::Ready(self.view.map.enrichment.ready);
                 for partition in others {
@@ -131,18 +131,13 @@ impl WindowReplay {
         let (key, time) = (Key::from_packed(record.key())?, event_time(plan, gaps.row, self.now)?);
         let source = Source::row(gaps.row, key.payload(), steps);
         let index = u32::try_from(index).map_err(|_| Error::internal("too many rows in one replay"))?;
-        for (section, ..) in gaps.windows() {
+        for (section, windows, _) in gaps.windows() {
             if let Some(entity) = section.key(&source)? {
-                self.streams.add_read(
-                    &stream_name(Some(section.number), entity.packed()),
-                    time,
-                    record.key(),
-                    index,
-                );
+                self.streams.add_read(&StreamId(windows.id, entity), time, record.key(), index);
             }
         }
         if gaps.rolling().next().is_some() {
-            self.streams.add_read(&stream_name(None, entity_of(&key)?.packed()), time, record.key(), index);
+            self.streams.add_read(&StreamId(self.view.map.id, entity_of(&key)?), time, record.key(), index);
         }
         Ok(())
     }
@@ -152,60 +147,45 @@ impl WindowReplay {
         let (view, record) = (&*self.view, &self.rows[index].record);
         let (key, row) = (Key::from_packed(record.key())?, RowRef::trusted(&self.schema, record.value())?);
         // The write or the seed has counted the failures of `where`.
-        let events = section_events(
-            view,
-            (&key, row),
-            steps,
-            SchemaId(0)..view.map.enrichment.ready,
-            self.now,
-            &mut drop,
-        )?;
-        StreamEvent::each(view, record.key(), &events, |event| self.streams.add_event(event));
+        let ready = SchemaId(0)..view.map.enrichment.ready;
+        for event in section_events(view, (&key, row), steps, ready, self.now, &mut drop)? {
+            self.streams.add_event(&StreamEvent::of_section(view, &key, event));
+        }
         Ok(())
     }
 
     fn add_rolling_event(&mut self, index: usize, steps: &StepBudget) -> Result<()> {
         let (Some(plan), record) = (&self.view.rolling, &self.rows[index].record) else { return Ok(()) };
         let (key, row) = (Key::from_packed(record.key())?, RowRef::trusted(&self.schema, record.value())?);
-        let packed = &plan.event(
-            &Source::row(row, key.payload(), steps),
-            event_time(plan, row, self.now)?,
-            false,
-            &mut drop,
-        )?;
-        let stream = &stream_name(None, entity_of(&key)?.packed());
-        self.streams.add_event(StreamEvent { stream, is_label: false, key: record.key(), packed });
+        let time = event_time(plan, row, self.now)?;
+        let packed = plan.event(&Source::row(row, key.payload(), steps), time, false, &mut drop)?;
+        self.streams.add_event(&StreamEvent::of_rolling(self.view.map.id, key, packed)?);
         Ok(())
     }
 
     async fn fold(&mut self) {
-        for mut stream in self.streams.drain() {
-            let Some((plan, series)) = plan_of(&self.view, stream.section) else { continue };
+        for (StreamId(id, _), mut stream) in self.streams.drain() {
+            let Some((_, plan)) = self.view.plans().find(|(of, _)| *of == id) else { continue };
+            let series = if id == self.view.map.id {
+                usize::MAX
+            } else {
+                plan.series_upto(self.view.map.enrichment.ready)
+            };
             let mut window_state = Vec::new();
             stream.sort();
-            while let Some(action) = stream.pop() {
-                match action {
-                    Action::Fold(event) => {
-                        window_state = WindowState(&window_state).fold(&plan.layout, event)
+            for (role, at, _, event) in stream.items() {
+                if let Role::Read(index) = role {
+                    let row = &mut self.rows[index as usize];
+                    if let Err(error) = row.read(plan, series, WindowState(&window_state), at) {
+                        row.refuse(error);
                     }
-                    Action::Read(index, at) => {
-                        let row = &mut self.rows[index];
-                        if let Err(error) = row.read(plan, series, WindowState(&window_state), at) {
-                            row.refuse(error);
-                        }
-                    }
+                } else {
+                    window_state = WindowState(&window_state).fold(&plan.layout, event);
                 }
                 self.slice.spend(window_state.len() as u64).await;
             }
         }
     }
-}
-
-/// The plan of a section or of the map's own entity, and the number of its series that are read.
-fn plan_of(view: &MapView, section: Option<u8>) -> Option<(&Plan, usize)> {
-    let Some(number) = section else { return Some((view.rolling.as_deref()?, usize::MAX)) };
-    let plan = &*view.enricher.as_ref()?.section(number)?.windows()?.plan;
-    Some((plan, plan.series_upto(view.map.enrichment.ready)))
 }
 
 impl ReplayedRow {
