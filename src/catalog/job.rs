@@ -85,10 +85,10 @@ pub struct Job {
     pub refusal: Option<String>,
     /// The [result](JobPart::result) of a backtest that has ended.
     pub result: Option<String>,
-    /// Rises when its partitions start over: for its next stage, to replay rows that were loaded meanwhile, or to repeat updates
+    /// Rises when its partitions start over: for its next stage, to replay rows that were loaded meanwhile, or to repeat work
     /// that a partition has lost.
     pub round: u32,
-    /// The sum of the generations of all partitions when a rebuild or an erasure last started over.
+    /// The sum of the generations of all partitions when it began, or last started over for a new one.
     pub(super) generations: u32,
     /// The partitions that are finished in this round. Cleared when the job ends.
     pub(super) finished: BTreeSet<PartitionId>,

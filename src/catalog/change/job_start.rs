@@ -47,10 +47,11 @@ pub(crate) fn start(catalog: &mut Catalog, mut new: NewJob) -> Change {
 fn add(catalog: &mut Catalog, new: NewJob, stages: &[JobStage], binding: Option<BindingId>) -> Change {
     // Backtests have limits of their own: any reader may start them, and must not displace the jobs of administrators.
     // So have erasures, which must not wait for the jobs of other maps.
-    let class = |first: JobStage| matches!(first, JobStage::Backtest | JobStage::EraseRows).then_some(first);
-    let is_alike = |job: &&Arc<Job>| class(job.stages[0]) == class(stages[0]);
+    let class =
+        |task: &JobTask| (matches!(task, JobTask::Backtest { .. }), matches!(task, JobTask::Erase(_)));
+    let own_class @ (is_backtest, _) = class(&new.task);
+    let is_alike = |job: &&Arc<Job>| class(&job.task) == own_class;
     check_limit("unfinished jobs", active(catalog).filter(is_alike).count(), MAX_RUNNING_JOBS)?;
-    let is_backtest = stages == [JobStage::Backtest];
     if is_backtest && new.by.is_some() {
         let own = active(catalog).filter(is_alike).filter(|job| job.owner == new.by).count();
         check_limit("unfinished backtests of this user", own, MAX_BACKTESTS_OF_A_USER)
@@ -79,8 +80,8 @@ fn add(catalog: &mut Catalog, new: NewJob, stages: &[JobStage], binding: Option<
         refused_earlier: 0,
         refusal: None,
         result: None,
-        round: if stages == [JobStage::Update] { jobs::round_of_updates(catalog) } else { 0 },
-        generations: jobs::round_of_updates(catalog),
+        round: 0,
+        generations: jobs::sum_of_generations(catalog),
         finished: BTreeSet::new(),
         ran_ms: 0,
         since: Some(new.at),

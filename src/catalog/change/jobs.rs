@@ -6,25 +6,19 @@ use super::Change;
 use crate::{Catalog, Job, JobPart, JobStage, JobState, JobTally, JobTask, Map, Response, RowUpdate, UserId};
 use embergrid_base::types::{Error, JobId, MapId, Result, SchemaId, Timestamp};
 
-/// Has the updates visit all partitions again if one has begun a new generation: it may have lost rows that it had reported as
-/// updated. Their positions were lost with them, so no row is updated twice (protocol rule 83).
+/// Restarts the jobs whose finished work a new generation of a partition may have undone. An update has lost its positions with the
+/// rows, so none is updated twice (protocol rule 83). A rebuild may have read rows that are gone (rule 91), and erased rows may be back (rule 95).
 pub(super) fn follow_generations(catalog: &mut Catalog) {
-    let round = round_of_updates(catalog);
-    // A rebuild may have read rows that are gone, or have lost its window states (protocol rule 91). Erased rows may be back (rule 95).
-    for job in
-        jobs_mut(catalog, |job| (job.is_rebuild() || job.erasure().is_some()) && job.generations != round)
-    {
+    let generations = sum_of_generations(catalog);
+    let restarts = |job: &Job| job.is_update() || job.is_rebuild() || job.erasure().is_some();
+    for job in jobs_mut(catalog, |job| restarts(job) && job.generations != generations) {
         next_round(job);
-        (job.stage, job.generations) = (job.stages[0], round);
-    }
-    for job in jobs_mut(catalog, |job| job.is_update() && job.round != round) {
-        next_round(job);
-        job.round = round;
+        (job.stage, job.generations) = (job.stages[0], generations);
     }
 }
 
 /// A number that rises with each new generation of a partition.
-pub(super) fn round_of_updates(catalog: &Catalog) -> u32 {
+pub(super) fn sum_of_generations(catalog: &Catalog) -> u32 {
     catalog.configurations.iter().fold(0, |sum, held| sum.wrapping_add(held.generation.0))
 }
 
