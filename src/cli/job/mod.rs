@@ -7,18 +7,17 @@ use super::{
     failure::Result,
     figures::{count, duration},
 };
-use embergrid_api::report::job::{self as report, JobState};
+use embergrid_api::{
+    admin::{CancelJob, GetJob, PauseJob, ResumeJob},
+    report::job::{self as report, JobState},
+};
 
 mod backfill;
-mod cancel;
 mod erasure;
 mod list;
-mod pause;
 mod progress;
 mod rebuild;
-mod resume;
 mod score;
-mod show;
 mod update;
 
 pub(super) use self::progress::{check_outcome, follow, watch};
@@ -38,11 +37,25 @@ enum Command {
     Rebuild(rebuild::Rebuild),
     Update(update::Update),
     List(list::List),
-    Show(show::Show),
+    /// Show the state and progress of a job.
+    #[command(after_help = "Example:\n  embergrid job show 1")]
+    Show(Id),
     Report(crate::binding::Report),
-    Pause(pause::Pause),
-    Resume(resume::Resume),
-    Cancel(cancel::Cancel),
+    /// Pause a job.
+    #[command(after_help = "Example:\n  embergrid job pause 1")]
+    Pause(Id),
+    /// Resume a paused job. Rows that it has already finished are skipped, but a backtest starts over.
+    #[command(after_help = "Example:\n  embergrid job resume 1")]
+    Resume(Id),
+    /// Cancel a job. The scores and updates that it has stored are kept.
+    #[command(after_help = "Example:\n  embergrid job cancel 1")]
+    Cancel(Id),
+}
+
+#[derive(Debug, Args)]
+struct Id {
+    /// The job's id.
+    job: u32,
 }
 
 impl Job {
@@ -53,11 +66,11 @@ impl Job {
             Command::Rebuild(command) => command.run(env).await,
             Command::Update(command) => command.run(env).await,
             Command::List(command) => command.run(env).await,
-            Command::Show(command) => command.run(env).await,
+            Command::Show(Id { job }) => answer(env, &env.connect().await?.call(GetJob { job }).await?),
             Command::Report(command) => command.run(env).await,
-            Command::Pause(command) => command.run(env).await,
-            Command::Resume(command) => command.run(env).await,
-            Command::Cancel(command) => command.run(env).await,
+            Command::Pause(Id { job }) => answer(env, &env.connect().await?.call(PauseJob { job }).await?),
+            Command::Resume(Id { job }) => answer(env, &env.connect().await?.call(ResumeJob { job }).await?),
+            Command::Cancel(Id { job }) => answer(env, &env.connect().await?.call(CancelJob { job }).await?),
         }
     }
 }
