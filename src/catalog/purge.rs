@@ -5,18 +5,28 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use embergrid_base::types::{CatalogVersion, MapId};
+use embergrid_base::{
+    row::Schema,
+    types::{CatalogVersion, MapId},
+};
 use serde::{Deserialize, Serialize};
 
 use super::Catalog;
 
 /// The progress of all purges. A later one includes the earlier ones.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Purge {
     begun: CatalogVersion,
     enforced: CatalogVersion,
-    /// The last purge that was begun for each map.
-    maps: BTreeMap<MapId, CatalogVersion>,
+    maps: BTreeMap<MapId, MapPurge>,
+}
+
+/// The last purge that was begun for a map.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+struct MapPurge {
+    begun: CatalogVersion,
+    /// The map's schema at that time. Backups have no catalog, and need it to find the scores in kept answers.
+    schema: Option<Arc<Schema>>,
 }
 
 impl Purge {
@@ -37,7 +47,13 @@ impl Purge {
 
     /// Whether an answer from this catalog version is purged. One whose map is unknown may be of any map.
     pub fn covers(&self, map: Option<MapId>, answered: CatalogVersion) -> bool {
-        answered < self.enforced && map.is_none_or(|map| self.maps.get(&map) > Some(&answered))
+        answered < self.enforced
+            && map.is_none_or(|map| self.maps.get(&map).is_some_and(|last| last.begun > answered))
+    }
+
+    /// A schema that reads the rows in all purged answers of a map.
+    pub fn schema(&self, map: MapId) -> Option<&Schema> {
+        self.maps.get(&map)?.schema.as_deref()
     }
 }
 
@@ -46,7 +62,8 @@ impl Catalog {
     pub(crate) fn begin_purge(&mut self, map: MapId) -> CatalogVersion {
         let purge = Arc::make_mut(&mut self.purge);
         purge.begun = CatalogVersion(self.version.0 + 1);
-        purge.maps.insert(map, purge.begun);
+        let schema = self.stored.maps.get(&map).and_then(|map| map.schema().cloned());
+        purge.maps.insert(map, MapPurge { begun: purge.begun, schema });
         purge.maps.retain(|map, _| self.stored.maps.contains_key(map));
         purge.begun
     }

@@ -23,6 +23,9 @@ windows = [
   { entity = "device", features = [{ name = "first_email", agg = "first", of = "email", over = "365d" }, { name = "uses", agg = "count", over = "365d" }] },
   { entity = "email", features = [{ name = "last_card", agg = "last", of = "card", over = "365d" }] },
 ]
+[binding.screen]
+map = "payments"
+decision = { column = "decision", default = "approve", rules = [{ name = "shared", when = "uses > 2", then = "review" }] }
 "#;
 
 fn start(directory: &Path, peers: &[String], at: usize) -> Running {
@@ -78,6 +81,14 @@ fn an_erased_address_is_in_no_data_directory_after_a_kill() {
     eventually(|| node.run(&["map", "size", "payments"]).json()["size"] == 11);
     assert_eq!([&row(2)["owner"], &row(3)["owner"]], [ADDRESS; 2]);
     assert!(files_with(directory, ADDRESS) >= 3);
+    let patch = || {
+        let (key, path) = ("idempotency-key: patch\r\n", "/v1/maps/payments/rows/4?affinity=card-4");
+        node.request_with(key, "PATCH", path, r#"{"email": "thomas@example.org"}"#)
+    };
+    assert!(patch().contains(ADDRESS));
+
+    node.run(&["job", "update", "payments", "SET email = 'new@example.org'", "--where", "id > 3", "--yes"])
+        .json();
 
     let erase =
         ["map", "erase", "payments", CARD, "--also", &format!("email={ADDRESS}"), "--detach", "--yes"];
@@ -96,7 +107,13 @@ fn an_erased_address_is_in_no_data_directory_after_a_kill() {
     assert_eq!([ADDRESS, CARD].map(|text| files_with(directory, text)), [0, 0]);
     let unreached = job()["erasure"]["unreached"].take();
     assert_eq!([&unreached[0]["name"], &unreached[1]["kind"]], ["device", "backups"]);
-    assert_eq!(tom(2)["version"], replies[0]["version"], "a retry still gets its reply");
+    assert_eq!(replies[9]["decisions"]["decision"], "review");
+    assert_eq!(
+        Vec::from_iter((2..12).map(tom)),
+        replies,
+        "a retry gets its decision, also if its row has changed"
+    );
+    assert!(patch().contains("was applied before"), "no update returns a row of nulls");
     assert_eq!(pay(&node, 1, "", [CARD, ADDRESS, "d-1"])["class"], "invalid", "and brings no row back");
     tom(12);
     for (row, uses) in [(row(2), 1), (row(12), 6)] {

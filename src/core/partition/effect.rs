@@ -248,6 +248,11 @@ impl Outcome {
         self.value.as_deref().map_or("null", String::as_str)
     }
 
+    /// Whether a purge has reduced the written row to its scores and decisions (rule 96).
+    pub fn has_only_scores(&self) -> bool {
+        self.version.is_some() && self.record.as_ref().is_some_and(|row| row.row_version() == RowVersion(0))
+    }
+
     /// The bytes of its rows and its value.
     pub(super) fn size(&self) -> usize {
         [&self.old, &self.record].into_iter().flatten().map(Record::size).sum::<usize>() + self.value_size()

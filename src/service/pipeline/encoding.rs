@@ -76,7 +76,11 @@ pub fn unscored(map: &MapView, record: &Record) -> Vec<v1::Unscored> {
 /// Decodes a row from another node, and checks its value against the schema.
 pub fn record(map: &MapView, key: &Key, stored: &v1::Stored) -> Result<Record> {
     if let Some(schema) = map.map.schema() {
-        RowRef::new(schema, &stored.value)?;
+        // A row without a version may lack required columns: a purge has left only its scores.
+        match stored.version {
+            0 => RowRef::trusted(schema, &stored.value)?,
+            _ => RowRef::new(schema, &stored.value)?,
+        };
     }
     let lineage = stored.lineage.iter().map(|from| match from.model_version {
         store::Lineage::REFUSED => {

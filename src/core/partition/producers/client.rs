@@ -71,7 +71,7 @@ impl WritePath<'_> {
                 (FirstAttempt::Appended(seq), answered.map(|answered| answered.fingerprint))
             }
             RequestStatus::Answered(kept) => {
-                (FirstAttempt::Answered(kept.answer.clone()), Some(kept.fingerprint))
+                (FirstAttempt::Answered(kept.repeat(&request.op)), Some(kept.fingerprint))
             }
         };
         if fingerprint.is_some_and(|first| first != request.fingerprint) {

@@ -2,8 +2,8 @@
 
 use embergrid_api::report::reasons::StoredReasons;
 use embergrid_base::{
-    row::{AS_LABELLED, Editor, RowRef, Scalar},
-    types::{Key, Result, Timestamp},
+    row::{AS_LABELLED, CONTEXT, Editor, RowRef, Scalar, Schema},
+    types::{Key, Result, RowVersion, Timestamp},
 };
 
 use super::{backfilled::with_features, overwrite::was_read};
@@ -93,4 +93,24 @@ impl MapView {
             ..record.parts()
         }))
     }
+}
+
+/// The part of a row that the reply to a put shows: scores, decisions and the status of its context, without quoted values.
+/// The result is no stored row, and so has no version.
+pub(crate) fn only_scores(schema: &Schema, record: &Record) -> Result<Record> {
+    let (row, mut editor) = (RowRef::trusted(schema, record.value())?, Editor::blank(schema));
+    let shown =
+        schema.columns().iter().enumerate().filter(|(_, column)| column.is_score || column.name == CONTEXT);
+    for (at, _) in shown {
+        let stripped = row.value(at).as_str().and_then(StoredReasons::without_values);
+        editor.set(at, stripped.as_deref().map_or(row.value(at), Scalar::Str))?;
+    }
+    let mut lineage = record.parts().lineage;
+    lineage.iter_mut().filter(|from| from.is_refused()).for_each(|from| from.refusal = Some(ERASED));
+    Ok(Record::new(&Parts {
+        value: &editor.finish()?,
+        row_version: RowVersion(0),
+        lineage: lineage.iter().copied().collect(),
+        ..record.parts()
+    }))
 }

@@ -3,7 +3,7 @@
 pub(super) mod backfilled;
 pub(super) mod canary;
 pub(super) mod decisions;
-mod erased;
+pub(super) mod erased;
 pub(super) mod kept;
 pub(super) mod overwrite;
 pub(super) mod reasons;

@@ -62,7 +62,7 @@ pub struct View {
 /// entries after it. The rest comes to every node from the control group, and matters only to primaries and
 /// readers. It holds differences: every partition has such entries, so a list of all maps in each would take
 /// memory by the square of their number.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Cutover {
     /// The catalog's version.
     pub version: CatalogVersion,

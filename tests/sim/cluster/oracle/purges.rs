@@ -2,9 +2,9 @@
 
 use std::collections::BTreeSet;
 
+use embergrid_base::row::RowRef;
 use embergrid_base::types::{CatalogVersion, Error, MapId, RequestId};
 use embergrid_core::partition::{Answer, Change, Outcome};
-use embergrid_core::store::Record;
 
 use super::{History, Timeline};
 use crate::cluster::draft::{Done, What};
@@ -36,7 +36,9 @@ pub(crate) fn find(rows: &BTreeSet<&[u8]>, file: &[u8]) -> Option<usize> {
 /// Whether an answer says that a part of it is gone.
 pub(crate) fn is_redacted(answer: &Result<Done, Error>) -> bool {
     match answer {
-        Ok(done) => matches!(done.what, What::Written(Outcome { old_omitted: true, .. })),
+        Ok(done) => {
+            matches!(&done.what, What::Written(outcome) if outcome.old_omitted || outcome.has_only_scores())
+        }
         Err(error) => error.message.contains(PURGED),
     }
 }
@@ -48,25 +50,30 @@ pub(super) fn explains(
     first: &Answer,
     told: Result<&Outcome, &Error>,
 ) -> bool {
-    let is_purged = history.timelines().any(|of| {
-        let mut earlier = of.entries.iter().take_while(|entry| entry.view < of.view.purge.enforced());
-        earlier.any(|entry| entry.answered.as_ref().is_some_and(|answered| answered.id == id))
+    let schema = history.timelines().find_map(|of| {
+        let earlier = of.entries.iter().take_while(|entry| entry.view < of.view.purge.enforced());
+        let answered =
+            earlier.filter_map(|entry| entry.answered.as_ref()).find(|answered| answered.id == id)?;
+        Some(answered.map.and_then(|map| of.view.maps.get(&map)?.map.schema()))
     });
-    let facts = |of: &Outcome| {
-        (
-            of.applied,
-            of.version,
-            of.old.is_some() || of.old_omitted,
-            of.record.as_ref().map(Record::row_version),
-        )
+    let Some(schema) = schema else { return false };
+    let facts = |of: &Outcome| (of.applied, of.version, of.old.is_some() || of.old_omitted);
+    let version = |of: &Outcome| of.record.as_ref().map(|row| row.row_version());
+    // Stored reasons, which are JSON, lose their values.
+    let scores = |of: &Outcome| {
+        let row = RowRef::trusted(schema?, of.record.as_ref()?.value()).ok()?;
+        let scores = row.values().zip(schema?.columns()).filter(|(_, column)| column.is_score);
+        Some(Vec::from_iter(scores.map(|(value, _)| format!("{value:?}")).filter(|text| !text.contains('{'))))
     };
-    is_purged
-        && match (first, told) {
-            (Ok(first), Ok(told)) => facts(first) == facts(told),
-            (Ok(first), Err(told)) => {
-                told.message.contains(PURGED)
-                    && (first.old.is_some() || first.record.is_some() || first.value.is_some())
-            }
-            (Err(first), told) => told.is_err_and(|told| told.class == first.class),
+    match (first, told) {
+        (Ok(first), Ok(told)) if told.has_only_scores() => {
+            facts(first) == facts(told) && scores(first) == scores(told)
         }
+        (Ok(first), Ok(told)) => facts(first) == facts(told) && version(first) == version(told),
+        (Ok(first), Err(told)) => {
+            told.message.contains(PURGED)
+                && (first.old.is_some() || first.record.is_some() || first.value.is_some())
+        }
+        (Err(first), told) => told.is_err_and(|told| told.class == first.class),
+    }
 }

@@ -1,13 +1,14 @@
 //! Redaction of kept answers at a purge (rule 96).
 //!
-//! An answer loses all data that the store does not have. The answer itself stays, so a retry is never executed again.
+//! An answer loses all data that the store does not have, except the scores and decisions of a row that still exists. The answer
+//! itself stays, so a retry is never executed again.
 
 use embergrid_base::{mutant::Mutant, types::Error};
 
 use super::{KeptAnswer, Session, Sessions};
 use crate::{
     catalog::Purge,
-    partition::Outcome,
+    partition::{Answer, Op, Outcome, scores::erased::only_scores},
     store::{Record, Writer},
 };
 
@@ -24,7 +25,7 @@ impl Sessions {
         }
         let redact = |session: &mut Session| {
             let covered = session.answers.iter_mut().filter(|kept| purge.covers(kept.map, kept.view));
-            covered.for_each(|kept| kept.redact(store));
+            covered.for_each(|kept| kept.redact(purge, store));
             session.bytes = session.answers.iter().map(KeptAnswer::size).sum();
         };
         self.open.by_id.values_mut().for_each(redact);
@@ -36,28 +37,42 @@ impl Sessions {
 }
 
 impl KeptAnswer {
-    fn redact(&mut self, store: &Writer) {
+    /// The answer to a retry. An update returns its whole row, so the scores alone cannot answer it.
+    pub(crate) fn repeat(&self, op: &Op) -> Answer {
+        match &self.answer {
+            Ok(outcome) if matches!(op, Op::Update(_)) && outcome.has_only_scores() => {
+                Err(self.purged(outcome).into())
+            }
+            answer => answer.clone(),
+        }
+    }
+
+    fn redact(&mut self, purge: &Purge, store: &Writer) {
         self.answer = match &self.answer {
-            Ok(outcome) => self.with_stored_rows(outcome, store).ok_or_else(|| self.purged(outcome).into()),
+            Ok(outcome) => self.redacted(outcome, purge, store).ok_or_else(|| self.purged(outcome).into()),
             Err(error) if [APPLIED, NOT_APPLIED].contains(&&*error.message) => return,
             // The text of a refusal may quote a key or a value.
             Err(error) => Err(Error::new(error.class, REFUSED).into()),
         };
     }
 
-    /// The outcome with its rows as they are stored now. `None` if one is gone, or if it has the result of a processor.
-    fn with_stored_rows(&self, outcome: &Outcome, store: &Writer) -> Option<Outcome> {
-        let stored = |row: &Record| {
-            let found = store.find(self.map?, store.hash(row.key()), row.key());
-            found.filter(|found| found.row_version() == row.row_version())
-        };
+    /// The outcome with its rows as they are stored now, or with the scores of a row that was written since. `None` if a row is gone,
+    /// or if it has the result of a processor.
+    fn redacted(&self, outcome: &Outcome, purge: &Purge, store: &Writer) -> Option<Outcome> {
+        let stored = |row: &Record| store.find(self.map?, store.hash(row.key()), row.key());
         let mut outcome = outcome.clone();
         // The client of a key expects that a replaced row may be omitted (rule 85).
         if self.map.is_some() && outcome.applied && outcome.version.is_some() {
             outcome.old_omitted |= outcome.old.take().is_some();
         }
-        for row in [&mut outcome.old, &mut outcome.record].into_iter().flatten() {
-            *row = stored(row)?;
+        if let Some(old) = &mut outcome.old {
+            *old = stored(old).filter(|now| now.row_version() == old.row_version())?;
+        }
+        if let Some(row) = &mut outcome.record {
+            *row = match stored(row)? {
+                now if now.row_version() == row.row_version() => now,
+                _ => only_scores(purge.schema(self.map?)?, row).ok()?,
+            };
         }
         outcome.value.is_none().then_some(outcome)
     }
