@@ -83,6 +83,8 @@ pub struct Job {
     pub(super) refused_earlier: u64,
     /// The first reported reason for refusing a row.
     pub refusal: Option<String>,
+    /// Whether a purge has taken all values of rows out of this record.
+    pub is_redacted: bool,
     /// The [result](JobPart::result) of a backtest that has ended.
     pub result: Option<String>,
     /// Rises when its partitions start over: for its next stage, to replay rows that were loaded meanwhile, or to repeat work
@@ -152,7 +154,7 @@ pub enum JobTask {
 /// The entities of an erasure, and its progress.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Erasure {
-    /// The entities. Their hashes are dropped when the job ends.
+    /// The entities. Their hashes are dropped when the purge is enforced, or the job ends.
     pub subjects: Subjects,
     /// The counts of the stages that have ended.
     pub counts: ErasureCounts,
@@ -259,7 +261,7 @@ pub struct JobPart {
     pub refusal: Option<String>,
     /// The reason why the whole job must fail, if the partition has found one.
     pub failure: Option<String>,
-    /// The result of the whole job, as JSON. No erasure reaches the catalog, so it must not quote rows.
+    /// The result of the whole job, as JSON. An erasure keeps it, so it must not quote rows.
     pub result: Option<String>,
 }
 

@@ -9,9 +9,13 @@ use embergrid_base::{
     row::Schema,
     types::{CatalogVersion, MapId},
 };
+use embergrid_definitions::expr::mask_literals;
 use serde::{Deserialize, Serialize};
 
-use super::Catalog;
+use super::{Catalog, Job, JobStage, JobTask, RowUpdate};
+
+/// Replaces the first error of a job.
+const PURGED: &str = "an erasure has purged the reason";
 
 /// The progress of all purges. A later one includes the earlier ones.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -60,6 +64,13 @@ impl Purge {
 impl Catalog {
     /// Begins a purge of what was removed from a map so far, and returns it. The command must raise the catalog's version.
     pub(crate) fn begin_purge(&mut self, map: MapId) -> CatalogVersion {
+        // No later erasure can name a dropped map.
+        let is_covered = |job: &Job| job.map == map || !self.stored.maps.contains_key(&job.map);
+        let ended = self
+            .jobs
+            .values_mut()
+            .filter(|job| is_covered(job) && job.state.is_over() && job.may_quote_rows());
+        ended.for_each(|job| Arc::make_mut(job).redact());
         let purge = Arc::make_mut(&mut self.purge);
         purge.begun = CatalogVersion(self.version.0 + 1);
         let schema = self.stored.maps.get(&map).and_then(|map| map.schema().cloned());
@@ -73,7 +84,43 @@ impl Catalog {
         let is_pending = self.purge.enforced < purge && purge <= self.purge.begun;
         if is_pending {
             Arc::make_mut(&mut self.purge).enforced = purge;
+            for job in
+                self.jobs.values_mut().filter(|job| job.stage == JobStage::Purge && !job.state.is_over())
+            {
+                if let JobTask::Erase(erasure) = &mut Arc::make_mut(job).task
+                    && erasure.purge <= purge
+                {
+                    erasure.subjects.tags.clear();
+                }
+            }
         }
         is_pending
+    }
+}
+
+impl Job {
+    /// Whether its record, or the position of an update, may have a value of a row.
+    pub fn may_quote_rows(&self) -> bool {
+        let names_values = match &self.task {
+            JobTask::Update { .. } | JobTask::Backtest { .. } => true,
+            JobTask::Rebuild { scope, .. } => scope.entities().is_some(),
+            JobTask::Score { .. } | JobTask::Backfill { .. } | JobTask::Erase(_) => false,
+        };
+        let has_error = self.refusal.is_some() || (self.pause_reason.is_some() && self.erasure().is_none());
+        !self.is_redacted && (names_values || has_error || self.condition.is_some())
+    }
+
+    /// Removes all values from the record of an ended job. An erasure knows only hashes, so it cannot pick those of its entities.
+    fn redact(&mut self) {
+        self.is_redacted = true;
+        self.condition = self.condition.as_deref().map(mask_literals);
+        self.refusal = self.refusal.as_ref().map(|_| PURGED.to_owned());
+        match &mut self.task {
+            JobTask::Update { update: RowUpdate::Set(text), .. } => *text = mask_literals(text),
+            JobTask::Update { update: RowUpdate::Invoke(call), .. } => Arc::make_mut(call).argument.clear(),
+            JobTask::Backtest { request, .. } => request.clear(),
+            JobTask::Rebuild { scope, .. } => scope.redact(),
+            JobTask::Score { .. } | JobTask::Backfill { .. } | JobTask::Erase(_) => {}
+        }
     }
 }

@@ -11,7 +11,7 @@ use xxhash_rust::xxh3::xxh3_64;
 pub struct RebuildScope {
     /// The map or the [sections](MapId::section) that keep them.
     pub ids: Vec<MapId>,
-    /// The hashes of the entities; empty for all. No erasure reaches the catalog's log, so it gets no plain values.
+    /// The hashes of the entities; empty for all.
     hashes: BTreeSet<u64>,
 }
 
@@ -27,6 +27,11 @@ impl RebuildScope {
     /// The number of entities that it names; none if it has all.
     pub fn entities(&self) -> Option<usize> {
         (!self.hashes.is_empty()).then_some(self.hashes.len())
+    }
+
+    /// Replaces the hashes, which would confirm a guess, and keeps their number.
+    pub(crate) fn redact(&mut self) {
+        self.hashes = (0..self.hashes.len() as u64).collect();
     }
 
     /// Whether it has the window state under this packed key.

@@ -202,7 +202,7 @@ pub fn create(dir: &Path) -> io::Result<()> {
 }
 
 /// Makes the entries of a directory durable.
-fn sync(dir: &Path) -> io::Result<()> {
+pub(super) fn sync(dir: &Path) -> io::Result<()> {
     File::open(dir)?.sync_all()
 }
 

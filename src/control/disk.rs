@@ -4,11 +4,13 @@
 //! one torn by a crash. It would silently fall back to the previous commit, and could forget a vote.
 
 use std::{
+    fs::{self, File},
     ops::RangeBounds,
     path::{Path, PathBuf},
     sync::Arc,
 };
 
+use parking_lot::{MappedRwLockReadGuard, Mutex, RwLock, RwLockReadGuard};
 use redb::{
     AccessGuard, Database, Durability, ReadableDatabase, ReadableTable, StorageBackend, TableDefinition,
     WriteTransaction,
@@ -69,6 +71,8 @@ pub(super) enum Fact {
     Snapshot,
     Named,
     Starts,
+    /// The last purge for which the file was rewritten.
+    Rewritten,
 }
 
 impl Fact {
@@ -81,6 +85,7 @@ impl Fact {
             Fact::Snapshot => "snapshot",
             Fact::Named => "named",
             Fact::Starts => "starts",
+            Fact::Rewritten => "rewritten",
         }
     }
 }
@@ -104,7 +109,10 @@ impl Batch {
 
 /// The database, and the lock on its directory.
 pub(super) struct Disk {
-    database: Database,
+    /// A transaction holds the read lock. `None` after a rewrite that has left it unknown which file a restart will find.
+    database: RwLock<Option<Database>>,
+    /// Serialises access to the snapshot and its metadata.
+    pub(super) snapshot_lock: Mutex<()>,
     pub(super) space: Arc<DiskSpace>,
     /// Keeps the directory locked until the last user of the database is gone.
     dir: Option<Arc<DataDir>>,
@@ -133,7 +141,8 @@ impl Disk {
     fn of(backend: impl StorageBackend, space: DiskSpace, dir: Option<Arc<DataDir>>) -> Result<Self, Fault> {
         let space = Arc::new(space);
         let database = database_on(backend, &space).map_err(Fault::Database)?;
-        let disk = Disk { database, space, dir };
+        let disk =
+            Disk { database: RwLock::new(Some(database)), snapshot_lock: Mutex::default(), space, dir };
         disk.create_tables().map_err(Fault::Database)?;
         Ok(disk)
     }
@@ -149,22 +158,43 @@ impl Disk {
     }
 
     fn create_tables(&self) -> Result<(), redb::Error> {
-        let transaction = self.begin()?;
+        let database = self.database()?;
+        let transaction = begin(&database)?;
         transaction.open_table(LOG)?;
         transaction.open_table(FACTS)?;
         Ok(transaction.commit()?)
     }
 
-    fn begin(&self) -> Result<WriteTransaction, redb::Error> {
-        let mut transaction = self.database.begin_write()?;
-        transaction.set_two_phase_commit(true);
-        Ok(transaction)
+    fn database(&self) -> Result<MappedRwLockReadGuard<'_, Database>, redb::Error> {
+        RwLockReadGuard::try_map(self.database.read(), Option::as_ref).map_err(|_| redb::Error::PreviousIo)
+    }
+
+    /// Replaces the file atomically by a copy of its live data, because deleted values stay in free pages. Other users wait.
+    pub(super) fn rewrite(&self) -> Result<(), redb::Error> {
+        let Some((dir, path)) = self.dir().zip(self.file()) else { return Ok(()) };
+        let temporary = dir.join(format!("control{}", data_dir::TEMPORARY));
+        let mut database = self.database.write();
+        let replace = || -> Result<_, redb::Error> {
+            let file = private().read(true).write(true).create(true).truncate(true).open(&temporary)?;
+            copy(database.as_ref().ok_or(redb::Error::PreviousIo)?, file.try_clone()?)?;
+            let new = database_on(FileBackend::new(file.try_clone()?)?, &self.space)?;
+            fs::rename(&temporary, &path)?;
+            Ok((new, file))
+        };
+        // The copy may occupy the last free bytes of the disk.
+        let (new, file) = replace().inspect_err(|_| drop(fs::remove_file(&temporary)))?;
+        *database = None;
+        data_dir::sync(dir)?;
+        *database = Some(new);
+        self.space.move_to(file);
+        Ok(())
     }
 
     /// Deletes all entries and facts.
     pub(super) fn clear(&self) -> Result<(), Fault> {
         let clear = || -> Result<(), redb::Error> {
-            let transaction = self.begin()?;
+            let database = self.database()?;
+            let transaction = begin(&database)?;
             transaction.open_table(LOG)?.retain(|_, _| false)?;
             transaction.open_table(FACTS)?.retain(|_, _| false)?;
             Ok(transaction.commit()?)
@@ -183,7 +213,8 @@ impl Disk {
     }
 
     fn commit(&self, batch: &Batch, durability: Durability) -> Result<(), redb::Error> {
-        let mut transaction = self.begin()?;
+        let database = self.database()?;
+        let mut transaction = begin(&database)?;
         transaction.set_durability(durability)?;
         {
             let mut log = transaction.open_table(LOG)?;
@@ -212,7 +243,8 @@ impl Disk {
     /// Reads a fact and verifies its checksum.
     pub(super) fn raw_fact(&self, fact: Fact) -> Result<Option<Vec<u8>>, Fault> {
         let read = || -> Result<_, redb::Error> {
-            let facts = self.database.begin_read()?.open_table(FACTS)?;
+            let database = self.database()?;
+            let facts = database.begin_read()?.open_table(FACTS)?;
             Ok(facts.get(fact.name())?.map(|value| value.value().to_vec()))
         };
         let Some(value) = read().map_err(Fault::Database)? else { return Ok(None) };
@@ -224,7 +256,8 @@ impl Disk {
     /// Reads the entries in a range, in order.
     pub(super) fn entries<T: DeserializeOwned>(&self, range: impl RangeBounds<u64>) -> Result<Vec<T>, Fault> {
         let read = || -> Result<Vec<Stored>, redb::Error> {
-            let log = self.database.begin_read()?.open_table(LOG)?;
+            let database = self.database()?;
+            let log = database.begin_read()?.open_table(LOG)?;
             log.range(range)?.map(|item| item.map(Stored::from).map_err(redb::Error::from)).collect()
         };
         decoded(&read().map_err(Fault::Database)?)
@@ -239,7 +272,8 @@ impl Disk {
         max_bytes: usize,
     ) -> Result<Vec<T>, Fault> {
         let read = || -> Result<Vec<Stored>, redb::Error> {
-            let log = self.database.begin_read()?.open_table(LOG)?;
+            let database = self.database()?;
+            let log = database.begin_read()?.open_table(LOG)?;
             let (mut raw, mut bytes) = (Vec::new(), 0);
             for item in log.range(start..end)? {
                 let stored = Stored::from(item?);
@@ -257,11 +291,35 @@ impl Disk {
     /// Reads the last entry.
     pub(super) fn last_entry<T: DeserializeOwned>(&self) -> Result<Option<T>, Fault> {
         let read = || -> Result<_, redb::Error> {
-            let log = self.database.begin_read()?.open_table(LOG)?;
+            let database = self.database()?;
+            let log = database.begin_read()?.open_table(LOG)?;
             Ok(log.last()?.map(Stored::from))
         };
         read().map_err(Fault::Database)?.map(|stored| stored.decoded()).transpose()
     }
+}
+
+fn begin(database: &Database) -> Result<WriteTransaction, redb::Error> {
+    let mut transaction = database.begin_write()?;
+    transaction.set_two_phase_commit(true);
+    Ok(transaction)
+}
+
+/// Copies all entries and facts durably into an empty file. On a full disk it fails, and does not wait.
+fn copy(from: &Database, to: File) -> Result<(), redb::Error> {
+    let to = Database::builder().set_cache_size(CACHE_BYTES).create_file(to)?;
+    let (source, target) = (from.begin_read()?, begin(&to)?);
+    let (mut log, mut facts) = (target.open_table(LOG)?, target.open_table(FACTS)?);
+    for item in source.open_table(LOG)?.iter()? {
+        let (index, entry) = item?;
+        log.insert(index.value(), entry.value())?;
+    }
+    for item in source.open_table(FACTS)?.iter()? {
+        let (name, value) = item?;
+        facts.insert(name.value(), value.value())?;
+    }
+    drop((log, facts));
+    Ok(target.commit()?)
 }
 
 /// Opens or creates the database file in a data directory.

@@ -21,6 +21,7 @@ use std::{
     time::Duration,
 };
 
+use parking_lot::Mutex;
 use redb::{BackendError, StorageBackend};
 use tokio::sync::watch;
 
@@ -36,7 +37,7 @@ const RETRIES_A_MESSAGE: u32 = 600;
 #[derive(Debug)]
 pub(super) struct DiskSpace {
     /// The database file; `None` in memory.
-    file: Option<File>,
+    file: Mutex<Option<File>>,
     /// Whether writes block on a full disk instead of failing.
     waits: AtomicBool,
     /// Whether a write is blocked now.
@@ -46,7 +47,18 @@ pub(super) struct DiskSpace {
 impl DiskSpace {
     /// Tracks the space of a database in `file`, or in memory.
     pub(super) fn of(file: Option<File>) -> Self {
-        DiskSpace { file, waits: AtomicBool::new(false), is_full: watch::Sender::new(false) }
+        DiskSpace {
+            file: Mutex::new(file),
+            waits: AtomicBool::new(false),
+            is_full: watch::Sender::new(false),
+        }
+    }
+
+    /// Follows the database into a new file.
+    pub(super) fn move_to(&self, file: File) {
+        *self.file.lock() = Some(file);
+        // If the space cannot be reserved again, metadata changes are refused.
+        let _ = self.reserve();
     }
 
     /// Sets whether writes block on a full disk instead of failing.
@@ -67,7 +79,7 @@ impl DiskSpace {
 
     /// Preallocates space beyond the end of the database. Fails if the disk is full.
     pub(super) fn reserve(&self) -> io::Result<()> {
-        match self.file.as_ref().map_or(Ok(()), reserve_ahead) {
+        match self.file.lock().as_ref().map_or(Ok(()), reserve_ahead) {
             // Some file systems cannot preallocate. There, the write itself detects a full disk.
             Err(error) if !is_out_of_space(&error) => Ok(()),
             reserved => reserved,

@@ -34,12 +34,12 @@ use super::{
     log::{self, Log},
     opened::{Opened, broken},
     peers::{self, Peers},
-    proposal,
+    proposal, purge,
     raft::{self, Raft},
     starts::Starts,
     voter_reconciler,
 };
-use embergrid_base::types::{CallError, Digest, Error, Incarnation, NodeId, Result};
+use embergrid_base::types::{CallError, CatalogVersion, Digest, Error, Incarnation, NodeId, Result};
 use embergrid_catalog::{Catalog, Command, Node, Response, voters};
 use embergrid_catalog::{ConnectorSupport, Durability, Format, Inventory};
 use embergrid_net::Net;
@@ -105,6 +105,7 @@ impl Options {
 pub struct Control {
     pub(super) group: Arc<Group>,
     started: Started,
+    purged: watch::Receiver<Result<CatalogVersion>>,
     tasks: Mutex<JoinSet<()>>,
 }
 
@@ -146,7 +147,14 @@ impl Control {
                     return Err(error);
                 }
             };
-            let control = Control { group, started, tasks: Mutex::new(tasks) };
+            let (progress, purged) = watch::channel(Ok(CatalogVersion::default()));
+            tasks.spawn(purge::follow(
+                group.raft.clone(),
+                Arc::clone(&group.disk),
+                group.catalog.clone(),
+                progress,
+            ));
+            let control = Control { group, started, purged, tasks: Mutex::new(tasks) };
             control.settle_in().await?;
             options.warn_if_ignored(&control.catalog());
             Ok(control)
@@ -179,6 +187,11 @@ impl Control {
     /// This start, as it was recorded.
     pub fn started(&self) -> Started {
         self.started
+    }
+
+    /// The last purge that this node's database has passed, or the error that holds the next one up.
+    pub fn purged(&self) -> Result<CatalogVersion> {
+        self.purged.borrow().clone()
     }
 
     /// The local store of model files.

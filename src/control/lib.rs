@@ -45,6 +45,7 @@ mod metadata_json;
 mod opened;
 mod peers;
 mod proposal;
+mod purge;
 mod raft;
 mod redb_header;
 mod small_disk;

@@ -137,6 +137,7 @@ impl RaftStateMachine<Types> for Machine {
 
     async fn get_current_snapshot(&mut self) -> Result<Option<Snapshot>, StorageError> {
         let saved = blocking(&self.disk, |disk| {
+            let _lock = disk.snapshot_lock.lock();
             Ok(disk.fact::<SnapshotMeta>(Fact::SnapshotMeta)?.zip(disk.raw_fact(Fact::Snapshot)?))
         });
         let saved = saved
@@ -160,9 +161,16 @@ impl RaftSnapshotBuilder<Types> for Builder {
     }
 }
 
-/// Replaces the snapshot on disk.
+/// Replaces the snapshot on disk, unless that is newer: the leader's may be installed while this node builds its own.
 async fn save(disk: &Arc<Disk>, meta: SnapshotMeta, bytes: Vec<u8>) -> Result<(), Fault> {
     blocking(disk, move |disk| {
+        let _lock = disk.snapshot_lock.lock();
+        if disk
+            .fact::<SnapshotMeta>(Fact::SnapshotMeta)?
+            .is_some_and(|saved| saved.last_log_id > meta.last_log_id)
+        {
+            return Ok(());
+        }
         let mut batch = Batch::default().fact(Fact::SnapshotMeta, &meta)?;
         batch.facts.push((Fact::Snapshot, bytes));
         disk.write(&batch)

@@ -2,6 +2,7 @@
 
 use std::{fs, path::Path};
 
+use embergrid_core::rolling::Tag;
 use serde_json::{Value, json};
 
 use crate::{
@@ -16,6 +17,7 @@ const MAPS: &str = r#"
 key = { name = "id", type = "i64", affinity = "card" }
 columns = [{ name = "card", type = "str" }, { name = "email", type = "str" }, { name = "device", type = "str" }, { name = "time", type = "timestamp" }]
 rolling = { entity = "card", time = "time", features = [{ name = "last_email", agg = "last", of = "email", over = "30d" }] }
+scores = [{ name = "decision", type = "str" }]
 computed = [{ name = "owner", expr = "coalesce(first_email, email)" }]
 [map.payments.context]
 deadline_ms = 30000
@@ -25,7 +27,7 @@ windows = [
 ]
 [binding.screen]
 map = "payments"
-decision = { column = "decision", default = "approve", rules = [{ name = "shared", when = "uses > 2", then = "review" }] }
+decision = { column = "decision", otherwise = "approve", fallback = "review", rules = [{ name = "shared", when = "uses > 2", then = "review" }] }
 "#;
 
 fn start(directory: &Path, peers: &[String], at: usize) -> Running {
@@ -56,10 +58,10 @@ fn pay(node: &Node, id: u32, query: &str, [card, email, device]: [&str; 3]) -> V
     serde_json::from_str(&node.request_with(&key, "POST", &path, &row.to_string())).unwrap()
 }
 
-fn files_with(path: &Path, text: &str) -> usize {
+fn files_with(path: &Path, text: &[u8]) -> usize {
     match fs::read_dir(path) {
         Ok(entries) => entries.map(|entry| files_with(&entry.unwrap().path(), text)).sum(),
-        Err(_) => String::from_utf8_lossy(&fs::read(path).unwrap_or_default()).contains(text).into(),
+        Err(_) => fs::read(path).unwrap_or_default().windows(text.len()).any(|bytes| bytes == text).into(),
     }
 }
 
@@ -80,15 +82,14 @@ fn an_erased_address_is_in_no_data_directory_after_a_kill() {
     let replies = Vec::from_iter((2..12).map(tom));
     eventually(|| node.run(&["map", "size", "payments"]).json()["size"] == 11);
     assert_eq!([&row(2)["owner"], &row(3)["owner"]], [ADDRESS; 2]);
-    assert!(files_with(directory, ADDRESS) >= 3);
-    let patch = || {
-        let (key, path) = ("idempotency-key: patch\r\n", "/v1/maps/payments/rows/4?affinity=card-4");
-        node.request_with(key, "PATCH", path, r#"{"email": "thomas@example.org"}"#)
+    assert!(files_with(directory, ADDRESS.as_bytes()) >= 3);
+    let update = || {
+        let (key, path) = ("idempotency-key: update\r\n", "/v1/maps/payments/rows/4/execute?affinity=card-4");
+        node.request_with(key, "POST", path, r#"{"update": "SET email = 'thomas@example.org'"}"#)
     };
-    assert!(patch().contains(ADDRESS));
-
-    node.run(&["job", "update", "payments", "SET email = 'new@example.org'", "--where", "id > 3", "--yes"])
-        .json();
+    assert!(update().contains(ADDRESS));
+    let others = format!("id > 3 AND email <> '{ADDRESS}'");
+    node.run(&["job", "update", "payments", "SET email = 'new@example.org'", "--where", &others]).json();
 
     let erase =
         ["map", "erase", "payments", CARD, "--also", &format!("email={ADDRESS}"), "--detach", "--yes"];
@@ -98,22 +99,26 @@ fn an_erased_address_is_in_no_data_directory_after_a_kill() {
     let job = || node.run(&["job", "show", &id]).json();
     eventually(|| job()["stage"] == "purge");
     assert!(
-        job()["state"] == "running" && files_with(&directory.join("2"), ADDRESS) > 0,
+        job()["state"] == "running" && files_with(&directory.join("2"), ADDRESS.as_bytes()) > 0,
         "it waits for the node"
     );
+    // The catalog spells a hash as JSON.
+    let tag = Tag::of("email", ADDRESS.as_bytes());
+    let traces: [Vec<u8>; 4] = [ADDRESS.into(), CARD.into(), tag.0.into(), json!(tag).to_string().into()];
+    assert!(files_with(&directory.join("2"), &tag.0) > 0);
     let _third = Node::of(start(directory, &peers, 2));
     eventually(|| job()["state"] == "done");
 
-    assert_eq!([ADDRESS, CARD].map(|text| files_with(directory, text)), [0, 0]);
+    assert_eq!(traces.map(|trace| files_with(directory, &trace)), [0; 4]);
     let unreached = job()["erasure"]["unreached"].take();
-    assert_eq!([&unreached[0]["name"], &unreached[1]["kind"]], ["device", "backups"]);
+    assert_eq!([&unreached[0]["name"], &unreached[2]["kind"]], ["device", "backups"]);
     assert_eq!(replies[9]["decisions"]["decision"], "review");
     assert_eq!(
         Vec::from_iter((2..12).map(tom)),
         replies,
         "a retry gets its decision, also if its row has changed"
     );
-    assert!(patch().contains("was applied before"), "no update returns a row of nulls");
+    assert!(update().contains("was applied before"), "no update returns a row of nulls");
     assert_eq!(pay(&node, 1, "", [CARD, ADDRESS, "d-1"])["class"], "invalid", "and brings no row back");
     tom(12);
     for (row, uses) in [(row(2), 1), (row(12), 6)] {

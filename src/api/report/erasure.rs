@@ -34,7 +34,7 @@ pub struct ErasureCounts {
 pub struct Unreached {
     /// The kind of place.
     pub kind: UnreachedKind,
-    /// Its name; null for backups, and for a map that the caller may not read.
+    /// Its name; null if it has none, and for a map that the caller may not read.
     pub name: Option<String>,
     /// What it may have, and what to do.
     pub note: String,
@@ -60,6 +60,8 @@ pub enum UnreachedKind {
     DriftReference,
     /// The record of another job.
     Job,
+    /// Literals in definitions, and errors in the nodes' logs.
+    Texts,
     /// Backups and exports.
     Backups,
 }

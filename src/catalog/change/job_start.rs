@@ -79,6 +79,7 @@ fn add(catalog: &mut Catalog, new: NewJob, stages: &[JobStage], binding: Option<
         tally: JobTally::default(),
         refused_earlier: 0,
         refusal: None,
+        is_redacted: false,
         result: None,
         round: 0,
         generations: jobs::sum_of_generations(catalog),

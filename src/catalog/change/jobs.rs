@@ -15,6 +15,13 @@ pub(super) fn follow_generations(catalog: &mut Catalog) {
         next_round(job);
         (job.stage, job.generations) = (job.stages[0], generations);
     }
+    let lacks_entities =
+        |job: &Job| job.is_erasing() && job.erasure().is_some_and(|erasure| erasure.subjects.tags.is_empty());
+    fail(
+        catalog,
+        lacks_entities,
+        "a partition has lost writes during the purge, so erased rows may be back: erase again",
+    );
 }
 
 /// A number that rises with each new generation of a partition.

@@ -259,10 +259,11 @@ pub(crate) fn drop(catalog: &mut Catalog, name: &str) -> Result<()> {
     catalog.stored.map_ids.remove(name);
     catalog.stored.maps.remove(&id);
     let is_erasure = |job: &Job| job.map == id && job.erasure().is_some();
-    if jobs::active(catalog).any(|job| is_erasure(job)) {
-        catalog.begin_purge(id);
-        jobs::fail(catalog, is_erasure, "the map was dropped; the log is purged all the same");
-    }
+    let was_erasing = jobs::active(catalog).any(|job| is_erasure(job));
+    jobs::fail(catalog, is_erasure, "the map was dropped; the log is purged all the same");
     jobs::fail(catalog, |job| job.map == id, "the map was dropped");
+    if was_erasing {
+        catalog.begin_purge(id);
+    }
     Ok(())
 }

@@ -107,6 +107,37 @@ fn a_snapshot_stands_in_for_the_log() {
 }
 
 #[test]
+fn a_purge_leaves_no_earlier_command_in_the_file_and_loses_no_later_one() {
+    let dir = tempfile::tempdir().unwrap();
+    let has_secret = || {
+        String::from_utf8_lossy(&std::fs::read(dir.path().join("control.redb")).unwrap())
+            .contains("ida-marsh")
+    };
+    std::fs::write(dir.path().join("control.part"), "left by a crash").unwrap();
+    let (_, created) = life(dir.path(), async |control| {
+        for command in
+            [create("ida-marsh"), Command::delete("map", "ida-marsh"), Command::BeginPurge { map: MapId(1) }]
+        {
+            control.propose(command).await.unwrap();
+        }
+        assert!(has_secret());
+        let purge = control.catalog().purge.begun();
+        control.propose(Command::EnforcePurge(purge)).await.unwrap();
+        for number in 0.. {
+            let is_done = control.purged().unwrap() == purge;
+            control.propose(create(&format!("m{number}"))).await.unwrap();
+            if is_done {
+                break;
+            }
+        }
+        control.catalog().maps().count()
+    })
+    .unwrap();
+    assert!(!has_secret() && !dir.path().join("control.part").exists());
+    assert_eq!(life(dir.path(), async |control| control.catalog().maps().count()).unwrap().1, created);
+}
+
+#[test]
 fn two_nodes_cannot_share_a_data_directory() {
     let dir = tempfile::tempdir().unwrap();
     let refused = life(dir.path(), async |_| start(Some(dir.path())).await.err().unwrap());

@@ -107,9 +107,11 @@ impl Grid {
     }
 
     async fn check_purge(&self, purge: CatalogVersion) -> Result<Option<PurgeCause>> {
+        let Ok(metadata) = self.inner.control.purged() else { return Ok(Some(PurgeCause::DiskFault)) };
         // A worker that has stopped gives no answer.
-        let is_applied =
-            self.ask_workers(|answer| Message::HasPurged(purge, answer)).await == vec![true; self.workers()];
+        let is_applied = metadata >= purge
+            && self.ask_workers(|answer| Message::HasPurged(purge, answer)).await
+                == vec![true; self.workers()];
         let Some(handle) = &self.inner.shared.storage else {
             return Ok((!is_applied).then_some(PurgeCause::Working));
         };

@@ -69,8 +69,11 @@ pub(super) fn report(catalog: &Catalog, caller: &Caller, job: &catalog::Job) -> 
         places.add_connectors(map);
         places.add_stopped_sinks();
         places.add_lookups(map);
-        places.add_records(map);
+        places.add_records(map, job);
     }
+    let note =
+        "literals in definitions stay, such as a block list in a rule, and so do errors in the nodes' logs";
+    places.add(UnreachedKind::Texts, None, note.into());
     places.add(
         UnreachedKind::Backups,
         None,
@@ -184,33 +187,27 @@ impl Places<'_> {
         }
     }
 
-    /// The records of the control group, which no purge covers.
-    fn add_records(&mut self, map: &Map) {
+    /// The records in the catalog that a purge keeps.
+    fn add_records(&mut self, map: &Map, erasure: &catalog::Job) {
         let catalog = self.catalog;
         for binding in
             catalog.bindings_of(map.id).filter(|binding| catalog.has_reference_from_rows(&binding.name))
         {
             let note = format!(
-                "the drift reference of the binding `{}` keeps frequent categories: take it again",
+                "the drift reference of the binding `{}` keeps frequent categories: take it again, and erase again",
                 binding.name
             );
             self.add(UnreachedKind::DriftReference, Some(&binding.name), note);
         }
-        let may_quote = |job: &catalog::Job| {
-            job.is_update() || job.is_backtest() || job.condition.is_some() || job.refusal.is_some()
-        };
-        for job in catalog.jobs().filter(|job| job.map == map.id && may_quote(job)) {
+        let will_be_redacted = |job: &catalog::Job| erasure.is_erasing() && job.state.is_over();
+        for job in
+            catalog.jobs().filter(|job| job.map == map.id && job.may_quote_rows() && !will_be_redacted(job))
+        {
             let note = format!(
-                "the record of job {} keeps its SQL and its first error, which may quote a value",
+                "job {} has not ended before the purge, and its SQL, its errors or its position may quote a value: erase again after its end",
                 job.id
             );
-            let has_position = job.is_update() && !job.state.is_over();
-            let position = if has_position {
-                ", and its position has a key: finish or cancel it, and erase again"
-            } else {
-                ""
-            };
-            self.add(UnreachedKind::Job, Some(&job.id.to_string()), note + position);
+            self.add(UnreachedKind::Job, Some(&job.id.to_string()), note);
         }
     }
 }

@@ -1,6 +1,7 @@
 mod authorities;
 mod departure;
 mod divergence;
+mod erasures;
 mod forget;
 mod jobs;
 pub(crate) mod metadata;

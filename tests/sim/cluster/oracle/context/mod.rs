@@ -116,7 +116,12 @@ impl Oracles {
         ledger.seen.early_replies += u64::from(is_early);
         let partition = ledger.enricher.partition_of(&Key::from_packed(record.key()).unwrap());
         if let Some(generation) = generation(partition).filter(|_| !is_early) {
-            ledger.events.acknowledge(partition, generation, record.row_version(), now_us);
+            ledger.events.acknowledge(
+                partition,
+                generation,
+                outcome.version.unwrap_or(record.row_version()),
+                now_us,
+            );
         }
         Ok(())
     }

@@ -1,0 +1,66 @@
+//! The records of jobs during an erasure (rules 95 and 96).
+
+use super::{
+    metadata::{screening, toured},
+    placement,
+};
+use crate::{Catalog, Command, JobPart, JobStage, JobState, JobTally, JobTask, NewJob, Response, RowUpdate};
+use embergrid_base::types::{JobId, PartitionId, Timestamp};
+use embergrid_definitions::{erasure::Subjects, rolling::Tag};
+
+fn start(catalog: &mut Catalog, task: JobTask, condition: Option<&str>) -> JobId {
+    let new =
+        NewJob { condition: condition.map(str::to_owned), ..NewJob::new("screening", task, Timestamp(0)) };
+    let Ok(Response::Job { id, .. }) = catalog.apply(&Command::StartJob(new)) else { panic!("no job") };
+    id
+}
+
+fn erase(catalog: &mut Catalog, tag: u8) -> JobId {
+    start(catalog, Subjects { tags: [Tag([tag; 8])].into(), ..Subjects::default() }.into(), None)
+}
+
+/// Reports the first partitions, each with one row.
+fn report(catalog: &mut Catalog, job: JobId, partitions: u16, refusal: Option<&str>) {
+    let (round, tally) = (catalog.job(job).unwrap().round, JobTally { done: 1, ..JobTally::default() });
+    let part = |at| JobPart { tally, refusal: refusal.map(str::to_owned), ..JobPart::new(PartitionId(at)) };
+    let finished = (0..partitions.min(catalog.partition_count)).map(part).collect();
+    catalog.apply(&Command::JobProgress { job, round, finished, at: Timestamp(0) }).unwrap();
+}
+
+fn run_until_purge(catalog: &mut Catalog, job: JobId) {
+    (0..3).for_each(|_| report(catalog, job, u16::MAX, None));
+}
+
+#[test]
+fn a_purge_redacts_the_jobs_that_have_ended() {
+    let mut catalog = toured();
+    let update = |text: &str| JobTask::Update { update: RowUpdate::Set(text.into()), decides_again: false };
+    let ended = start(&mut catalog, update("SET a = 'ida@'"), Some("b = 'ida@'"));
+    report(&mut catalog, ended, u16::MAX, Some("row ida@: too long"));
+    let running = start(&mut catalog, update("SET a = 1"), Some("b = 2"));
+    let erasure = erase(&mut catalog, 1);
+    run_until_purge(&mut catalog, erasure);
+    assert!(!serde_json::to_string(&catalog).unwrap().contains("ida@"));
+    let shown = [ended, running]
+        .map(|id| catalog.job(id).unwrap())
+        .map(|job| (job.condition.as_deref(), job.may_quote_rows()));
+    assert_eq!(shown, [(Some("b = ?"), false), (Some("b = 2"), true)]);
+}
+
+#[test]
+fn a_loss_restarts_an_erasure_until_its_purge_has_taken_its_hashes() {
+    let mut catalog = placement::cluster(1, 2, 0, 1);
+    catalog.apply(&Command::apply_map(&screening())).unwrap();
+    let jobs = [1, 2].map(|tag| erase(&mut catalog, tag));
+    run_until_purge(&mut catalog, jobs[0]);
+    let first = catalog.purge.begun();
+    run_until_purge(&mut catalog, jobs[1]);
+    catalog.apply(&Command::EnforcePurge(first)).unwrap();
+    assert_eq!(jobs.map(|id| catalog.job(id).unwrap().erasure().unwrap().subjects.tags.len()), [0, 1]);
+    catalog.apply(&placement::start(1)).unwrap();
+    let [first, second] = jobs.map(|id| catalog.job(id).unwrap());
+    assert_eq!(
+        (first.state, second.state, second.stage),
+        (JobState::Failed, JobState::Running, JobStage::EraseRows)
+    );
+}

@@ -1,0 +1,70 @@
+//! Purges of the control database (protocol rule 96). Its log has the SQL and the errors of jobs, and the hashes of erased entities.
+//!
+//! The catalog has lost those when a purge is enforced. Each node then compacts its log into a snapshot, and rewrites its file.
+
+use std::{sync::Arc, time::Duration};
+
+use tokio::{sync::watch, time::sleep};
+
+use super::{
+    disk::{Batch, Disk, Fact, blocking},
+    group::failed,
+    raft::Raft,
+};
+use embergrid_base::types::{CatalogVersion, Result};
+use embergrid_catalog::Catalog;
+
+/// The interval of requests to openraft, which ignores them while it builds an earlier snapshot.
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
+/// The pause after a failure, as on a full disk.
+const RETRY_PAUSE: Duration = Duration::from_secs(10);
+
+/// Carries out each enforced purge, and publishes it or its error in `purged`.
+pub(super) async fn follow(
+    raft: Raft,
+    disk: Arc<Disk>,
+    mut catalog: watch::Receiver<Arc<Catalog>>,
+    purged: watch::Sender<Result<CatalogVersion>>,
+) {
+    let mut done = CatalogVersion::default();
+    while catalog.wait_for(|now| now.purge.enforced() > done).await.is_ok() {
+        let enforced = catalog.borrow().purge.enforced();
+        let result = purge(&raft, &disk, enforced).await;
+        purged.send_modify(|shown| *shown = result.clone().map(|()| enforced));
+        match result {
+            Ok(()) => done = enforced,
+            Err(error) => {
+                tracing::warn!(%error, "failed to purge the control database");
+                sleep(RETRY_PAUSE).await;
+            }
+        }
+    }
+}
+
+async fn purge(raft: &Raft, disk: &Arc<Disk>, purge: CatalogVersion) -> Result<()> {
+    let last = blocking(disk, |disk| disk.fact::<CatalogVersion>(Fact::Rewritten)).await.map_err(failed)?;
+    if last >= Some(purge) {
+        return Ok(());
+    }
+    compact(raft).await?;
+    let rewritten = blocking(disk, move |disk| {
+        disk.rewrite()?;
+        disk.write(&Batch::default().fact(Fact::Rewritten, &purge)?)
+    });
+    rewritten.await.map_err(failed)
+}
+
+/// Replaces the entries that are committed by now with a snapshot.
+async fn compact(raft: &Raft) -> Result<()> {
+    let committed = raft.with_raft_state(|state| state.committed).await.map_err(failed)?;
+    let metrics = raft.metrics();
+    while metrics.borrow().snapshot < committed {
+        raft.trigger().snapshot().await.map_err(failed)?;
+        sleep(POLL_INTERVAL).await;
+    }
+    while metrics.borrow().purged < committed {
+        raft.trigger().purge_log(committed.unwrap_or_default().index).await.map_err(failed)?;
+        sleep(POLL_INTERVAL).await;
+    }
+    Ok(())
+}
