@@ -99,6 +99,23 @@ def test_an_overrun_is_counted_and_a_snapshot_follows_unless_the_sink_is_to_fail
 
 
 @pytest.mark.long
+def test_an_erasure_in_another_map_overruns_only_a_sink_that_misses_the_grace_period(start):
+    grid = start(storage__purge_grace_s=3)
+    grid.apply(readings() + "[map.people]\n" + directory(grid) + file_sink("prompt") + file_sink("late"))
+    grid.run("connector", "pause", "late")
+    put(grid, 1)
+    report = grid.run("map", "erase", "people", "ida", "--yes")["erasure"]
+    assert [place["name"] for place in report["unreached"] if place["kind"] == "sink"] == ["late"]
+    grid.run("connector", "resume", "late")
+    eventually(lambda: parquet_rows(grid.files / "late", "id, __op") == [(1, "snapshot")])
+    put(grid, 1 + SENSORS)
+    for sink, first in ("prompt", "insert"), ("late", "snapshot"):
+        rows = [(1, first), (1 + SENSORS, "insert")]
+        eventually(lambda sink=sink, rows=rows: sorted(parquet_rows(grid.files / sink, "id, __op")) == rows)
+    assert grid.status("prompt")["overruns"] == 0 < grid.status("late")["overruns"]
+
+
+@pytest.mark.long
 def test_sinks_that_match_nothing_for_longer_than_the_retention_restart_without_an_overrun(start, monkeypatch, kafka, postgres):
     # Three times the interval at which an idle sink stores its token. The log in memory holds a whole load, so that no
     # running sink falls behind.

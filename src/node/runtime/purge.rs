@@ -6,10 +6,15 @@ use embergrid_base::types::{CatalogVersion, Error, Result};
 use embergrid_core::{catalog::Command, storage::PurgeProgress};
 use embergrid_net::{Call, Net};
 use serde::{Deserialize, Serialize};
-use tokio::time::timeout;
+use tokio::{
+    task::JoinSet,
+    time::{sleep, timeout},
+};
 
 use super::{Grid, driver::Message};
 
+/// Rate limit: so many purges are enforced in one grace period, each with new snapshots.
+const PURGES_PER_GRACE: u32 = 3;
 /// The pause after a proposal that has failed.
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
 /// The timeout for a node's disk. A call to that node gets twice as long.
@@ -74,20 +79,27 @@ pub(super) fn answer(grid: &Grid, net: &Net) {
     });
 }
 
-/// Enforces each purge after its grace period. Those that begin meanwhile share the next one, and so their snapshots.
+/// Starts the grace period of each purge. The periods overlap, and purges in quick succession share one, and so their snapshots.
 ///
-/// Every node runs this timer, so a failover does not restart it. The first proposal takes effect.
+/// Every node runs these timers, so a failover does not restart them. The first proposal takes effect.
 pub(super) async fn enforce(grid: Grid) {
-    let mut catalog = grid.follow();
-    while catalog.wait_for(|now| now.purge.is_pending()).await.is_ok() && catalog.has_changed().is_ok() {
-        let purge = grid.catalog().purge.begun();
-        let mut pause = grid.inner.options.purge_grace;
-        while timeout(pause, catalog.wait_for(|now| now.purge.enforced() >= purge)).await.is_err() {
-            if let Err(error) = grid.inner.control.propose(Command::EnforcePurge(purge)).await {
-                tracing::debug!(%error, "failed to enforce a purge");
-            }
-            pause = RETRY_PAUSE;
+    let (mut catalog, mut timers, mut last) =
+        (grid.follow(), JoinSet::new(), grid.catalog().purge.enforced());
+    while catalog.wait_for(|now| now.purge.begun() > last).await.is_ok() {
+        last = catalog.borrow().purge.begun();
+        timers.spawn(enforce_after_grace(grid.clone(), last));
+        sleep(grid.inner.options.purge_grace / PURGES_PER_GRACE).await;
+        while timers.try_join_next().is_some() {}
+    }
+}
+
+async fn enforce_after_grace(grid: Grid, purge: CatalogVersion) {
+    let (mut catalog, mut pause) = (grid.follow(), grid.inner.options.purge_grace);
+    while timeout(pause, catalog.wait_for(|now| now.purge.enforced() >= purge)).await.is_err() {
+        if let Err(error) = grid.inner.control.propose(Command::EnforcePurge(purge)).await {
+            tracing::debug!(%error, "failed to enforce a purge");
         }
+        pause = RETRY_PAUSE;
     }
 }
 
