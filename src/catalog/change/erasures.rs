@@ -1,33 +1,62 @@
-//! The steps between the stages of an erasure (protocol rule 95).
+//! The steps between the stages of an erasure, and its repeats (protocol rule 95).
 
 use std::sync::Arc;
 
 use embergrid_base::{
     mutant::Mutant,
-    types::{JobId, Result},
+    types::{JobId, MapId, Result},
 };
+use embergrid_definitions::erasure::Subjects;
 
-use super::jobs::job_mut;
-use crate::{Catalog, JobStage, JobTally, JobTask};
+use super::{
+    Change,
+    jobs::{self, job_mut},
+};
+use crate::{Catalog, Erasure, JobStage, JobState, JobTally, JobTask};
 
 pub(super) const STAGES: [JobStage; 4] =
     [JobStage::EraseRows, JobStage::EraseWindows, JobStage::EraseCopies, JobStage::Purge];
+
+/// The running erasure of exactly these entities.
+pub(super) fn twin(catalog: &Catalog, map: MapId, subjects: &Subjects) -> Option<JobId> {
+    let mut running = catalog.jobs().filter(|job| job.map == map && job.state == JobState::Running);
+    running.find(|job| job.erasure().is_some_and(|erasure| erasure.subjects == *subjects)).map(|job| job.id)
+}
+
+/// Answers a repeated request with its first job. That keeps its counts and starts over, because the entities may have written since.
+pub(super) fn repeat(catalog: &mut Catalog, id: JobId, request_id: Option<u64>) -> Change {
+    let job = job_mut(catalog, id)?;
+    if let JobTask::Erase(erasure) = &mut job.task {
+        erasure.count(job.stage, job.tally.done);
+    }
+    jobs::next_round(job);
+    (job.stage, job.request_id) = (STAGES[0], request_id);
+    jobs::answer(id, job.state)
+}
+
+impl Erasure {
+    fn count(&mut self, stage: JobStage, done: u64) {
+        match stage {
+            JobStage::EraseRows => self.counts.rows += done,
+            JobStage::EraseWindows => self.counts.window_states += done,
+            JobStage::EraseCopies => self.counts.copies += done,
+            _ => {}
+        }
+    }
+}
 
 /// Records the counts of a stage that all partitions have finished, and prepares the next. Returns whether they must cut over.
 pub(super) fn end_stage(catalog: &mut Catalog, id: JobId, stage: JobStage, tally: JobTally) -> Result<bool> {
     let map = catalog.job(id)?.map;
     let purge = (stage == JobStage::EraseCopies).then(|| catalog.begin_purge(map));
     let JobTask::Erase(erasure) = &mut job_mut(catalog, id)?.task else { return Ok(false) };
+    erasure.count(stage, tally.done);
     if let Some(purge) = purge {
-        erasure.counts.copies += tally.done;
         (erasure.counts.later_rows, erasure.purge) = (tally.kept, purge);
-    } else if stage == JobStage::EraseWindows {
-        erasure.counts.window_states += tally.done;
-    } else {
-        erasure.counts.rows += tally.done;
-        if let Some(map) = catalog.stored.maps.get_mut(&map).filter(|_| !Mutant::ReplaysErasedRows.is_on()) {
-            Arc::make_mut(map).erasures = map.erasures.wrapping_add(1);
-        }
+    } else if stage == JobStage::EraseRows
+        && let Some(map) = catalog.stored.maps.get_mut(&map).filter(|_| !Mutant::ReplaysErasedRows.is_on())
+    {
+        Arc::make_mut(map).erasures = map.erasures.wrapping_add(1);
     }
     Ok(stage != JobStage::EraseWindows)
 }

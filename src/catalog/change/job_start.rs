@@ -3,7 +3,7 @@
 use std::{collections::BTreeSet, sync::Arc};
 
 use super::{
-    Change, check_limit,
+    Change, check_limit, erasures,
     jobs::{self, active},
     take,
 };
@@ -37,7 +37,10 @@ pub(crate) fn start(catalog: &mut Catalog, mut new: NewJob) -> Change {
             check_update(catalog, &map, update, condition)?;
             add(catalog, new, &[JobStage::Update], None)
         }
-        JobTask::Erase(_) => add(catalog, new, &super::erasures::STAGES, None),
+        JobTask::Erase(erasure) => match erasures::twin(catalog, map.id, &erasure.subjects) {
+            Some(first) => erasures::repeat(catalog, first, new.request_id),
+            None => add(catalog, new, &erasures::STAGES, None),
+        },
         JobTask::Backfill { features, recompute } => {
             start_backfill(catalog, &map, &features.clone(), *recompute, new)
         }
