@@ -7,29 +7,34 @@ use embergrid_base::{
     types::{Key, Result, Timestamp},
 };
 
-use super::{pace::next_batch, pass::Target, rebuild::rolling::rebuild, replay::events::section_events};
+use super::{pace::next_batch, pass::Target, rebuild::replace_states, replay::events::section_events};
 use crate::{
     catalog::{JobPart, RebuildScope},
     enrich::{Enricher, Incident, Progress},
     expr::StepBudget,
-    partition::{Amendment, Barrier, MapView, Rebase, Rebuild, ReplayMode, with_features},
+    partition::{Amendment, Barrier, JobWork, MapView, Rebase, Rebuild, ReplayMode, with_features},
     store::Record,
 };
 
 pub(super) async fn seed(target: &Target<'_>) -> Result<JobPart> {
-    let job = &target.pass.job;
-    let scope = RebuildScope::new(vec![job.map], &[]);
-    let own = rebuild(target, Rebuild::new(scope, true, target.pass.budget)).await?;
-    target.pass.await_writes(&[target.partition]).await?;
+    let (pass, job, open, mut own) = (target.pass, &target.pass.job, [target.partition], None);
+    if target.map.rolling.is_some() {
+        let added = Rebuild::new(RebuildScope::new(vec![job.map], &[]), true, pass.budget);
+        replace_states(pass, &open, added, |part| own = Some(part)).await?;
+    }
+    if own.is_some() {
+        target.submit(JobWork::Activate).await?;
+    }
+    pass.await_writes(&open).await?;
     let rows = target.rows()?;
     if job.recomputes() && rows.iter().any(|row| row.expires_at().is_some()) {
         let failure = "some rows have an expiry, so others may be gone that the windows count; no window was recomputed";
-        return Ok(JobPart { failure: Some(failure.to_owned()), ..own });
+        return Ok(JobPart { failure: Some(failure.to_owned()), ..JobPart::new(target.partition) });
     }
     let seeded = send_events(target, rows, job.added_columns()).await?;
     target.barrier(Barrier::Delivered(target.barrier(Barrier::Committed).await?)).await?;
     // Both have counted the same rows.
-    Ok(if own.tally.refused > seeded.tally.refused { own } else { seeded })
+    Ok(own.filter(|own| own.tally.refused > seeded.tally.refused).unwrap_or(seeded))
 }
 
 /// Amends the rows that need it, oldest event first. `added` names the columns that the job backfills.

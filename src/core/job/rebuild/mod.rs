@@ -1,10 +1,15 @@
 //! Rebuilds live window states from rows, while writes go on (protocol rules 36 and 91).
 
 mod context;
-pub(super) mod rolling;
+mod rolling;
 mod swap;
 
-use embergrid_base::types::{Class, Error, Key, PartitionId, Result};
+use std::{collections::BTreeMap, sync::Arc};
+
+use embergrid_base::{
+    topology::partition_of,
+    types::{Class, Error, Key, PartitionId, Result},
+};
 
 use super::{
     Pass,
@@ -14,7 +19,7 @@ use super::{
 };
 use crate::{
     catalog::{JobPart, JobStage, JobTask},
-    partition::{Barrier, Mark, Rebuild},
+    partition::{Barrier, JobWork, Mark, Rebuild, WorkReply},
 };
 
 /// Runs either stage of a rebuild.
@@ -24,18 +29,65 @@ pub(super) async fn rebuild(pass: &Pass, open: &[PartitionId]) -> Result<()> {
     };
     let (mut scope, is_rolling) = (scope.clone(), pass.job.stage == JobStage::RebuildRolling);
     scope.ids.retain(|id| (*id == pass.job.map) == is_rolling);
-    let rebuild = Rebuild::new(scope, false, pass.budget);
-    let result = match is_rolling {
-        true => rolling::rebuild(&pass.target(open[0])?, rebuild).await.map(|part| pass.host.report(part)),
-        false => context::rebuild(pass, open, rebuild).await,
-    };
-    match result {
+    match replace_states(pass, open, Rebuild::new(scope, false, pass.budget), |part| pass.host.report(part))
+        .await
+    {
         Err(expired) if expired.class == Class::Invalid => {
             pass.host.report(JobPart { failure: Some(expired.to_string()), ..JobPart::new(open[0]) });
             Ok(())
         }
         result => result,
     }
+}
+
+/// Rebuilds the own entity in one partition, or sections in several, with new journals for each range of entities that fits the
+/// memory budget. A partition that has moved, or whose journal has overflowed, does not hold up the others. A backfill without
+/// added series reports nothing.
+pub(super) async fn replace_states(
+    pass: &Pass,
+    open: &[PartitionId],
+    rebuild: Rebuild,
+    mut report: impl FnMut(JobPart),
+) -> Result<()> {
+    let mut targets = Vec::from_iter(pass.await_writes(open).await?.into_iter().map(|(target, _)| target));
+    let (mut streams, mut outcome) = (Streams::new(0, pass.budget), Ok(()));
+    while !targets.is_empty() {
+        let mut journals = Vec::new();
+        for target in &targets {
+            let journal = Arc::new(rebuild.clone());
+            let reply = target.submit(JobWork::OpenJournal(journal.clone())).await?;
+            let WorkReply::Reached(opened) = reply else { return Ok(()) };
+            if !rebuild.is_backfill {
+                keep_live_states(target, &rebuild, &mut streams).await?;
+            }
+            journals.push((journal, opened));
+        }
+        let parts = match rebuild.scope.ids == [pass.job.map] {
+            true => vec![rolling::collect(&targets[0], journals[0].1, &rebuild.scope, &mut streams).await?],
+            false => context::collect(pass, &targets, &rebuild.scope, &mut streams).await?,
+        };
+        if let Some(failed) = parts.iter().find_map(|part| failure_for_refusals(pass, part)) {
+            report(JobPart { partition: open[0], ..failed });
+            return Ok(());
+        }
+        let mut by_target = BTreeMap::<_, BTreeMap<_, _>>::new();
+        for (id, stream) in streams.drain() {
+            let home = if id.0 == pass.job.map { open[0] } else { partition_of(&id.1, pass.partition_count) };
+            by_target.entry(home).or_default().insert(id, stream);
+        }
+        let has_next = streams.begin_next_pass();
+        for (target, (journal, _)) in std::mem::take(&mut targets).into_iter().zip(journals) {
+            let at = target.partition;
+            match swap::fold_and_swap(&target, &journal, by_target.remove(&at).unwrap_or_default()).await {
+                Ok(()) if has_next => targets.push(target),
+                Ok(()) => parts.iter().filter(|part| part.partition == at).cloned().for_each(&mut report),
+                Err(error) => outcome = Err(error),
+            }
+        }
+    }
+    outcome.inspect_err(|error| {
+        pass.host.warn(&format!("failed to rebuild some partitions; starting them over: {error}"))
+    })
 }
 
 /// Gives each live window state a stream, so that it goes if no row has an event for it.

@@ -52,8 +52,8 @@ struct Mail {
     /// The reader and the monotonic clock of each primary.
     primaries: BTreeMap<PartitionId, (Reader, u64)>,
     last_tag: u64,
-    /// Whether the last request only marks the writes that the pass will wait for.
-    awaits_writes: bool,
+    /// The last request, if that is a plain barrier.
+    last_barrier: Option<Barrier>,
     submitted: Vec<Input>,
     /// The barriers for whichever nodes lead their partitions.
     remote: Vec<(PartitionId, Input)>,
@@ -94,7 +94,7 @@ impl Host for Mailbox {
     fn submit(&self, partition: PartitionId, map: Arc<MapView>, work: JobWork) -> Pending<'_, WorkReply> {
         let mut mail = self.0.lock();
         mail.last_tag += 1;
-        mail.awaits_writes = matches!(work, JobWork::Barrier(Barrier::Definition));
+        mail.last_barrier = if let JobWork::Barrier(barrier) = work { Some(barrier) } else { None };
         let origin = Origin { connection: JOBS, tag: mail.last_tag };
         mail.submitted.push(Input::Job(partition, JobBatch { origin, map, work }));
         mail.replies.insert(origin.tag, None);
@@ -257,7 +257,7 @@ impl World {
     fn note_read(&mut self, pass: &RunningPass) -> Option<()> {
         let (mail, partition) = (pass.host.0.lock(), pass.partitions[0]);
         if let Some(Some(Ok(WorkReply::Reached(as_of)))) = mail.replies.values().next_back()
-            && !mail.awaits_writes
+            && !matches!(mail.last_barrier, Some(Barrier::Definition))
         {
             mail.own[&partition].check(mail.now.mono_us).ok()?;
             let timeline = self.oracles.timeline_mut(partition, pass.generation);
@@ -265,6 +265,7 @@ impl World {
                 &timeline.payments(),
                 Seq(as_of.version.0),
                 mail.now.wall.known().ok()?,
+                mail.last_barrier.is_none(),
             );
         }
         Some(())

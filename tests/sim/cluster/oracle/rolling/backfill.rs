@@ -18,11 +18,20 @@ pub(super) struct Snapshot {
     rows: BTreeMap<i64, Vec<(Seq, Payment)>>,
     /// The cards whose window states are yet to be rebuilt from them.
     left: BTreeSet<i64>,
+    /// The cards that the pass has rebuilt.
+    rebuilt: BTreeSet<i64>,
 }
 
 impl Ledger {
-    /// A job reads the rows of the map, given in the order of their keys, after a barrier at `as_of`.
-    pub(crate) fn read_by_job(&mut self, rows: &[Record], as_of: Seq, Timestamp(now): Timestamp) {
+    /// A job reads the rows of the map, given in the order of their keys, after a barrier at `as_of`. A pass reads them again for each
+    /// range of cards, and owes only the cards that had rows each time.
+    pub(crate) fn read_by_job(
+        &mut self,
+        rows: &[Record],
+        as_of: Seq,
+        Timestamp(now): Timestamp,
+        is_again: bool,
+    ) {
         let mut snapshot = Snapshot { as_of, ..Snapshot::default() };
         for row in rows.iter().map(|row| self.row(row.value())) {
             let payment = Payment::of(row);
@@ -32,6 +41,10 @@ impl Ledger {
             snapshot.rows.entry(payment.card).or_default().extend(event);
         }
         snapshot.rows.values_mut().for_each(|rows| rows.sort_by_key(|(_, payment)| payment.time));
+        if is_again {
+            snapshot.left.retain(|card| self.snapshot.left.contains(card));
+            snapshot.rebuilt = std::mem::take(&mut self.snapshot.rebuilt);
+        }
         (self.snapshot, self.settled) = (snapshot, self.ready);
     }
 
@@ -45,16 +58,16 @@ impl Ledger {
         card.backfilled.extend(&counted);
         card.counted[self.ready..self.defined].fill(counted);
         self.snapshot.left.remove(&id);
+        self.snapshot.rebuilt.insert(id);
         self.store(entry, id, card, None);
         Ok(())
     }
 
     pub(super) fn activate(&mut self) -> Verdict {
-        let Snapshot { as_of, rows, left, .. } = &self.snapshot;
+        let Snapshot { as_of, rebuilt, left, .. } = &self.snapshot;
         ensure(left.is_empty(), || format!("features are ready without the window states of {left:?}"))?;
         for (id, versions) in &mut self.cards {
-            let is_rebuilt = rows.get(id).into_iter().flatten().any(|(created, _)| created <= as_of);
-            if !is_rebuilt && versions[0].seq <= *as_of {
+            if !rebuilt.contains(id) && versions[0].seq <= *as_of {
                 versions.last_mut().unwrap().card.is_unknown[self.ready..self.defined].fill(true);
             }
         }
