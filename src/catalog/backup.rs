@@ -17,13 +17,14 @@ pub struct Metadata {
     pub(super) next_map: u32,
     pub(super) next_schema: u32,
     pub(super) next_binding: u32,
-    pub(super) next_job: u32,
+    /// Above the job in any lineage, so a backup takes it after its rows.
+    pub next_job: u32,
 }
 
 impl Metadata {
-    /// Whether both define the same resources. The states and positions of connectors may differ.
+    /// Whether both define the same resources. The states and positions of connectors may differ, and so may jobs.
     pub fn has_same_definitions(&self, other: &Metadata) -> bool {
-        let mut aligned = other.clone();
+        let mut aligned = Metadata { next_job: self.next_job, ..other.clone() };
         aligned.stored.connectors.clone_from(&self.stored.connectors);
         *self == aligned && self.stored.connectors.has_same_specs(&other.stored.connectors)
     }
@@ -103,7 +104,7 @@ impl Catalog {
             next_map: self.next.map,
             next_schema: self.next.schema,
             next_binding: self.next.binding,
-            next_job: self.next.job - self.next.trailing_backtests,
+            next_job: self.next.job,
         }
     }
 }

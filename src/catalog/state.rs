@@ -81,14 +81,12 @@ pub(super) struct Next {
     pub(super) join: u64,
     pub(super) session: u64,
     pub(super) job: u32,
-    /// The number of backtests since the last other job. No row names their ids, so a backup leaves them out.
-    pub(super) trailing_backtests: u32,
     pub(super) user: u32,
 }
 
 impl Default for Next {
     fn default() -> Self {
-        Next { map: 1, schema: 1, binding: 1, join: 1, session: 1, job: 1, trailing_backtests: 0, user: 1 }
+        Next { map: 1, schema: 1, binding: 1, join: 1, session: 1, job: 1, user: 1 }
     }
 }
 

@@ -91,7 +91,6 @@ fn add(catalog: &mut Catalog, new: NewJob, stages: &[JobStage], binding: Option<
         since: Some(new.at),
     };
     catalog.jobs.insert(id, Arc::new(job));
-    catalog.next.trailing_backtests = if is_backtest { catalog.next.trailing_backtests + 1 } else { 0 };
     // Beyond the limit there is always an ended job to forget, because the limit for active jobs is lower.
     let oldest = catalog.jobs.values().filter(is_alike).find(|job| job.state.is_over()).map(|job| job.id);
     if let Some(oldest) = oldest.filter(|_| catalog.jobs().filter(is_alike).count() > MAX_JOBS) {

@@ -10,7 +10,7 @@ use embergrid_base::types::codec;
 use embergrid_base::types::{Digest, Error, MapId, PartitionId, Result, Seq};
 use embergrid_client::wire::v1::BackupPiece;
 use embergrid_control::MetadataJson;
-use embergrid_core::partition::MapView;
+use embergrid_core::{catalog::Catalog, partition::MapView};
 use embergrid_node::{
     budget::{Owner, Reservation, Tenant},
     runtime::{BackupCursor, BackupPage, Grid},
@@ -91,11 +91,7 @@ impl Backup {
                 .map(|map| map.map.name.clone())
                 .collect(),
             ready_series: BTreeMap::new(),
-            partly_erased: catalog
-                .jobs()
-                .filter(|job| job.is_erasing())
-                .map(|job| job.map_name.clone())
-                .collect(),
+            partly_erased: partly_erased(&catalog).collect(),
             metadata: MetadataJson(catalog.metadata()),
         };
         let models = catalog.blobs().map(|(_, blob)| (blob.digest, blob.bytes)).collect();
@@ -215,11 +211,14 @@ impl Backup {
         Ok(BackupPiece { file: format!("{:04}.rows", partition.0), first: is_first, data: data.into() })
     }
 
-    fn summarize(&self) -> Result<BackupPiece> {
-        if !self.grid.catalog().metadata().has_same_definitions(&self.summary.metadata.0) {
-            return Err(Error::conflict("maps, models, bindings or jobs have changed during the backup")
+    fn summarize(&mut self) -> Result<BackupPiece> {
+        let catalog = self.grid.catalog();
+        if !catalog.metadata().has_same_definitions(&self.summary.metadata.0) {
+            return Err(Error::conflict("maps, models or bindings have changed during the backup")
                 .hint("run the backup again"));
         }
+        self.summary.metadata.0.next_job = catalog.metadata().next_job;
+        self.summary.partly_erased.extend(partly_erased(&catalog));
         let json = serde_json::to_vec(&self.summary)
             .map_err(|error| Error::internal(format!("{METADATA}: {error}")))?;
         Ok(whole(METADATA.to_owned(), json.into()))
@@ -249,6 +248,11 @@ pub(super) async fn await_deliveries(grid: &Grid) {
             "failed to drain the outboxes before a backup; after a restore, the windows of other entities may lack their events"
         );
     }
+}
+
+/// The maps in which an erasure is under way.
+fn partly_erased(catalog: &Catalog) -> impl Iterator<Item = String> {
+    catalog.jobs().filter(|job| job.is_erasing()).map(|job| job.map_name.clone())
 }
 
 /// Whether a map's context has window features that await their backfill.
