@@ -171,7 +171,7 @@ fn plans_for(mutant: Mutant) -> fn(u64) -> Plan {
     if breaks(96) {
         return durable;
     }
-    if breaks(92) || breaks(93) {
+    if breaks(92) || breaks(93) || breaks(94) {
         return context;
     }
     if breaks(90) || breaks(91) {
