@@ -24,12 +24,11 @@ SECTIONS = {
     ("receiver", "receiver", "is_fraud"): {
         "frauds": ("count", "amount"),
         "loss": ("sum", "amount"),
-        "worst": ("max", "amount"),
         "victims": ("distinct", "sender"),
     },
     ("receiver", "sender", "is_fraud"): {"tainted": ("sum", "amount")},
 }
-SQL = {"count": "count({})", "sum": "coalesce(sum({}), 0)", "max": "max({})", "distinct": "count(DISTINCT {})"}
+SQL = {"count": "count({})", "sum": "coalesce(sum({}), 0)", "distinct": "count(DISTINCT {})"}
 FEATURES = [name for features in SECTIONS.values() for name in features]
 WRITTEN = ["id", "sender", "receiver", "device", "time", "amount"]
 #: The order of one writer's batches, and of a replay.

@@ -391,7 +391,7 @@ fn a_window_on_a_label_reads_what_was_known_at_its_event() {
     let labels = "columns = [
         { name = 'loss', type = 'i64', nullable = true, label = true },
         { name = 'is_repaid', type = 'bool', nullable = true, label = true },";
-    let features = r#"{ name = "last_fraud", agg = "max", of = "is_fraud_at", over = "30d" },
+    let features = r#"{ name = "last_fraud", agg = "last", of = "is_fraud_at", over = "30d" },
         { name = "lost", agg = "sum", of = "loss", where = "is_fraud and not is_repaid", over = "30d" },
         { name = "frauds""#;
     let schema = PAYMENTS.replacen("columns = [", labels, 1).replace(r#"{ name = "frauds""#, features);

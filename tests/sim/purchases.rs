@@ -51,10 +51,11 @@ impl Series {
             (false, true) => "over = '1h', where = 'amount >= 0'",
             (false, false) => "over = '1h'",
         };
+        let any = if self.is_of_labels { "mean" } else { "max" };
         format!(
             "{{ name = '{name}_count', agg = 'count', of = '{entity}_weight', {window} }},
             {{ name = '{name}_sum', agg = 'sum', of = '{entity}_weight', {window} }},
-            {{ name = '{name}_entity', agg = 'max', of = '{entity}', {window} }},"
+            {{ name = '{name}_entity', agg = '{any}', of = '{entity}', {window} }},"
         )
     }
 }

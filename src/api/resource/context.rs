@@ -56,7 +56,8 @@ pub struct WindowsSpec {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub read_by: Option<String>,
     /// A label of the type `bool`: the event is the label turning true, and counts until the label is taken back. By default it
-    /// is the creation of the row. With it, features may read labels and their times, as they were at that event.
+    /// is the creation of the row. With it, features may read labels and their times, as they were at that event. They cannot
+    /// use `min`, `max` or `first`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub on: Option<String>,
     /// The features, at most 128 over all sections. One that is left out is retired.

@@ -210,6 +210,9 @@ impl Compiler<'_> {
     ) -> Result<()> {
         let labels = self.labels()?;
         features.try_for_each(|feature| {
+            if is_on_label {
+                check_reversible(feature)?;
+            }
             let reads_labels = is_on_label && feature.aggregate != Aggregate::Unseen;
             let is_checked = |at: &usize| !(reads_labels && labels.contains(*at));
             feature_inputs(feature, self.schema, self.map.key)
@@ -248,6 +251,18 @@ impl Compiler<'_> {
     fn parse(&self, text: &str) -> Result<Expr> {
         Expr::parse(text, &Scope::feature(self.schema, self.map.key))
     }
+}
+
+/// Refuses an aggregate over labels whose result may rest on any one old label, so that a single reversal would leave it unknown
+/// (protocol rule 94). `last` rests on the newest labels, which are kept individually.
+fn check_reversible(Feature { name, aggregate, .. }: &Feature) -> Result<()> {
+    if !matches!(aggregate, Aggregate::Min | Aggregate::Max | Aggregate::First) {
+        return Ok(());
+    }
+    Err(Error::invalid(format!(
+        "the feature `{name}` cannot use `{aggregate}` in a section with `on`: a label that is taken back could not be subtracted"
+    ))
+    .hint("for the time or a value of the latest label, use `last`; for large or small values, use `count` with a `where` such as `amount > 500`, or `mean`"))
 }
 
 /// Refuses a key of another type than the other map's. `expected` is none if that map takes keys of any type.

@@ -12,7 +12,7 @@
 //! | `numbers` | count, sum, mean, min, max, stddev | the newest events, and tiles of older ones |
 //! | `set` | distinct, unseen | the last occurrences of each value's hash; a sample of a large set |
 //! | `values` | first, last | the values that a window can begin or end with |
-//! | `ledger` | all, over labels | the newest labels with their rows, and tiles from which a label can be taken back |
+//! | `ledger` | all but min, max and first, over labels | the newest labels with their rows, and tiles from which a label can be taken back |
 //!
 //! Events and window states are packed bytes, read in place. Bytes that are cut short read as if they ended earlier.
 

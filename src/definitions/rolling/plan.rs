@@ -220,6 +220,18 @@ impl Plan {
         features
     }
 
+    /// Whether [`features`](Plan::features) leaves out one because it needs labels that the window state no longer keeps
+    /// individually (protocol rule 94).
+    #[cold]
+    pub fn lacks_labels(&self, state: WindowState<'_>, ready: usize, Timestamp(until): Timestamp) -> bool {
+        self.series.iter().zip(state.at(until).timelines(&self.layout)).take(ready).any(
+            |(series, timeline)| {
+                timeline.series.is_of_labels
+                    && ledger::read(series, &timeline, until, None, &mut Features::new())
+            },
+        )
+    }
+
     /// The [`features`](Plan::features) of an event, and the window state with the event [folded](WindowState::fold)
     /// in. Each series is parsed once for both. `layout` is the plan's, as the replicas have it.
     pub fn read_and_fold<'a>(
@@ -399,7 +411,7 @@ impl SeriesPlan {
         let windows =
             self.features.iter().map(|feature| (feature, Window { after: until - feature.window_ms, until }));
         match self.kind {
-            _ if timeline.series.is_of_labels => ledger::read(self, timeline, until, row, out),
+            _ if timeline.series.is_of_labels => _ = ledger::read(self, timeline, until, row, out),
             SeriesKind::Times | SeriesKind::Numbers => {
                 let mut scan = Scan::new(timeline, until);
                 for (feature, window) in windows {
@@ -450,7 +462,7 @@ impl SeriesPlan {
 impl FeaturePlan {
     /// The value of a minimum or a maximum.
     #[inline(always)]
-    pub(super) fn extreme(&self, number: f64) -> Scalar<'static> {
+    fn extreme(&self, number: f64) -> Scalar<'static> {
         if self.kind == Kind::Timestamp {
             Scalar::Timestamp(Timestamp(number as i64))
         } else {

@@ -13,7 +13,7 @@ use super::{Event, Plan, WindowState, set, with_features};
 use crate::expr::{Source, StepBudget};
 
 pub(super) const HOUR: i64 = 3_600_000;
-pub(super) const AGGREGATES: [&str; 10] =
+const AGGREGATES: [&str; 10] =
     ["count", "sum", "mean", "min", "max", "stddev", "distinct", "first", "last", "unseen"];
 
 const HEAD: &str = r#"format = 1

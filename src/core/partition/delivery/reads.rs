@@ -2,18 +2,19 @@
 
 use embergrid_base::{
     mutant::Mutant,
-    row::{Editor, RowRef},
+    row::{Editor, RowRef, Scalar, enrichment::ContextStatus},
     types::{KeyRef, PartitionId, Position, Turn},
 };
 
 use super::{Exchanges, pending::Values, turns::Arrival};
 use crate::{
-    enrich::{Enricher, Section},
+    enrich::{Enricher, Section, Windows},
     expr::{Source, StepBudget},
     partition::{
         Effect, Exchange, Read, producers::positions::Positions, replica::window_states::window_state_in,
         replication::Phase,
     },
+    rolling::WindowState,
     store::Record,
 };
 
@@ -104,7 +105,7 @@ impl<'a> Exchanges<'a> {
     }
 }
 
-/// The values of a section, as a packed row that has nothing else.
+/// The values of a section, as a packed row. It has a status only if windows over labels have lost a value (protocol rule 94).
 fn values(enricher: &Enricher, section: &Section, record: Option<&[u8]>, read: &Read) -> Values {
     let steps = StepBudget::for_row();
     let source = read.row.as_ref().and_then(|row| {
@@ -114,5 +115,11 @@ fn values(enricher: &Enricher, section: &Section, record: Option<&[u8]>, read: &
     let known = section.read(record, read.at, read.ready, source.as_ref())?;
     let mut row = Editor::blank(&enricher.schema);
     row.set_known(section.columns(), &known).ok()?;
+    if let Some(Windows { plan, on: Some(_), .. }) = section.windows()
+        && known.len() < plan.columns().len()
+        && plan.lacks_labels(WindowState(record.unwrap_or_default()), plan.series_upto(read.ready), read.at)
+    {
+        row.set(enricher.context?.status, Scalar::Str(&ContextStatus::Missed(&section.name).text())).ok()?;
+    }
     row.finish().ok().map(Into::into)
 }

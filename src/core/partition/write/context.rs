@@ -125,14 +125,15 @@ fn take_values(
     let Ok(values) = values.map(|values| RowRef::trusted(&enricher.schema, values)).transpose() else {
         return false;
     };
-    let is_taken = values.zip(enricher.section(id.section)).is_some_and(|(values, section)| {
+    let is_complete = values.zip(enricher.section(id.section)).is_some_and(|(values, section)| {
         let take = |editor: &mut Editor<'_>| match &reads.refresh {
             Some(refresh) => refresh.take(&write.map, editor, values, section.columns()),
             None => editor.copy(values, section.columns()),
         };
         write.value.edit(&enricher.schema, values.bytes().len(), take).is_ok()
+            && (section.counts_rows() || enricher.status(values).is_none())
     });
-    if !is_taken && !id.only_announces {
+    if !is_complete && !id.only_announces {
         reads.missed.push(id.section);
     }
     let answered = reads.open.remove(index);

@@ -104,7 +104,7 @@ pub(super) fn erase(timeline: &Timeline<'_>, is_erased: &mut dyn FnMut(Tag) -> b
     let Ledger { entries, tiles, .. } = Ledger::unpack(timeline.bytes);
     out.extend_from_slice(times);
     push_section(out, |out| entries.map_samples(|sample| unless_erased(sample, is_erased)).pack(out));
-    tiles::map_samples(tiles, timeline.series.kind, |sample| unless_erased(sample, is_erased), out);
+    tiles::map_samples(tiles, |sample| unless_erased(sample, is_erased), out);
 }
 
 /// A [`Ledger`] that is being changed.

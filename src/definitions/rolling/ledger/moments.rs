@@ -1,4 +1,4 @@
-//! Count, sum, variance and extremes of numbers, with removal. Each result knows whether removals have left it accurate.
+//! Count, sum and variance of numbers, with removal. Each result knows whether removals have left it accurate.
 
 /// A result is unknown if its relative error may be greater than this.
 const TOLERANCE: f64 = 1e-9;
@@ -17,7 +17,7 @@ pub(super) struct Moments {
     squares_error: f64,
     /// The number of removals. Without any, all results are as accurate as those of other windows.
     removals: f64,
-    /// The maximum of the negated numbers.
+    /// The maximum of the negated numbers. With `max` it detects equal numbers, whose variance is exactly 0.
     min: Maximum,
     max: Maximum,
 }
@@ -39,10 +39,6 @@ impl Maximum {
 
     fn remove(&mut self, number: f64) {
         self.1 -= f64::from(number == self.0 && self.1 > 0.0);
-    }
-
-    fn known(self) -> Option<f64> {
-        (self.1 > 0.0).then_some(self.0)
     }
 }
 
@@ -123,14 +119,6 @@ impl Moments {
 
     pub(super) fn sum(&self) -> Option<f64> {
         self.if_accurate(self.sum[0], self.sum_error)
-    }
-
-    pub(super) fn min(&self) -> Option<f64> {
-        self.min.known().map(|negated| -negated)
-    }
-
-    pub(super) fn max(&self) -> Option<f64> {
-        self.max.known()
     }
 
     /// The sample standard deviation of at least two numbers.

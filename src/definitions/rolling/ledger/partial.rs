@@ -1,7 +1,5 @@
 //! Partial aggregates of labels, from which a label can be removed again.
 
-use std::cmp::Ordering;
-
 use super::{entries::Entry, hashes::Hashes, moments::Moments, take};
 use crate::rolling::{layout::SeriesKind, set::hash_of};
 
@@ -9,15 +7,14 @@ use crate::rolling::{layout::SeriesKind, set::hash_of};
 pub(super) enum Partial<'a> {
     Numbers(Moments),
     Set(Hashes),
-    First(Option<Edge<'a>>),
     Last(Option<Edge<'a>>),
 }
 
-/// The first or the last of some labels.
+/// The last of some labels.
 #[derive(Clone, Copy)]
 pub(super) struct Edge<'a> {
     rank: (i64, u64),
-    /// None if that label was taken back. Its successor is unknown, and `rank` only bounds it.
+    /// None if that label was taken back. Its predecessor is unknown, and `rank` only bounds it.
     pub(super) sample: Option<&'a [u8]>,
 }
 
@@ -26,8 +23,8 @@ impl<'a> Partial<'a> {
         match kind {
             SeriesKind::Times | SeriesKind::Numbers => Partial::Numbers(Moments::EMPTY),
             SeriesKind::Set => Partial::Set(Hashes::EMPTY),
-            SeriesKind::First => Partial::First(None),
-            SeriesKind::Last => Partial::Last(None),
+            // A section over labels refuses `first`.
+            SeriesKind::First | SeriesKind::Last => Partial::Last(None),
         }
     }
 
@@ -35,7 +32,7 @@ impl<'a> Partial<'a> {
         match self {
             Partial::Numbers(moments) => moments.merge(number(label).map_or(Moments::EMPTY, Moments::of)),
             Partial::Set(hashes) => hashes.add(hash_of(label.sample)),
-            _ => self.offer(Edge { rank: label.rank(), sample: Some(label.sample) }),
+            Partial::Last(last) => Edge { rank: label.rank(), sample: Some(label.sample) }.offer(last),
         }
     }
 
@@ -44,23 +41,7 @@ impl<'a> Partial<'a> {
         match self {
             Partial::Numbers(moments) => moments.merge(Moments::unpack(packed)),
             Partial::Set(hashes) => hashes.merge(packed),
-            _ => Edge::unpack(packed).into_iter().for_each(|edge| self.offer(edge)),
-        }
-    }
-
-    fn offer(&mut self, other: Edge<'a>) {
-        // A label that was taken back out of a tile is an entry of the same rank, which late rows still count.
-        let beats = |edge: Edge<'_>, order| {
-            other.rank.cmp(&edge.rank) == order || (other.rank == edge.rank && edge.sample.is_none())
-        };
-        match self {
-            Partial::First(edge) if edge.is_none_or(|edge| beats(edge, Ordering::Less)) => {
-                *edge = Some(other)
-            }
-            Partial::Last(edge) if edge.is_none_or(|edge| beats(edge, Ordering::Greater)) => {
-                *edge = Some(other)
-            }
-            _ => {}
+            Partial::Last(last) => Edge::unpack(packed).into_iter().for_each(|edge| edge.offer(last)),
         }
     }
 
@@ -68,10 +49,8 @@ impl<'a> Partial<'a> {
         match self {
             Partial::Numbers(moments) => number(label).into_iter().for_each(|number| moments.remove(number)),
             Partial::Set(hashes) => hashes.remove(hash_of(label.sample)),
-            Partial::First(Some(edge)) | Partial::Last(Some(edge)) if edge.rank == label.rank() => {
-                edge.sample = None
-            }
-            _ => {}
+            Partial::Last(Some(edge)) if edge.rank == label.rank() => edge.sample = None,
+            Partial::Last(_) => {}
         }
     }
 
@@ -79,7 +58,7 @@ impl<'a> Partial<'a> {
         match self {
             Partial::Numbers(moments) => moments.pack(),
             Partial::Set(hashes) => hashes.pack(),
-            Partial::First(edge) | Partial::Last(edge) => edge.map(Edge::pack).unwrap_or_default(),
+            Partial::Last(edge) => edge.map(Edge::pack).unwrap_or_default(),
         }
     }
 }
@@ -90,6 +69,14 @@ fn number(label: Entry<'_>) -> Option<f64> {
 }
 
 impl<'a> Edge<'a> {
+    /// Replaces `last` if this one is later. A label that was taken back out of a tile is an entry of the same rank, which late
+    /// rows still count.
+    fn offer(self, last: &mut Option<Self>) {
+        if last.is_none_or(|last| (self.rank, self.sample.is_some()) > (last.rank, last.sample.is_some())) {
+            *last = Some(self);
+        }
+    }
+
     fn unpack(mut bytes: &'a [u8]) -> Option<Self> {
         let rank = (i64::from_le_bytes(take(&mut bytes)?), u64::from_le_bytes(take(&mut bytes)?));
         Some(Edge { rank, sample: bytes.strip_prefix(&[1]) })

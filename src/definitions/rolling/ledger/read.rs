@@ -8,13 +8,14 @@ use crate::{
     rolling::{
         Features,
         layout::SeriesKind,
-        plan::{FeaturePlan, SeriesPlan},
+        plan::SeriesPlan,
         set::hash_of,
         timeline::{Timeline, Window},
     },
 };
 
-/// Appends the features of a series at the time `at`. Those that are unknown are left out.
+/// Appends the features of a series at the time `at`. Those that are unknown are left out. Returns whether that is so of any
+/// because labels were folded or dropped; an erased value and an undecidable `unseen` are missing as in any other window.
 #[inline(never)]
 pub(in crate::rolling) fn read<'a>(
     series: &SeriesPlan,
@@ -22,12 +23,13 @@ pub(in crate::rolling) fn read<'a>(
     at: i64,
     row: Option<&Source<'_>>,
     out: &mut Features<'a>,
-) {
+) -> bool {
     let ledger = Ledger::unpack(timeline.bytes);
     let mut tiles = Vec::from_iter(tiles::unpack(ledger.tiles).take_while(|tile| tile.first <= at));
     if at < ledger.known_from || tiles.last().is_some_and(|tile| tile.last > at) {
-        return;
+        return true;
     }
+    let mut has_gaps = false;
     let (mut upto, mut labels, mut partial) = (at, 0, Partial::new(series.kind));
     for feature in &series.features {
         let after = at - feature.window_ms;
@@ -39,19 +41,21 @@ pub(in crate::rolling) fn read<'a>(
         }
         let known = match (feature.aggregate, &partial) {
             (None, _) => Some(Scalar::I64(labels)),
-            (Some(aggregate), Partial::Numbers(moments)) => of_numbers(feature, aggregate, moments),
+            (Some(aggregate), Partial::Numbers(moments)) => of_numbers(aggregate, moments),
             (Some(Aggregate::Unseen), Partial::Set(hashes)) => {
                 row.and_then(|row| series.is_unseen(row, |sample| hashes.is_unseen(hash_of(sample))))
             }
             (_, Partial::Set(hashes)) => hashes.distinct().map(Scalar::I64),
-            (_, Partial::First(Some(edge)) | Partial::Last(Some(edge))) if edge.sample.is_none() => None,
-            (_, Partial::First(edge) | Partial::Last(edge)) => {
+            (_, Partial::Last(Some(edge))) if edge.sample.is_none() => None,
+            (_, Partial::Last(edge)) => {
                 feature.push_copy(edge.and_then(|edge| edge.sample), timeline.series.is_traced, out);
                 continue;
             }
         };
+        has_gaps |= known.is_none() && feature.aggregate != Some(Aggregate::Unseen);
         out.extend(known.map(|value| (feature.column, value)));
     }
+    has_gaps
 }
 
 impl<'a> Ledger<'a> {
@@ -69,9 +73,8 @@ impl<'a> Ledger<'a> {
         let count = open.len() + closed.len();
         let needed = match kind {
             SeriesKind::Times => return count,
-            SeriesKind::First => open.start..open.end.min(open.start + 1),
             SeriesKind::Last => open.start.max(open.end.saturating_sub(1))..open.end,
-            SeriesKind::Numbers | SeriesKind::Set => open,
+            _ => open,
         };
         for entry in entries.range(needed).rev() {
             while let Some(newer) = closed.pop_if(|other| other.rank() > entry.rank()) {
@@ -84,14 +87,12 @@ impl<'a> Ledger<'a> {
     }
 }
 
-fn of_numbers(feature: &FeaturePlan, aggregate: Aggregate, moments: &Moments) -> Option<Scalar<'static>> {
+fn of_numbers(aggregate: Aggregate, moments: &Moments) -> Option<Scalar<'static>> {
     match aggregate {
         Aggregate::Count => Some(Scalar::I64(moments.count as i64)),
         Aggregate::Sum => moments.sum().map(Scalar::F64),
         _ if moments.count == 0.0 => Some(Scalar::Null),
         Aggregate::Mean => moments.sum().map(|sum| Scalar::F64(sum / moments.count)),
-        Aggregate::Min => moments.min().map(|min| feature.extreme(min)),
-        Aggregate::Max => moments.max().map(|max| feature.extreme(max)),
         Aggregate::Stddev if moments.count > 1.0 => moments.stddev().map(Scalar::F64),
         _ => Some(Scalar::Null),
     }

@@ -65,17 +65,16 @@ pub(super) fn without(packed: &[u8], kind: SeriesKind, label: Entry<'_>) -> Opti
     Some(out)
 }
 
-/// Appends the tiles of a `first` or a `last` with other samples.
+/// Appends the tiles of a `last` with other samples.
 pub(super) fn map_samples<'a>(
     packed: &'a [u8],
-    kind: SeriesKind,
     mut map: impl FnMut(&'a [u8]) -> &'a [u8],
     out: &mut Vec<u8>,
 ) {
     for tile in unpack(packed) {
-        let mut partial = Partial::new(kind);
+        let mut partial = Partial::Last(None);
         partial.merge(tile.partial);
-        if let Partial::First(Some(edge)) | Partial::Last(Some(edge)) = &mut partial {
+        if let Partial::Last(Some(edge)) = &mut partial {
             edge.sample = edge.sample.map(&mut map);
         }
         tile.holding(partial.pack()).pack(out);

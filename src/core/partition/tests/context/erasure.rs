@@ -181,17 +181,19 @@ fn values_are_found_without_their_rows_in_a_fallback_and_in_a_retired_series() {
 #[test]
 fn a_value_leaves_the_windows_over_labels_also_when_it_is_folded() {
     for others in [1, 1_100] {
-        let mut map =
-            Payments::new(&[ROLLING, &FIRST_AMOUNT.replace("features", "on = 'is_fraud'\nfeatures")]);
-        let fraud = ("is_fraud", Scalar::Bool(true));
+        let windows = FIRST_AMOUNT.replace("features", "on = 'is_fraud'\nfeatures").replace("first", "last");
+        let mut map = Payments::new(&[ROLLING, &windows]);
+        let (fraud, late) = (("is_fraud", Scalar::Bool(true)), ("time", at(500)));
         map.pay("a1", &[SECRET_AMOUNT, fraud]);
-        map.wait_until(10);
+        map.wait_until(1_900);
         (0..others).for_each(|id| drop(map.pay(&format!("b{id}"), &[fraud])));
-        assert_eq!(map.cell("b0", "first"), SECRET.to_string());
+        map.pay("d1", &[late]);
+        assert_eq!(map.cell("d1", "last"), SECRET.to_string());
         let mut map = map.erase("card", "a");
-        map.pay("c1", &[]);
+        assert!(!map.pay("d2", &[late]).concat().contains("missed"));
+        map.pay("c1", &[("time", at(2_000))]);
         assert!(!map.has_secret());
-        assert_eq!(map.cell("c1", "first"), "null?");
+        assert_eq!(map.cell("d2", "last"), "null?");
         assert_eq!(map.cell("c1", "sum").parse(), Ok((SECRET + others) as f64));
     }
 }

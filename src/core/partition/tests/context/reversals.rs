@@ -165,3 +165,31 @@ fn corrected_history_corrects_what_a_label_counts() {
         assert_eq!(map.frauds("s", 10), loss as f64);
     }
 }
+
+#[test]
+fn aggregates_that_cannot_subtract_are_refused() {
+    for aggregate in ["min", "max", "first"] {
+        let windows = FRAUDS.replace("'count'", &format!("'{aggregate}', of = 'amount'"));
+        let refusal = Payments::new(&[]).refusal(&payments(&[ROLLING, &windows]));
+        assert!(refusal.contains(&format!("`frauds` cannot use `{aggregate}`")), "{refusal}");
+    }
+}
+
+#[test]
+fn a_value_that_reversals_have_left_unknown_is_reported_as_missed() {
+    let windows =
+        FRAUDS.replace("}]", "}, { name = 'latest', agg = 'last', of = 'is_fraud_at', over = '10s' }]");
+    let mut map = Payments::new(&[ROLLING, &windows]);
+    map.pay("a1", &[FRAUD]);
+    map.wait_until(1);
+    let wrong = Vec::from_iter((0..1_024).map(|id| format!("b{id}")));
+    wrong.iter().for_each(|row| drop(map.pay(row, &[FRAUD])));
+    wrong.iter().for_each(|row| drop(map.update(row, "SET is_fraud = false")));
+    map.wait_until(10);
+    assert_eq!(
+        map.pay("c1", &[FRAUD]),
+        ["MissedRead(\"shop\")", "c1 frauds=1 is_fraud=true is_fraud_at=11 missed:shop n=0"]
+    );
+    map.wait_until(20);
+    assert_eq!(map.pay("d1", &[]), ["d1 frauds=2 latest=11 n=0"]);
+}
