@@ -41,8 +41,9 @@ mod upkeep;
 mod view;
 mod write;
 
+pub use crate::rolling::RowId;
 pub use delivery::{
-    exchange::{Announcement, Delivery, Exchange, OutboxEvent, Read, ReadId, RowId},
+    exchange::{Announcement, Delivery, Exchange, OutboxEvent, Read, ReadId},
     outbox::Backlog,
 };
 pub use effect::{Difference, Effect, Outcome, ReasonsTask, ScoreTask, Ticket, WorkReply};

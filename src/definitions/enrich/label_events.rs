@@ -3,7 +3,10 @@
 //! They are a function of the stored row, and a write sends the difference between the events of its two rows. So the live windows,
 //! a seed and a replay all count the same.
 
-use std::{collections::BTreeMap, ops::Range};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    ops::Range,
+};
 
 use embergrid_base::{
     mutant::Mutant,
@@ -13,12 +16,11 @@ use embergrid_base::{
     },
     types::{Key, Result, SchemaId, Timestamp},
 };
-use xxhash_rust::xxh3::xxh3_64;
 
 use super::{Enricher, Rewrite, Section, SectionEvent, Windows};
 use crate::{
     expr::{Source, StepBudget},
-    rolling::{Event, LabelChange},
+    rolling::{Event, LabelChange, RowId},
 };
 
 /// One interval in which a section counts the label of a row.
@@ -36,7 +38,7 @@ impl Interval {
     /// The event that begins it, or else the reversal that ends it at `until`.
     fn event(&self, key: &Key, sent: &SentTimes, until: Option<Timestamp>) -> SectionEvent {
         let change = LabelChange {
-            row: xxh3_64(key.packed()),
+            row: RowId::of(key.packed()).0,
             sent: sent.0.get(&self.counted.section).copied().unwrap_or(0),
             from: self.start().0,
             until: until.map(|until| until.0),
@@ -108,23 +110,49 @@ impl Enricher {
             return Ok(Vec::new());
         }
         let former = self.former_values(write, row, column)?.into_text();
-        let settled = with_scores(
-            &self.schema,
-            value,
-            &[(column, former.as_deref().map_or(Scalar::Null, Scalar::Str))],
-        )?;
-        let row = RowRef::trusted(&self.schema, &settled)?;
+        let former = former.as_deref().map_or(Scalar::Null, Scalar::Str);
+        if row.value(column) != former {
+            *value = with_scores(&self.schema, value, &[(column, former)])?;
+        }
+        let row = RowRef::trusted(&self.schema, value)?;
+        if write.old.is_some_and(|old| self.has_same_intervals(old, row)) {
+            return Ok(Vec::new());
+        }
         // The time of a new row that is in the future is replaced only when the row is admitted.
-        let time = self
-            .windows()
-            .next()
-            .map(|(_, windows)| windows.plan.time)
-            .zip(write.time.map(Scalar::Timestamp));
-        let admitted = with_scores(&self.schema, &settled, time.as_slice())?;
-        let (events, sent) =
-            self.difference(key, (write.old, write.now), RowRef::trusted(&self.schema, &admitted)?, failed)?;
-        *value = if events.is_empty() { settled } else { sent.store(row)? };
+        let time = self.time_column().zip(write.time.map(Scalar::Timestamp));
+        let replaced = time.filter(|(at, time)| row.value(*at) != *time);
+        let admitted = replaced.map(|time| with_scores(&self.schema, value, &[time])).transpose()?;
+        let admitted = RowRef::trusted(&self.schema, admitted.as_deref().unwrap_or(row.bytes()))?;
+        let (events, sent) = self.difference(key, (write.old, write.now), admitted, failed)?;
+        if !events.is_empty() {
+            *value = sent.store(row)?;
+        }
         Ok(events)
+    }
+
+    /// Whether an overwrite leaves all columns as they are from which the intervals of its labels follow.
+    fn has_same_intervals(&self, old: RowRef<'_>, new: RowRef<'_>) -> bool {
+        let labels = self.labels.bools().flat_map(BoolLabel::columns);
+        let counted =
+            self.labelled(old).flat_map(|(section, windows, _)| self.counted_columns(section, windows, old));
+        let mut inputs = labels.chain(self.as_labelled).chain(self.time_column()).chain(counted);
+        inputs.all(|at| !old.differs(&new, at) && old.lacks(at) == new.lacks(at))
+    }
+
+    /// The written columns that a section has read for the labels of a row. A series that awaits its seed has read nothing.
+    fn counted_columns(
+        &self,
+        section: &Section,
+        Windows { plan, .. }: &Windows,
+        row: RowRef<'_>,
+    ) -> BTreeSet<usize> {
+        let features = plan.columns_of(0..plan.series_upto(self.progress_of(row).sent));
+        let inputs = |at| plan.sources(at).chain(section.entity_columns()).chain(plan.origin_inputs());
+        self.computed.roots(features.flat_map(inputs))
+    }
+
+    fn time_column(&self) -> Option<usize> {
+        self.windows().next().map(|(_, windows)| windows.plan.time)
     }
 
     /// The packed row without the former values that may name an erased entity, and the events by which its labels count with the
@@ -136,10 +164,8 @@ impl Enricher {
         now: Timestamp,
     ) -> Result<(Vec<u8>, Vec<SectionEvent>)> {
         let (schema, mut former) = (&*self.schema, AsLabelled::of(old)?);
-        let is_entity =
-            |column: usize| self.sections.iter().flat_map(Section::entity_columns).any(|at| at == column);
         let erased = (0..schema.data_columns())
-            .filter(|at| is_erased(*at) || (self.may_identify(*at) && !is_entity(*at)));
+            .filter(|at| is_erased(*at) || (self.is_plain_text(*at) && !self.is_entity(*at)));
         erased.for_each(|at| former.forget(name(schema, at)));
         let former = former.into_text();
         let former = (schema.require(AS_LABELLED)?, former.as_deref().map_or(Scalar::Null, Scalar::Str));
@@ -203,25 +229,18 @@ impl Enricher {
         };
         let mut former = AsLabelled::of(old)?;
         let is_changed = |at: &usize| old.differs(&row, *at) && self.labels.dated(*at).is_none();
-        for (section, Windows { plan, .. }, label) in
-            self.labelled(old).filter(|_| !Mutant::ForgetsCountedValues.is_on())
+        for (section, windows, label) in self.labelled(old).filter(|_| !Mutant::ForgetsCountedValues.is_on())
         {
             let intervals = label.stored(old)?.intervals().len();
-            // A series that awaits its seed has counted nothing.
-            let counted = plan.columns_of(0..plan.series_upto(self.progress_of(old).sent));
-            let inputs = self
-                .computed
-                .roots(counted.flat_map(|at| {
-                    plan.sources(at).chain(section.entity_columns()).chain(plan.origin_inputs())
-                }))
-                .into_iter();
-            inputs
+            self.counted_columns(section, windows, old)
+                .into_iter()
                 .filter(is_changed)
                 .for_each(|at| former.remember(name(&self.schema, label.value), intervals, old, at));
         }
         let relabels = self.labelled(row).any(|(.., label)| old.differs(&row, label.time));
         for at in (0..self.schema.data_columns()).filter(is_changed) {
-            let may_be_erasure = match self.may_identify(at) {
+            // Entities and texts may name a person.
+            let may_be_erasure = match self.is_entity(at) || self.is_plain_text(at) {
                 true => write.is_job || row.is_null(at),
                 false => write.is_job && row.is_null(at) && !relabels,
             };
@@ -232,11 +251,14 @@ impl Enricher {
         Ok(former)
     }
 
-    /// Whether a column may name a person: it is part of an entity, or a text other than a label.
-    fn may_identify(&self, column: usize) -> bool {
-        let is_text = matches!(self.schema.columns()[column].kind, Kind::Str | Kind::Bytes);
-        (is_text && !self.labels.contains(column))
-            || self.sections.iter().flat_map(Section::entity_columns).any(|at| at == column)
+    /// Whether a column is part of the entity of a section.
+    fn is_entity(&self, column: usize) -> bool {
+        self.sections.iter().flat_map(Section::entity_columns).any(|at| at == column)
+    }
+
+    /// Whether a column is a text other than a label.
+    fn is_plain_text(&self, column: usize) -> bool {
+        matches!(self.schema.columns()[column].kind, Kind::Str | Kind::Bytes) && !self.labels.contains(column)
     }
 
     /// The sections whose label has ever been true in a row.

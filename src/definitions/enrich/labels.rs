@@ -58,7 +58,7 @@ impl Labels {
         self.bools().find(|label| label.columns().contains(&column))
     }
 
-    fn bools(&self) -> impl Iterator<Item = BoolLabel> + '_ {
+    pub(super) fn bools(&self) -> impl Iterator<Item = BoolLabel> + '_ {
         self.iter().filter_map(|label| label.dated)
     }
 

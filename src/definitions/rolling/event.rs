@@ -9,6 +9,9 @@
 //!                   or, for a sample of any length, 255, its length (LEB128) and the sample
 //! ```
 
+use serde::{Deserialize, Serialize};
+use xxhash_rust::xxh3::xxh3_64;
+
 use super::timeline::{push_section, take_section};
 
 /// The longest value of `first` and `last`, in bytes.
@@ -23,10 +26,22 @@ const LABEL: u8 = 2;
 const REVERSAL: u8 = 3;
 const LABEL_BYTES: usize = 3 * size_of::<i64>();
 
+/// Identifies the row of an event by a hash of its key. A row that is removed and written again has the same id.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+pub struct RowId(pub u64);
+
+impl RowId {
+    /// The id of the row with this packed key.
+    #[inline]
+    pub fn of(key: &[u8]) -> Self {
+        RowId(xxh3_64(key))
+    }
+}
+
 /// A label that turns true, or is taken back.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct LabelChange {
-    /// The hash of the key of its row.
+    /// The [`RowId`] of its row.
     pub(crate) row: u64,
     /// The partition time at which a write sent the label to this section; 0 if none did.
     pub(crate) sent: i64,

@@ -35,7 +35,7 @@ pub use bound::MAX_WINDOW_STATE_BYTES;
 pub use compile::with_features;
 pub(crate) use compile::{feature_column, feature_inputs};
 pub(crate) use event::LabelChange;
-pub use event::{Event, Events};
+pub use event::{Event, Events, RowId};
 pub use layout::{Layout, MAX_AHEAD_MS};
 pub use origin::{EntityKind, Tag};
 pub use plan::{Features, Plan, Untimely};

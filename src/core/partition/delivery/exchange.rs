@@ -8,11 +8,11 @@ use embergrid_base::types::{
     Turn,
 };
 use serde::{Deserialize, Serialize};
-use xxhash_rust::xxh3::xxh3_64;
 
 use crate::{
     enrich::SectionEvent,
     partition::producers::positions::Monotonic,
+    rolling::RowId,
     store::{Parts, Record},
 };
 
@@ -109,17 +109,6 @@ pub struct Announcement {
     pub earliest: Position,
     /// The packed event.
     pub event: Vec<u8>,
-}
-
-/// Identifies the row of an event by a hash of its key. A row that is removed and written again has the same id.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-pub struct RowId(pub u64);
-
-impl RowId {
-    /// The id of the row with this packed key.
-    pub fn of(key: &[u8]) -> Self {
-        RowId(xxh3_64(key))
-    }
 }
 
 /// Events of one map, from one partition for another.
