@@ -193,3 +193,37 @@ fn a_value_that_reversals_have_left_unknown_is_reported_as_missed() {
     map.wait_until(20);
     assert_eq!(map.pay("d1", &[]), ["d1 frauds=2 latest=11 n=0"]);
 }
+
+#[test]
+fn a_number_that_a_job_erases_is_not_remembered() {
+    for (update, former, counted) in [
+        ("SET loss = null", "", 0.0),
+        ("SET loss = null, is_fraud = false", r#"{"is_fraud":[{"loss":5}]}"#, 5.0),
+    ] {
+        let mut map = losses();
+        map.pay("a1", &[FRAUD, ("loss", Scalar::I64(5))]);
+        map.run_job(update, false);
+        assert_eq!((&*map.text_of(AS_LABELLED), map.frauds("s", 1)), (former, counted));
+    }
+}
+
+#[test]
+fn a_tick_takes_fewer_labels_for_a_long_window_state() {
+    let windows = FRAUDS.replace("'shop'", "'amount'").replace("'count'", "'last', of = 'shop'");
+    for (labels, is_taken) in [(0, true), (300, false)] {
+        let mut map = Payments::new(&[ROLLING, &windows]);
+        let long = "s".repeat(250);
+        (0..labels).for_each(|id| drop(map.pay(&format!("b{id}"), &[FRAUD, ("shop", Scalar::Str(&long))])));
+        let mut deliver = |row| {
+            map.settle();
+            map.request(map.payment(row, PutMode::Always, &[FRAUD]));
+            map.pass();
+            map.pass();
+            map.sent.clone()
+        };
+        let (repeat, new) = (deliver("a1"), deliver("c1"));
+        map.intercept();
+        map.receive([vec![repeat; 1_000].concat(), new].concat());
+        assert_eq!(map.pass().len(), usize::from(is_taken));
+    }
+}
