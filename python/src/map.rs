@@ -370,7 +370,7 @@ impl<'py> IntoPyObject<'py> for PyPut {
     type Error = PyErr;
 
     fn into_pyobject(self, py: Python<'py>) -> PyResult<Self::Output> {
-        value::warn_uncounted(py, &self.0.uncounted)?;
+        value::warn(py, self.0.warnings())?;
         let origin = Origin::of_put(&self.0);
         let reasons = origin.reasons();
         let nulls = reasons.keys().map(|column| (*column, Scalar::Null));

@@ -1,7 +1,7 @@
 //! Single values, keys and rows between Python and the SDK.
 
 use embergrid_base::{row::VectorRef, types::KeyRef};
-use embergrid_client::{Error, IntoKey, Key, Result, Row, Scalar, TimeUnit, Timestamp, uncounted_warning};
+use embergrid_client::{Error, IntoKey, Key, Result, Row, Scalar, TimeUnit, Timestamp};
 use pyo3::{
     IntoPyObjectExt,
     exceptions::{PyOverflowError, PyValueError},
@@ -193,7 +193,7 @@ impl PyRow {
 
     fn columns<'py>(&self, py: Python<'py>) -> PyResult<Bound<'py, PyAny>> {
         static CLASS: PyOnceLock<Py<PyType>> = PyOnceLock::new();
-        warn_uncounted(py, &self.0.uncounted)?;
+        warn(py, self.0.warnings())?;
         let (row, origin) = (self.0.columns().map_err(exception)?, Origin::of_row(&self.0));
         let values = to_dict(py, row.named_values())?;
         let stored = CLASS.import(py, "embergrid._results", "StoredRow")?.call1((values,))?;
@@ -203,10 +203,10 @@ impl PyRow {
     }
 }
 
-/// Warns of each column that a write has changed after a window read it.
-pub(crate) fn warn_uncounted(py: Python<'_>, columns: &[String]) -> PyResult<()> {
-    for column in columns {
-        py.import("warnings")?.call_method1("warn", (uncounted_warning(column),))?;
+/// Issues the warnings of a write.
+pub(crate) fn warn(py: Python<'_>, warnings: impl Iterator<Item = String>) -> PyResult<()> {
+    for warning in warnings {
+        py.import("warnings")?.call_method1("warn", (warning,))?;
     }
     Ok(())
 }

@@ -154,6 +154,13 @@ def test_an_update_of_a_column_that_windows_read_warns(grid, name):
         write()
 
 
+def test_a_redelivered_row_keeps_its_label_and_warns(grid, name):
+    payments = create(grid, name)
+    payments.put(1, payment(10) | {"is_chargeback": True})
+    with pytest.warns(UserWarning, match="the stored value of `is_chargeback` was kept"):
+        payments.put(1, payment(10) | {"is_chargeback": False})
+
+
 def test_a_load_must_say_what_old_rows_are_and_when_labels_became_known(grid, name):
     payments, rows = create(grid, name), daily(4).assign(is_chargeback=[True, None, None, None])
     with pytest.raises(embergrid.InvalidError, match="history"):

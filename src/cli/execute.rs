@@ -8,6 +8,7 @@ use super::{
     keys, row_text,
 };
 use embergrid_base::types::Error;
+use embergrid_client::Row;
 
 /// Update rows on their nodes with SQL assignments, each atomically.
 ///
@@ -38,7 +39,7 @@ impl Execute {
         let map = env.map(&self.map).await?;
         let keys = keys::parse(&map, keys, self.affinity.as_deref())?;
         let rows = map.execute_on_keys(&keys, update).await?;
-        row_text::warn_uncounted(env.output, rows.iter().flatten().flat_map(|row| &row.uncounted));
+        row_text::warn(env.output, rows.iter().flatten().flat_map(Row::warnings));
         keys::report(env.output, &keys, rows, |key, row| row_text::print(env.output, key, &row))
     }
 }

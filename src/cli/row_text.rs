@@ -6,7 +6,7 @@ use serde::Serialize;
 
 use super::{failure::Result, output::Output};
 use embergrid_base::types::Key;
-use embergrid_client::{Lineage, Put, Row, Scalar, Score, Unscored, uncounted_warning};
+use embergrid_client::{Lineage, Put, Row, Scalar, Score, Unscored};
 use embergrid_core::store;
 use embergrid_service::row_json::{Contents, Stored, keyed};
 
@@ -67,13 +67,13 @@ pub(super) fn note_gaps(output: Output, put: &Put) {
     if put.missed {
         output.note("the row has missed a read of its context: `__context` names the sections that are null");
     }
-    warn_uncounted(output, &put.uncounted);
+    warn(output, put.warnings());
 }
 
-/// Warns once of each column that writes change after a window has read it.
-pub(super) fn warn_uncounted<'a>(output: Output, columns: impl IntoIterator<Item = &'a String>) {
-    for column in BTreeSet::from_iter(columns) {
-        output.note(format_args!("warning: {}", uncounted_warning(column)));
+/// Prints each distinct warning once.
+pub(super) fn warn(output: Output, warnings: impl Iterator<Item = String>) {
+    for warning in BTreeSet::from_iter(warnings) {
+        output.note(format_args!("warning: {warning}"));
     }
 }
 

@@ -87,7 +87,7 @@ pub use shorthands::Deployment;
 pub use embergrid_api::{admin, report, resource};
 pub use embergrid_base::{
     load::{Fault, LoadInput, LoadMode, LoadOptions, LoadPlan, LoadReport, RowOutcome},
-    row::{Column, Expiry, Kind, Patch, Patcher, RowRef, Scalar, Schema, uncounted_warning},
+    row::{Column, Expiry, Kind, Patch, Patcher, RowRef, Scalar, Schema},
     types::{AccessToken, Backoff, Class, Error, Key, KeyKind, Result, RowVersion, TimeUnit, Timestamp},
 };
 pub use key::IntoKey;

@@ -6,6 +6,7 @@ use bytes::Bytes;
 use serde::de::DeserializeOwned;
 
 use super::score::{Binding, Unscored};
+use crate::wire::v1;
 use embergrid_base::{
     row::{self, Builder, CREATED, Column, RowRef, Scalar, Schema, Writer},
     types::{Error, Result, RowVersion},
@@ -22,6 +23,8 @@ pub struct Row {
     pub unscored: Vec<Unscored>,
     /// Of a row that an update returns: as [`Put::uncounted`](crate::Put::uncounted).
     pub uncounted: Vec<String>,
+    /// Of a row that an update returns: as [`Put::ignored`](crate::Put::ignored).
+    pub ignored: Vec<String>,
     value: Bytes,
     schema: Option<Arc<Schema>>,
 }
@@ -59,11 +62,16 @@ impl Row {
         unscored: Vec<Unscored>,
         schema: Option<Arc<Schema>>,
     ) -> Self {
-        Row { version, lineage, unscored, uncounted: Vec::new(), value, schema }
+        Row { version, lineage, unscored, uncounted: Vec::new(), ignored: Vec::new(), value, schema }
     }
 
-    pub(super) fn with_uncounted(self, uncounted: Vec<String>) -> Self {
-        Row { uncounted, ..self }
+    pub(super) fn with_warnings(self, written: v1::Written) -> Self {
+        Row { uncounted: written.uncounted, ignored: written.ignored, ..self }
+    }
+
+    /// A message for each column in [`uncounted`](Self::uncounted) and [`ignored`](Self::ignored), with its cause and remedy.
+    pub fn warnings(&self) -> impl Iterator<Item = String> + '_ {
+        row::write_warnings(&self.uncounted, &self.ignored)
     }
 
     /// The packed row, or a plain map's bytes.

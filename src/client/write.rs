@@ -17,7 +17,7 @@ use super::{
 use crate::wire::v1::{self, PutMode, op::Verb, reply};
 use embergrid_api::resource::decision::FALLBACK_SUFFIX;
 use embergrid_base::{
-    row::Scalar,
+    row::{Scalar, write_warnings},
     types::{Class, Error, Key, Result, RowVersion},
 };
 
@@ -53,6 +53,9 @@ pub struct Put {
     /// The columns that the write has changed after a window read them, which has not counted their new values.
     /// Empty without the grant `read`.
     pub uncounted: Vec<String>,
+    /// The columns that keep their stored values, because the row's labels outdate or contradict the write.
+    /// Empty without the grant `read`.
+    pub ignored: Vec<String>,
     /// Whether a section of the row's context could not be read, so that its columns are null. The column `__context` names the
     /// sections. A write that keeps the row's context reports it again.
     pub missed: bool,
@@ -61,6 +64,11 @@ pub struct Put {
 }
 
 impl Put {
+    /// A message for each column in [`uncounted`](Self::uncounted) and [`ignored`](Self::ignored), with its cause and remedy.
+    pub fn warnings(&self) -> impl Iterator<Item = String> + '_ {
+        write_warnings(&self.uncounted, &self.ignored)
+    }
+
     /// The value of a score column.
     ///
     /// # Examples
@@ -300,14 +308,14 @@ impl Map {
         let ops = self.encode(keys.into_iter().map(|key| (key, verb.clone())))?;
         let rows = Vec::from_iter(self.call_all(ops).await.into_iter().map(new_row));
         let decode = self.row_decoder(Requirements::of_rows(rows.iter().flatten().map(|(row, _)| row))).await;
-        let updated = |(row, uncounted)| decode(row).map(|row| row.with_uncounted(uncounted));
+        let updated = |(row, rest)| decode(row).map(|row| row.with_warnings(rest));
         Ok(rows.into_iter().map(|row| row.and_then(&updated)).collect())
     }
 
     /// Sends an operation whose answer has a row that the primary has computed.
     pub(super) async fn call_for_row(&self, key: impl IntoKey, verb: Verb) -> Result<Row> {
-        let (row, uncounted) = new_row(self.call(key, verb).await)?;
-        Ok(self.row(row).await?.with_uncounted(uncounted))
+        let (row, rest) = new_row(self.call(key, verb).await)?;
+        Ok(self.row(row).await?.with_warnings(rest))
     }
 
     /// Packs and stores a row.
@@ -362,6 +370,7 @@ fn put(description: &Result<Arc<Description>>, written: v1::Written) -> Result<P
         too_late: written.too_late,
         overwrote: written.overwrote,
         uncounted: written.uncounted,
+        ignored: written.ignored,
         missed: written.missed,
         decisions: written.decisions.into_iter().map(|one| (one.column, one.value)).collect(),
     };
@@ -373,10 +382,10 @@ fn put(description: &Result<Arc<Description>>, written: v1::Written) -> Result<P
     Ok(put)
 }
 
-/// The row in an answer, and its uncounted columns.
-fn new_row(answer: Answer) -> Result<(v1::Stored, Vec<String>)> {
-    let v1::Written { row, uncounted, .. } = written(answer?)?;
-    Ok((*row.ok_or_else(|| Error::internal("the answer lacks the row"))?, uncounted))
+/// The row in an answer, and the rest of that answer.
+fn new_row(answer: Answer) -> Result<(v1::Stored, v1::Written)> {
+    let mut rest = written(answer?)?;
+    Ok((*rest.row.take().ok_or_else(|| Error::internal("the answer lacks the row"))?, rest))
 }
 
 /// A conditional put that returns the row which it finds.

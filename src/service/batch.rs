@@ -325,6 +325,7 @@ fn row_outcome<'a>(
         missed: map.missed_read(outcome),
         has_fallback: decisions.any(|(_, value)| value.ends_with(FALLBACK_SUFFIX)),
         uncounted: outcome.uncounted(),
+        ignored: outcome.ignored(),
     })
 }
 

@@ -82,6 +82,9 @@ pub struct Stored<'a> {
     /// The columns that the write has changed after a window read them, which lacks their new values. It needs the grant `read`.
     #[serde(skip_serializing_if = "<[_]>::is_empty")]
     uncounted: &'a [String],
+    /// The columns that keep their stored values, because the row's labels outdate or contradict the write. It needs the grant `read`.
+    #[serde(skip_serializing_if = "<[_]>::is_empty")]
+    ignored: &'a [String],
 }
 
 impl<'a> Stored<'a> {
@@ -109,13 +112,18 @@ impl<'a> Stored<'a> {
             lineage: lineage.collect(),
             unscored: Unscored::of_record(map, record),
             uncounted: &[],
+            ignored: &[],
         })
     }
 
     /// The row that an update has stored. Fails as [`Self::of_record`] does.
     pub fn of_update(map: &'a MapView, outcome: &'a Outcome) -> Result<Self> {
         let record = outcome.record.as_ref().ok_or_else(|| Error::internal("the update returned no row"))?;
-        Ok(Stored { uncounted: outcome.uncounted(), ..Stored::of_record(map, record)? })
+        Ok(Stored {
+            uncounted: outcome.uncounted(),
+            ignored: outcome.ignored(),
+            ..Stored::of_record(map, record)?
+        })
     }
 
     /// Fails if the row is malformed.
@@ -139,6 +147,7 @@ impl<'a> Stored<'a> {
             lineage: lineage.collect(),
             unscored,
             uncounted: &stored.uncounted,
+            ignored: &stored.ignored,
         })
     }
 }
@@ -188,6 +197,9 @@ pub struct Written<'a> {
     /// The columns that the write has changed after a window read them, which lacks their new values. It needs the grant `read`.
     #[serde(skip_serializing_if = "<[_]>::is_empty")]
     uncounted: &'a [String],
+    /// The columns that keep their stored values, because the row's labels outdate or contradict the write. It needs the grant `read`.
+    #[serde(skip_serializing_if = "<[_]>::is_empty")]
+    ignored: &'a [String],
     /// Present if this repeat with an idempotency key lacks the previous row, which was too long to keep, or was purged.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     old_omitted: bool,
@@ -213,6 +225,7 @@ impl<'a> Written<'a> {
             too_late,
             overwrote,
             uncounted: outcome.uncounted(),
+            ignored: outcome.ignored(),
             old_omitted,
             missed: map.missed_read(outcome),
         })
@@ -228,6 +241,7 @@ impl<'a> Written<'a> {
             too_late: put.too_late,
             overwrote: put.overwrote,
             uncounted: &put.uncounted,
+            ignored: &put.ignored,
             old_omitted: false,
             missed: put.missed,
         }

@@ -354,7 +354,12 @@ fn labels_that_were_taken_back_replay_as_they_were_served() {
     assert_eq!(grid.column("lost"), served);
 
     let outdated = grid.send("update", "id,is_fraud,is_fraud_at\n1,true,2024-01-02T00:00:00Z\n", &[]);
-    assert!(outdated.stderr.contains("the stored label `is_fraud` was kept"), "{outdated:?}");
+    assert!(outdated.stderr.contains("the stored value of `is_fraud` was kept"), "{outdated:?}");
+    let report = "SET is_fraud = true, is_fraud_at = TIMESTAMP '2024-01-02T00:00:00Z', loss = 9";
+    let outdated = grid.node.run(&["execute", "payments", "1", report, "--affinity", "a"]).json();
+    assert_eq!((&outdated["ignored"], &outdated["uncounted"]), (&json!(["is_fraud", "loss"]), &Value::Null));
+    let job = grid.node.run(&["job", "update", "payments", report, "--where", "id = 1"]);
+    assert!(format!("{job:?}").contains("the stored value of `is_fraud` was kept"), "{job:?}");
 
     for format in ["csv", "jsonl"] {
         let (copy, export) = (

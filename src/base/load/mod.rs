@@ -26,7 +26,7 @@ pub use report::LoadReport;
 pub use turns::{ORDERED_ROWS, assign_turns, window_of_value};
 
 use crate::{
-    row::{EmptyKeys, event_order, uncounted_warning},
+    row::{EmptyKeys, event_order, ignored_warning, uncounted_warning},
     types::{Error, Key, Result},
 };
 use bulk::{BulkWrite, Sequencer};
@@ -128,6 +128,8 @@ pub struct Receipt<'a> {
     pub has_fallback: bool,
     /// The columns that it changed after a window read them.
     pub uncounted: &'a [String],
+    /// The columns that keep their stored values, because the row's labels outdate or contradict the write.
+    pub ignored: &'a [String],
 }
 
 /// A load in progress. `T` is the reply to a write.
@@ -145,6 +147,7 @@ pub struct Load<T> {
     /// The position and the reason of the unscored row that comes first in the input.
     first_unscored: Option<(u64, String)>,
     uncounted: BTreeSet<String>,
+    ignored: BTreeSet<String>,
 }
 
 impl<T> Load<T> {
@@ -160,6 +163,7 @@ impl<T> Load<T> {
             has_gaps: false,
             first_unscored: None,
             uncounted: BTreeSet::new(),
+            ignored: BTreeSet::new(),
             plan,
         }
     }
@@ -278,6 +282,7 @@ impl<T> Load<T> {
             }
         }
         self.uncounted.extend(receipt.uncounted.iter().cloned());
+        self.ignored.extend(receipt.ignored.iter().cloned());
         self.plan.past.record(key, row, !receipt.overwrote);
     }
 
@@ -292,7 +297,8 @@ impl<T> Load<T> {
         let unscored_reason =
             self.first_unscored.as_ref().map(|(at, reason)| format!("{place} {at}: {reason}"));
         let uncounted = self.uncounted.iter().map(|column| uncounted_warning(column));
-        let warnings = uncounted.chain(self.plan.past.warning(map, found)).collect();
+        let ignored = self.ignored.iter().map(|column| ignored_warning(column));
+        let warnings = uncounted.chain(ignored).chain(self.plan.past.warning(map, found)).collect();
         LoadReport { unscored_reason, warnings, ..self.counts.clone() }.conclude(&self.plan, self.has_gaps)
     }
 }

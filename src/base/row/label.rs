@@ -6,9 +6,6 @@ use crate::types::{Error, Result, Timestamp, shown_name};
 /// The most changes of one label of one row. The number is even, so a true label can always be taken back.
 pub const MAX_CHANGES: usize = 32;
 
-/// The prefix with which `uncounted` in a reply names a label that has kept its stored value against the write.
-pub const KEPT: &str = "__kept.";
-
 /// The columns that a label of type `bool` adds: the time of its latest change, and the times of all.
 pub fn time_columns(label: &str) -> [(String, Kind); 2] {
     [(format!("{label}_at"), Kind::Timestamp), (format!("{label}_changes"), Kind::Str)]

@@ -63,7 +63,7 @@ pub use kind::Kind;
 pub use layout::Slot;
 pub use lookup::{Found, KeyLookup};
 pub use packed::{RowRef, written_under};
-pub use patch::{Patch, Patcher, uncounted_warning};
+pub use patch::{Patch, Patcher, ignored_warning, uncounted_warning, write_warnings};
 pub use rounding::{check_rounding, rounds_integer};
 pub use scalar::{Scalar, VectorRef};
 pub use schema::Schema;

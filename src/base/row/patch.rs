@@ -79,14 +79,27 @@ fn check_assignment(column: &Column, is_null: bool) -> Result<()> {
     if is_null && !column.nullable { Err(convert::missing(column)) } else { Ok(()) }
 }
 
-/// The warning for a write that changes a column after a window has read it, or whose label was [kept](super::label::KEPT).
+/// The warnings for the columns that replies name as `uncounted` and as `ignored`.
+pub fn write_warnings<'a>(
+    uncounted: &'a [String],
+    ignored: &'a [String],
+) -> impl Iterator<Item = String> + 'a {
+    uncounted
+        .iter()
+        .map(|column| uncounted_warning(column))
+        .chain(ignored.iter().map(|column| ignored_warning(column)))
+}
+
+/// The warning for a column that keeps its stored value, because the row's labels outdate or contradict a write.
+pub fn ignored_warning(column: &str) -> String {
+    format!(
+        "the stored value of `{column}` was kept where a write was dated before a label's latest change, contradicted a label's \
+         times, or was a put of false without a time; to change it, state a later time for the label, or send an update without one"
+    )
+}
+
+/// The warning for a write that changes a column after a window has read it.
 pub fn uncounted_warning(column: &str) -> String {
-    if let Some(label) = column.strip_prefix(super::label::KEPT) {
-        return format!(
-            "the stored label `{label}` was kept where a write was dated before its latest change, or was a put of false without a \
-             time; to change it, state a later `{label}_at`, or send an update without a time"
-        );
-    }
     format!(
         "windows read the column `{column}`, and do not count a change after their event, but a backfill or a load of an export may, \
          and then knows the future; keep what becomes known later in a column of its own with `label = true`, and write it no later \

@@ -123,6 +123,7 @@ mod tests {
             too_late: false,
             overwrote: false,
             uncounted: Vec::new(),
+            ignored: Vec::new(),
             missed: false,
             decisions: Vec::new(),
         };

@@ -4,7 +4,10 @@ use clap::{ArgGroup, Args};
 
 use super::progress::watch;
 use crate::{command_env::CommandEnv, failure::Result, interrupt::Interrupt, row_text};
-use embergrid_base::{row::Kind, types::Timestamp};
+use embergrid_base::{
+    row::{Kind, uncounted_warning},
+    types::Timestamp,
+};
 use embergrid_client::{Description, Invocation, UpdateJobOptions};
 use embergrid_core::expr::{self, Scope};
 
@@ -77,5 +80,5 @@ fn warn_of_window_inputs(env: &CommandEnv, map: &Description, update: &str) {
     let relabels = labels.iter().any(|at| schema.columns()[*at].kind == Kind::Bool && update.assigns(*at));
     let assigned =
         map.window_inputs.iter().filter(|at| update.assigns(**at) && !(relabels && labels.contains(at)));
-    row_text::warn_uncounted(env.output, assigned.map(|at| &schema.columns()[*at].name));
+    row_text::warn(env.output, assigned.map(|at| uncounted_warning(&schema.columns()[*at].name)));
 }

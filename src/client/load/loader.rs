@@ -316,6 +316,7 @@ impl Loader {
                 missed: put.missed,
                 has_fallback: put.has_fallback(),
                 uncounted: &put.uncounted,
+                ignored: &put.ignored,
             })
         }));
         LoadAnswer { position, key, result }

@@ -231,6 +231,8 @@ pub struct Outcome {
     pub overwrote: bool,
     /// The columns that the write has changed after a window read them, if any. A thin pointer, as `value` is.
     pub uncounted: Option<Arc<Vec<String>>>,
+    /// The columns whose written values were [ignored](Self::ignored()), if any.
+    pub ignored: Option<Arc<Vec<String>>>,
     /// The answer is to a repeat with an idempotency key, and lacks the previous row, which was too long to keep, or was purged.
     pub old_omitted: bool,
     /// The value that a processor has returned, as JSON; none for null. A thin pointer, because every entry has an outcome.
@@ -241,6 +243,11 @@ impl Outcome {
     /// The columns that the write has changed after a window read them, which has not counted their new values.
     pub fn uncounted(&self) -> &[String] {
         self.uncounted.as_deref().map_or(&[], Vec::as_slice)
+    }
+
+    /// The columns that keep their stored values, because the row's labels outdate or contradict the write.
+    pub fn ignored(&self) -> &[String] {
+        self.ignored.as_deref().map_or(&[], Vec::as_slice)
     }
 
     /// The value that a processor has returned, as JSON.
@@ -260,7 +267,8 @@ impl Outcome {
 
     /// The bytes of its value and of its names of columns.
     pub(super) fn value_size(&self) -> usize {
-        let names: usize = self.uncounted().iter().map(|name| size_of::<String>() + name.len()).sum();
+        let names: usize =
+            self.uncounted().iter().chain(self.ignored()).map(|name| size_of::<String>() + name.len()).sum();
         names + self.value.as_ref().map_or(0, |value| value.len())
     }
 }

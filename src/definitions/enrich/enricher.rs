@@ -77,6 +77,8 @@ pub enum Incident {
     ComputeError(String),
     /// An overwrite has changed this column after a window read it: it may be a label.
     UndeclaredLabel(String),
+    /// A write was outdated by the stored labels, or contradicted them, so some of its values were ignored.
+    IgnoredReport,
 }
 
 impl Incident {

@@ -3,10 +3,12 @@
 use embergrid_base::{
     row::{
         Editor, RowRef, Scalar,
-        label::{BoolLabel, Changes, check_after_row, check_stated},
+        label::{BoolLabel, Changes, check_after_row},
     },
-    types::{Error, Result, Timestamp},
+    types::{Result, Timestamp},
 };
+
+use super::rewrite::{Report, Rewrite};
 
 /// A label column.
 #[derive(Clone, Copy, Debug)]
@@ -20,27 +22,6 @@ pub struct Label {
 /// The labels of a map.
 #[derive(Debug, Default)]
 pub struct Labels(pub(super) Vec<Label>);
-
-/// A write, as far as labels depend on it.
-#[derive(Clone, Copy, Debug)]
-pub struct Rewrite<'a> {
-    /// The row that is written.
-    pub new: RowRef<'a>,
-    /// The row that it replaces.
-    pub old: Option<RowRef<'a>>,
-    /// Whether the client has sent a whole row, in which a null label is one that it does not know.
-    pub is_put: bool,
-    /// Whether the row is loaded as history, so that the present is not when its labels became known.
-    pub is_history: bool,
-    /// Whether the row that it replaces awaits its replay.
-    pub is_pending: bool,
-    /// Whether an update job writes the row.
-    pub is_job: bool,
-    /// The event time of the row; none in a map without rolling features.
-    pub time: Option<Timestamp>,
-    /// Partition time.
-    pub now: Timestamp,
-}
 
 impl Labels {
     /// The labels.
@@ -73,30 +54,60 @@ impl Labels {
     }
 
     /// Settles the labels of the written row in `editor`: keeps those that a put omits, dates their changes, and ignores outdated
-    /// reports. Returns the columns of the labels whose reports it has ignored.
+    /// reports. Returns the columns whose written values it has ignored.
     ///
     /// # Errors
-    /// `invalid` if a time is not after the row's own, is in the future, belongs to a label that was not true, contradicts the
-    /// stored ones, or is missing in a row of history or a pending one; and if a label changes too often.
+    /// `invalid` if a time is not after the row's own, is in the future, or is missing in a row of history or a pending one. Unless
+    /// the write is a put over a stored row, also if a time belongs to a label that was not true or contradicts the stored ones, and
+    /// if a label changes too often.
     pub fn apply(&self, write: &Rewrite<'_>, editor: &mut Editor<'_>) -> Result<Vec<usize>> {
-        let mut ignored = Vec::new();
-        for Label { column, dated } in self.iter() {
-            let kept = write.old.filter(|_| write.is_put && write.new.is_null(column));
-            kept.map_or(Ok(()), |old| editor.set(column, old.value(column)))?;
-            let Some(label) = dated.filter(|label| write.concerns(*label)) else { continue };
-            let is_true = label.is_true(kept.unwrap_or(write.new));
-            let changes = write.changes(label, is_true)?;
+        self.check_times(write)?;
+        let (mut ignored, mut has_outdated, mut has_changed) = (Vec::new(), false, false);
+        for label in self.bools().filter(|label| write.concerns(*label)) {
+            let stored = write.old.map_or(Ok(Changes::default()), |old| label.stored(old))?;
+            let (source, changes) = match (write.report(label, &stored), write.old) {
+                (Ok(Report::Current(changes)), _) => (write.source_of(label, &changes), changes),
+                (Err(error), _) if !write.is_blind() || error.is_transient() => return Err(error),
+                (report, old) => {
+                    let old = old.unwrap_or(write.new);
+                    ignored.extend((report.is_err() || write.alters(label.value)).then_some(label.value));
+                    has_outdated = true;
+                    (old, stored.clone())
+                }
+            };
+            has_changed |= changes != stored;
+            editor.set(label.value, source.value(label.value))?;
             set_times(editor, label, &changes)?;
-            let Some(first) = changes.first() else { continue };
-            check_after_row(write.name(label.time), first, write.time)?;
-            if changes.is_true() != is_true {
-                // The report is outdated, or it is a put that lists the reversal of a null label.
-                let row = write.old.filter(|old| label.is_true(*old) == changes.is_true());
-                editor.set(column, row.unwrap_or(write.new).value(column))?;
-                ignored.extend(row.map(|_| column));
+            if let Some(first) = changes.first().filter(|_| !write.is_blind()) {
+                check_after_row(write.name(label.time), first, write.time)?;
             }
         }
+        let Some(old) = write.old else { return Ok(ignored) };
+        for Label { column, dated } in
+            self.iter().filter(|label| label.dated.is_none_or(|label| !write.concerns(label)))
+        {
+            // A label without times, such as a loss, belongs to the reports that it comes with.
+            let is_outdated = dated.is_none() && has_outdated && !has_changed && write.alters(column);
+            if is_outdated || write.omits(column) {
+                editor.set(column, old.value(column))?;
+            }
+            ignored.extend(is_outdated.then_some(column));
+        }
         Ok(ignored)
+    }
+
+    /// Whether a put over a stored row has an event time that is not before all of that row's labels, as a retry may that reads its
+    /// clock again. The row then keeps its time. The errors are those of [`apply`](Self::apply) for such a put.
+    pub fn is_overtaken(&self, write: &Rewrite<'_>) -> Result<bool> {
+        let Some(old) = write.old.filter(|_| write.is_blind()) else { return Ok(false) };
+        // With the stored time instead, a refusal would depend on the stored labels.
+        self.check_times(write)?;
+        let mut firsts = self.bools().filter_map(|label| label.stored(old).ok()?.first());
+        Ok(firsts.any(|first| Some(first) <= write.time))
+    }
+
+    fn check_times(&self, write: &Rewrite<'_>) -> Result<()> {
+        self.bools().filter(|label| write.concerns(*label)).try_for_each(|label| write.check_times(label))
     }
 
     /// Refuses a write that sets other times for a label without reporting the label again: it would correct nothing.
@@ -122,95 +133,6 @@ impl Labels {
 fn set_times(editor: &mut Editor<'_>, label: BoolLabel, changes: &Changes) -> Result<()> {
     editor.set(label.time, changes.last().map_or(Scalar::Null, Scalar::Timestamp))?;
     editor.set(label.changes, changes.text().as_deref().map_or(Scalar::Null, Scalar::Str))
-}
-
-impl Rewrite<'_> {
-    fn name(&self, column: usize) -> &str {
-        &self.new.schema().columns()[column].name
-    }
-
-    /// Whether the label is true or has a time, in either row.
-    fn concerns(&self, label: BoolLabel) -> bool {
-        label.is_true(self.new)
-            || !self.new.is_null(label.time)
-            || !self.new.is_null(label.changes)
-            || self.old.is_some_and(|old| !old.is_null(label.time))
-    }
-
-    fn other_time(&self, column: usize) -> Error {
-        Error::invalid(format!("`{}` already has another time, which never changes", self.name(column)))
-            .hint("to take the label back, set it to false; to correct the times of labels, remove their rows, load them again, and run `embergrid job rebuild`")
-    }
-
-    fn check_stated(&self, column: usize, time: Timestamp) -> Result<()> {
-        check_stated(self.name(column), time, self.time, self.now.known()?)
-    }
-
-    /// The changes of a label after this write. A time that equals the stored one is not stated: an update leaves it in the row,
-    /// and so does a client that writes back what it has read.
-    fn changes(&self, label: BoolLabel, is_true: bool) -> Result<Changes> {
-        let mut stored = self.old.map_or(Ok(Changes::default()), |old| label.stored(old))?;
-        let stated = self.new.i64(label.time).map(Timestamp).filter(|time| Some(*time) != stored.last());
-        stated.map_or(Ok(()), |time| self.check_stated(label.time, time))?;
-        if let Some(listed) = label.listed(self.new)?.filter(|listed| *listed != stored) {
-            label.check_listed(self.new, &listed, stated)?;
-            listed.0.iter().try_for_each(|time| self.check_stated(label.changes, *time))?;
-            if listed.0.iter().zip(&stored.0).any(|(listed, stored)| listed != stored) {
-                return Err(self.other_time(label.changes));
-            }
-            return Ok(if listed.0.len() > stored.0.len() { listed } else { stored });
-        }
-        if let Some(time) = self.next_change(label, is_true, &stored, stated)? {
-            stored.push(self.name(label.value), time)?;
-        }
-        Ok(stored)
-    }
-
-    /// The time at which a report changes a label; none if the report is a repeat, or outdated.
-    fn next_change(
-        &self,
-        label: BoolLabel,
-        is_true: bool,
-        stored: &Changes,
-        stated: Option<Timestamp>,
-    ) -> Result<Option<Timestamp>> {
-        match (stated, stored.first()) {
-            (Some(_), None) if !is_true => Err(label.time_without_label(self.new)),
-            _ if is_true == stored.is_true() => Ok(None),
-            (Some(stated), Some(first)) if !is_true && stated < first => Err(Error::invalid(format!(
-                "the label `{}` is taken back at {stated}, before it turned true",
-                self.name(label.value)
-            ))
-            .hint(format!(
-                "state a later `{}`, or leave it out to take the label back now",
-                self.name(label.time)
-            ))),
-            (Some(_), _) => Ok(stated.filter(|_| stated > stored.last())),
-            // The column became a label after it was set, so nobody knows when that was.
-            (None, None) if self.old.is_some_and(|old| label.is_true(old)) => Ok(None),
-            // A put that knows no time of the label may be a redelivery of the row as it was first written.
-            (None, _) if self.is_put && !is_true && self.new.is_null(label.time) => Ok(None),
-            (None, _) => self.present(label, stored).map(Some),
-        }
-    }
-
-    /// The time of a change that states none.
-    fn present(&self, label: BoolLabel, stored: &Changes) -> Result<Timestamp> {
-        if self.is_history {
-            return Err(label.change_without_time(self.new).hint(match stored.last() {
-                None => "history needs the time at which a label became known: add the column, or give a label delay",
-                Some(_) => "history needs a time after the label's last change: state it, or write null to keep the stored label",
-            }));
-        }
-        if self.is_pending {
-            let (missing, time) = (label.change_without_time(self.new).message, self.name(label.time));
-            return Err(Error::invalid(format!("{missing}, and the row awaits its replay"))
-                .hint(format!("state `{time}`: dated now, the change would count nowhere in the replay")));
-        }
-        // The row's own time and the last change may be a little ahead of the clock.
-        let now = self.now.known()?;
-        Ok(self.time.max(stored.last()).map_or(now, |last| now.max(Timestamp(last.0.saturating_add(1)))))
-    }
 }
 
 #[cfg(test)]

@@ -17,6 +17,7 @@ mod enricher;
 mod entities;
 mod label_events;
 mod labels;
+mod rewrite;
 mod section;
 mod window_inputs;
 
@@ -25,6 +26,7 @@ pub use compile::{MapShape, OtherMaps};
 pub use computed::ComputedColumns;
 pub use enricher::{ContextColumns, Enricher, Incident, Progress};
 pub(crate) use entities::names_of;
-pub use labels::{Label, Labels, Rewrite};
+pub use labels::{Label, Labels};
+pub use rewrite::Rewrite;
 pub use section::{Lookup, Section, SectionEvent, SectionKind, Windows};
 pub use window_inputs::WindowInputs;

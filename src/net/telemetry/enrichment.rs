@@ -16,6 +16,8 @@ pub struct EnrichedMap<'a> {
     pub sections: Vec<String>,
     /// Whether its writes deliver events to other partitions.
     pub has_deliveries: bool,
+    /// Whether it has labels.
+    pub has_labels: bool,
     /// Its features that have a `where`.
     pub conditional_features: Vec<&'a str>,
     /// Its computed columns.
@@ -33,6 +35,7 @@ pub struct EnrichmentMetrics {
     unordered_writes: Family<Counter>,
     compute_errors: Family<Counter>,
     undeclared_labels: Family<Counter>,
+    ignored_reports: Family<Counter>,
     undelivered: Family<Gauge>,
     oldest_undelivered: Family<Gauge>,
 }
@@ -75,6 +78,12 @@ impl EnrichmentMetrics {
                 "embergrid_undeclared_labels_total",
                 "Overwrites that changed a column after a window read it. The column may be a label.",
                 &["map", "column"],
+                Counter::default,
+            ),
+            ignored_reports: Family::new(
+                "embergrid_ignored_label_reports_total",
+                "Writes with values that were ignored, because the stored labels outdate or contradict them.",
+                &["map"],
                 Counter::default,
             ),
             undelivered: Family::new(
@@ -122,15 +131,21 @@ impl EnrichmentMetrics {
         self.undeclared_labels.with(&[map, column])
     }
 
+    /// Writes with an outdated or contradictory report of a label.
+    pub fn ignored_reports(&self, map: &str) -> Arc<Counter> {
+        self.ignored_reports.with(&[map])
+    }
+
     /// Keeps the counters of these maps and drops all others; call it before rendering. Missing counters start at 0, because
     /// Prometheus does not see the increase with which a series first appears.
     pub fn observe_maps(&self, maps: &[EnrichedMap<'_>]) {
         let (mut sections, mut delivering, mut computed, mut inputs) = (vec![], vec![], vec![], vec![]);
-        let mut conditional = vec![];
+        let (mut conditional, mut labelled) = (vec![], vec![]);
         for map in maps {
             conditional.extend(map.conditional_features.iter().map(|feature| vec![map.name, *feature]));
             sections.extend(map.sections.iter().map(|section| vec![map.name, section.as_str()]));
             delivering.extend(map.has_deliveries.then(|| vec![map.name]));
+            labelled.extend(map.has_labels.then(|| vec![map.name]));
             computed.extend(map.computed.iter().map(|column| vec![map.name, *column]));
             inputs.extend(map.window_inputs.iter().map(|column| vec![map.name, *column]));
         }
@@ -140,6 +155,7 @@ impl EnrichmentMetrics {
         self.unordered_writes.set_series(&delivering);
         self.compute_errors.set_series(&computed);
         self.undeclared_labels.set_series(&inputs);
+        self.ignored_reports.set_series(&labelled);
     }
 
     /// Sets the number of undelivered events, and the age of the oldest in microseconds; call it before rendering.
@@ -156,7 +172,8 @@ impl EnrichmentMetrics {
         self.undelivered.write(out)?;
         self.oldest_undelivered.write(out)?;
         self.compute_errors.write(out)?;
-        self.undeclared_labels.write(out)
+        self.undeclared_labels.write(out)?;
+        self.ignored_reports.write(out)
     }
 }
 
@@ -174,6 +191,7 @@ mod tests {
             name: "payments",
             sections: ["merchant", "customer", "merchant"].map(String::from).into(),
             has_deliveries: true,
+            has_labels: true,
             conditional_features: vec!["large"],
             computed: vec!["ratio"],
             window_inputs: vec!["refund"],
@@ -193,6 +211,7 @@ mod tests {
                 "embergrid_context_oldest_undelivered_seconds 3",
                 r#"embergrid_computed_errors_total{map="payments",column="ratio"} 0"#,
                 r#"embergrid_undeclared_labels_total{map="payments",column="refund"} 0"#,
+                r#"embergrid_ignored_label_reports_total{map="payments"} 0"#,
             ]
         );
     }

@@ -17,6 +17,7 @@ pub(super) fn count(metrics: &EnrichmentMetrics, map: &str, incident: &Incident)
         Incident::UnorderedWrite => metrics.unordered_writes(map),
         Incident::ComputeError(column) => metrics.compute_errors(map, column),
         Incident::UndeclaredLabel(column) => metrics.undeclared_labels(map, column),
+        Incident::IgnoredReport => metrics.ignored_reports(map),
     };
     counter.add(1);
 }
@@ -48,6 +49,7 @@ fn label_values(view: &MapView) -> Option<EnrichedMap<'_>> {
         // A section of windows is named by its entity, which may be an expression.
         map.sections = enricher.active().map(|section| mask_literals(&section.name)).collect();
         map.has_deliveries = enricher.windows().next().is_some();
+        map.has_labels = enricher.labels.iter().next().is_some();
         map.computed = enricher.computed.iter().map(|(at, _)| columns[at].name.as_str()).collect();
     }
     Some(map)

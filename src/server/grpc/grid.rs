@@ -239,6 +239,7 @@ pub(super) fn put_reply(map: &MapView, outcome: &Outcome) -> Result<v1::PutReply
         too_late: outcome.too_late,
         overwrote: outcome.overwrote,
         uncounted: outcome.uncounted().to_vec(),
+        ignored: outcome.ignored().to_vec(),
         old_omitted: outcome.old_omitted,
         missed: map.missed_read(outcome),
     })
@@ -274,9 +275,9 @@ async fn execute(
     let key = rows::key(request.key)?;
     let options = WriteOptions { deadline_ms: request.deadline_ms, idempotency_key };
     let outcome = service.execute(caller, &map, &key, request.update, options).await?;
-    let uncounted = outcome.uncounted().to_vec();
+    let (uncounted, ignored) = (outcome.uncounted().to_vec(), outcome.ignored().to_vec());
     let record = outcome.record.ok_or_else(|| Error::internal("the update returned no row"))?;
-    Ok(v1::ExecuteReply { row: Some(rows::view(&service.latest(&map), &record)?), uncounted })
+    Ok(v1::ExecuteReply { row: Some(rows::view(&service.latest(&map), &record)?), uncounted, ignored })
 }
 
 async fn features(

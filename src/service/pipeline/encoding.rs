@@ -113,6 +113,7 @@ pub(super) fn outcome(map: &MapView, key: &Key, written: v1::Written) -> Result<
         too_late: written.too_late,
         overwrote: written.overwrote,
         uncounted: (!written.uncounted.is_empty()).then(|| written.uncounted.into()),
+        ignored: (!written.ignored.is_empty()).then(|| written.ignored.into()),
         old_omitted: written.old_omitted,
         value: (!written.value.is_empty()).then(|| written.value.into()),
     })

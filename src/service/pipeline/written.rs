@@ -131,12 +131,14 @@ impl ReplyEncoder {
             too_late,
             overwrote,
             ref uncounted,
+            ref ignored,
             old_omitted,
             ref value,
         } = *outcome;
         let (missed, record) = (map.missed_read(outcome), record.as_ref());
         let has_flags = !applied || too_late || overwrote || old_omitted || missed;
-        let has_values = with_row || old.is_some() || uncounted.is_some() || value.is_some();
+        let has_values =
+            with_row || old.is_some() || uncounted.is_some() || ignored.is_some() || value.is_some();
         if has_flags || has_values || record.is_some_and(|record| map.unscored(record).next().is_some()) {
             let rare = v1::Written {
                 skipped: !applied,
@@ -146,6 +148,7 @@ impl ReplyEncoder {
                 too_late,
                 overwrote,
                 uncounted: outcome.uncounted().to_vec(),
+                ignored: outcome.ignored().to_vec(),
                 old_omitted,
                 missed,
                 value: value.as_deref().cloned().unwrap_or_default(),

@@ -190,6 +190,7 @@ fn written(put: &Put) -> Outcome {
         too_late: false,
         overwrote: false,
         uncounted: None,
+        ignored: None,
         old_omitted: false,
         applied: put.applied,
         version: Some(put.version).filter(|version| version.0 > 0),

@@ -40,11 +40,11 @@ impl MapView {
     }
 
     /// The reply to a put without the rules of its decisions, and without the reasons that may quote context or computed columns.
-    /// It names no uncounted columns either, which would confirm a guess of a stored value.
+    /// It names no uncounted or ignored columns either, which would confirm a guess of a stored value.
     pub fn redact(&self, answer: Result<Outcome>) -> Result<Outcome> {
         let outcome = answer.map_err(redact_error)?;
         let record = outcome.record.map(|record| self.redact_rules(self.redact_reasons(record)));
-        Ok(Outcome { record: record.transpose()?, uncounted: None, ..outcome })
+        Ok(Outcome { record: record.transpose()?, uncounted: None, ignored: None, ..outcome })
     }
 
     /// Keeps only those texts among the scores that are known to be outputs or outcomes: the partition may have rules that this

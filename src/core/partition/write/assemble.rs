@@ -160,8 +160,15 @@ impl Assembly<'_> {
         let too_late = write.is_too_late || (overwrote && self.old_was_too_late());
         let put = Change::Put { map, old: write.old.clone(), new };
         let uncounted = write.uncounted.clone();
-        let outcome =
-            Outcome { record, too_late, overwrote, uncounted, ..applied_outcome(&op.request.op, &put) };
+        let ignored = (!write.ignored.is_empty()).then(|| write.ignored.clone().into());
+        let outcome = Outcome {
+            record,
+            too_late,
+            overwrote,
+            uncounted,
+            ignored,
+            ..applied_outcome(&op.request.op, &put)
+        };
         let mut changes =
             SmallVec::with_capacity(1 + usize::from(write.event.is_some()) + write.outgoing.events.len());
         changes.push(put);

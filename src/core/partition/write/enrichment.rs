@@ -2,7 +2,7 @@
 //! 66).
 
 use embergrid_base::{
-    row::{Editor, RowRef, Scalar, enrichment::ContextStatus, label::KEPT},
+    row::{Editor, RowRef, Scalar, enrichment::ContextStatus, with_scores},
     types::{Error, Key, Result, SchemaId, Timestamp},
 };
 use smallvec::SmallVec;
@@ -43,6 +43,20 @@ impl<'a, 'b> Enrichment<'a, 'b> {
         Some(Enrichment { log, view, enricher: view.enricher.as_ref()? })
     }
 
+    /// Keeps the stored event time where a put would move it past a label of the row, which must not count its own label.
+    pub(super) fn keep_time_before_labels(&self, op: &Operation, write: &mut Write) -> Result<()> {
+        let rewrite = self.rewrite(op, &write.value, write.old.as_ref())?;
+        if let Some((old, plan)) = rewrite.old.zip(self.view.rolling.as_ref())
+            && old.differs(&rewrite.new, plan.time)
+            && self.enricher.labels.is_overtaken(&rewrite)?
+        {
+            write.value =
+                with_scores(&plan.schema, &write.value, &[(plan.time, old.value(plan.time))])?.into();
+            write.ignored.push(plan.schema.columns()[plan.time].name.clone());
+        }
+        Ok(())
+    }
+
     /// Settles the labels of a write, and finds its reads and its events. The partition does not change yet. `refresh` is none for
     /// a new row.
     pub(super) fn prepare(
@@ -57,8 +71,7 @@ impl<'a, 'b> Enrichment<'a, 'b> {
         let rewrite = self.rewrite(op, &write.value, replaced)?;
         let mut editor = Editor::new(schema, &write.value)?;
         let ignored = enricher.labels.apply(&rewrite, &mut editor)?;
-        let kept = ignored.iter().map(|at| format!("{KEPT}{}", schema.columns()[*at].name));
-        write.uncounted = (!ignored.is_empty()).then(|| Vec::from_iter(kept).into());
+        write.ignored.extend(ignored.into_iter().map(|at| schema.columns()[at].name.clone()));
         enricher.labels.check_corrections(&rewrite, |column| match &request.op {
             Op::Update(update) => update.assigns(column),
             Op::Patch(patch) => patch.assigns(schema, column),

@@ -141,6 +141,8 @@ pub(crate) struct Write {
     pub(super) is_too_late: bool,
     /// The columns that it changes after a window has read them.
     pub(super) uncounted: Option<Arc<Vec<String>>>,
+    /// The columns that keep their stored values, because the row's labels outdate or contradict the write.
+    pub(super) ignored: Vec<String>,
     /// The events for the windows of other entities.
     pub(super) outgoing: Outgoing,
     /// Whether the row is history that awaits its replay, and is not scored before.
@@ -163,6 +165,7 @@ impl Write {
             event: None,
             is_too_late: false,
             uncounted: None,
+            ignored: Vec::new(),
             outgoing: Outgoing::default(),
             is_pending: false,
             assignment: None,

@@ -2,7 +2,7 @@
 
 use embergrid_base::{
     mutant::Mutant,
-    row::RowRef,
+    row::{RowRef, ignored_warning},
     types::{Error, Result},
 };
 
@@ -11,6 +11,7 @@ use super::{
     enrichment::Enrichment,
     events::Events,
     operation::{Operation, Write},
+    policy::Issuer,
     reads::Reads,
     refresh::{Refresh, keep_missing_on_repeat},
 };
@@ -55,6 +56,8 @@ impl WritePath<'_> {
         let map = write.map.clone();
         if let Some((old, events)) = write.old.as_ref().zip(Events::of(&mut self.log, &map)) {
             write.value = events.inherit(&write.value, old)?.into();
+            Enrichment::of(&self.log, &map)
+                .map_or(Ok(()), |enrichment| enrichment.keep_time_before_labels(op, write))?;
         }
         let refresh = write
             .old
@@ -66,6 +69,7 @@ impl WritePath<'_> {
             None => None,
         };
         if let Some(refresh) = refresh {
+            report_ignored(op, write, effects)?;
             refresh.invalidate(write)?;
             Events::of(&mut self.log, &map).map_or(Ok(()), |mut events| events.renew(op, write, &refresh))?;
             if let Some(reads) = &mut reads {
@@ -81,6 +85,18 @@ impl WritePath<'_> {
     }
 }
 
+/// Counts a write whose values are ignored for the sake of stored labels. A job has no reply to name them, so it refuses the row.
+fn report_ignored(op: &Operation, write: &Write, effects: &mut Vec<Effect>) -> Result<()> {
+    let Some(column) = write.ignored.first() else { return Ok(()) };
+    if matches!(op.issuer, Issuer::Job(_)) {
+        return Err(Error::invalid(ignored_warning(column)));
+    }
+    effects.extend(
+        op.policy.is_counted.then(|| Effect::Incident(write.map.map.clone(), Incident::IgnoredReport)),
+    );
+    Ok(())
+}
+
 /// Reports the columns that windows have read, and that an overwrite changes: they may be labels that nobody has declared.
 fn report_uncounted(op: &Operation, write: &mut Write, effects: &mut Vec<Effect>) -> Result<()> {
     let view = &write.map;
@@ -93,11 +109,10 @@ fn report_uncounted(op: &Operation, write: &mut Write, effects: &mut Vec<Effect>
     // A client that retries a put may read its clock again.
     let is_restamped = |at: usize| at == plan.time && matches!(op.request.op, Op::Put { .. });
     let changed = view.window_inputs.changed(old, new).filter(|at| !is_restamped(*at));
-    let mut names = Vec::from_iter(changed.map(|at| plan.schema.columns()[at].name.clone()));
+    let names = Vec::from_iter(changed.map(|at| plan.schema.columns()[at].name.clone()));
     for name in &names {
         effects.push(Effect::Incident(view.map.clone(), Incident::UndeclaredLabel(name.clone())));
     }
-    names.extend(write.uncounted.as_deref().into_iter().flatten().cloned());
     write.uncounted = (!names.is_empty()).then(|| names.into());
     Ok(())
 }

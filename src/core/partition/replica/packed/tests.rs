@@ -42,6 +42,7 @@ fn answered() -> impl Strategy<Value = Answered> {
                 too_late: detail == 0,
                 old_omitted: detail == 1,
                 uncounted: (detail == 2).then(|| Arc::new(vec!["tip".to_owned()])),
+                ignored: (detail == 7).then(|| Arc::new(vec!["loss".to_owned()])),
                 value: (detail == 3).then(|| Arc::new("[1]".to_owned())),
             };
             Answered {

@@ -164,13 +164,26 @@ fn encode(mut number: u64, bytes: &mut [u8; MAX_NUMBER_BYTES]) -> usize {
 }
 
 fn flags_of(outcome: &Outcome, entry: &Entry) -> u8 {
-    let Outcome { applied, version, old, record, too_late, overwrote, uncounted, old_omitted, value } =
-        outcome;
+    let Outcome {
+        applied,
+        version,
+        old,
+        record,
+        too_late,
+        overwrote,
+        uncounted,
+        ignored,
+        old_omitted,
+        value,
+    } = outcome;
     let flag_if = |is_set: bool, flag: u8| if is_set { flag } else { 0 };
     let flag_or_details = |is_implied: bool, flag: u8| if is_implied { flag } else { flag::DETAILS };
     flag_if(*applied, flag::APPLIED)
         | flag_if(*overwrote, flag::OVERWROTE)
-        | flag_if(*too_late || *old_omitted || uncounted.is_some() || value.is_some(), flag::DETAILS)
+        | flag_if(
+            *too_late || *old_omitted || uncounted.is_some() || ignored.is_some() || value.is_some(),
+            flag::DETAILS,
+        )
         | version.map_or(0, |version| {
             flag_or_details(version == RowVersion(entry.position.seq.0), flag::NEW_VERSION)
         })

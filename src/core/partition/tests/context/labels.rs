@@ -54,7 +54,7 @@ fn a_bad_time_is_refused_and_changes_nothing() {
         map.pay("a1", &[FRAUD, ("is_fraud_at", at(5))]),
         ["a1 is_fraud=true is_fraud_at=5 n=0 sales=0"]
     );
-    assert_refused(&map.pay("a1", &[("time", at(5))]), "not after the row's own time");
+    assert_refused(&map.update("a1", "SET time = is_fraud_at"), "not after the row's own time");
 }
 
 #[test]
@@ -122,8 +122,12 @@ fn every_change_of_a_column_that_a_window_has_read_is_reported() {
 }
 
 #[test]
-fn a_writer_that_may_not_read_learns_no_uncounted_columns() {
-    let outcome = Outcome { uncounted: Some(vec!["shop".to_owned()].into()), ..Outcome::default() };
+fn a_writer_that_may_not_read_learns_no_uncounted_or_ignored_columns() {
+    let outcome = Outcome {
+        uncounted: Some(vec!["shop".to_owned()].into()),
+        ignored: Some(vec!["loss".to_owned()].into()),
+        ..Outcome::default()
+    };
     let map = Payments::new(&[ROLLING, SALES]);
     assert_eq!(map.bench.core.view().maps[&PAYMENTS].redact(Ok(outcome)), Ok(Outcome::default()));
 }

@@ -9,6 +9,8 @@ use super::{
 
 const NO_FRAUD: (&str, Scalar<'_>) = ("is_fraud", Scalar::Bool(false));
 
+const IGNORED: &str = "IgnoredReport";
+
 fn losses() -> Payments {
     Payments::new(&[ROLLING, &FRAUDS.replace("'count'", "'sum', of = 'loss'")])
 }
@@ -68,11 +70,12 @@ fn a_label_counts_in_its_intervals_with_the_values_and_the_entity_of_each() {
 fn an_old_report_undoes_no_later_change() {
     let mut map = Payments::new(&[ROLLING, FRAUDS]);
     let reports = [(FRAUD, 10), (NO_FRAUD, 20), (FRAUD, 30), (NO_FRAUD, 40)]
-        .map(|(label, ms)| [label, ("is_fraud_at", at(ms))]);
+        .map(|(label, ms)| [label, ("is_fraud_at", at(ms)), ("loss", Scalar::I64(ms))]);
     for (index, report) in reports.iter().enumerate() {
         let row = map.report(PutMode::Always, report);
-        for old in &reports[..=index] {
-            assert_eq!(map.report(PutMode::Always, old), row);
+        assert_eq!(map.report(PutMode::Always, report), row);
+        for old in &reports[..index] {
+            assert_eq!(map.report(PutMode::Always, old), [IGNORED, row[0].as_str()]);
         }
     }
     map.report(PutMode::Always, &[FRAUD, ("is_fraud_changes", Scalar::Str(&changes(&[10, 20, 30])))]);
@@ -83,9 +86,9 @@ fn an_old_report_undoes_no_later_change() {
 fn a_redelivered_row_does_not_take_its_label_back() {
     let mut map = Payments::new(&[ROLLING, FRAUDS]);
     map.report(PutMode::Always, &[NO_FRAUD]);
-    let labelled = map.update("a1", "SET is_fraud = true");
+    let labelled = map.update("a1", "SET is_fraud = true, loss = 5");
     for mode in [PutMode::Always, PutMode::History] {
-        assert_eq!(map.report(mode, &[NO_FRAUD]), labelled);
+        assert_eq!(map.report(mode, &[NO_FRAUD, ("loss", Scalar::I64(0))]), [IGNORED, labelled[0].as_str()]);
     }
     assert_eq!(map.frauds("s", 100), 1.0);
 }
@@ -113,12 +116,12 @@ fn changes_that_contradict_the_row_are_refused() {
         (changes(&[10, 100_000]), "in the future"),
     ] {
         assert_refused(
-            &map.report(PutMode::History, &[NO_FRAUD, ("is_fraud_changes", Scalar::Str(&listed))]),
+            &map.update("a1", &format!("SET is_fraud = false, is_fraud_changes = '{listed}'")),
             words,
         );
     }
     assert_refused(
-        &map.report(PutMode::Always, &[NO_FRAUD, ("is_fraud_at", at(9))]),
+        &map.update("a1", &format!("SET is_fraud = false, is_fraud_at = TIMESTAMP '{}'", changes(&[9]))),
         "before it turned true",
     );
     assert_refused(&map.update("a1", "SET is_fraud = false"), "awaits its replay");
@@ -226,4 +229,38 @@ fn a_tick_takes_fewer_labels_for_a_long_window_state() {
         map.receive([vec![repeat; 1_000].concat(), new].concat());
         assert_eq!(map.pass().len(), usize::from(is_taken));
     }
+}
+
+#[test]
+fn no_refusal_of_a_put_depends_on_the_stored_label() {
+    let lists = [changes(&[10]), changes(&[10, 20]), changes(&[11, 20])];
+    let mut times = vec![("is_fraud_at", Scalar::Null)];
+    times.extend([5, 10, 25].map(|ms| ("is_fraud_at", at(ms))));
+    times.extend(lists.iter().map(|list| ("is_fraud_changes", Scalar::Str(list))));
+    let stored = [[NO_FRAUD, times[0]], [FRAUD, times[2]], [NO_FRAUD, times[5]]];
+    let (mut map, mut ids) = (Payments::new(&[ROLLING, FRAUDS]), 0..);
+    for (mode, ms) in
+        [(PutMode::Always, 0), (PutMode::Always, 15), (PutMode::History, 0), (PutMode::History, 15)]
+    {
+        for probe in
+            times.iter().flat_map(|time| [FRAUD, NO_FRAUD].map(|label| [label, *time, ("time", at(ms))]))
+        {
+            let [unlabelled, labelled, reversed] = stored.map(|label| {
+                let row = format!("a{}", ids.next().unwrap());
+                map.write(map.payment(&row, mode, &label));
+                map.pay(&row, &probe).into_iter().find(|line| line.starts_with("invalid"))
+            });
+            assert_eq!([&labelled, &reversed], [&unlabelled; 2], "{probe:?}");
+        }
+    }
+}
+
+#[test]
+fn a_put_that_contradicts_the_label_leaves_it_counted() {
+    let mut map = Payments::new(&[ROLLING, FRAUDS]);
+    let labelled = map.pay("a1", &[FRAUD, ("is_fraud_at", at(10))]);
+    assert_eq!(map.pay("a1", &[NO_FRAUD, ("is_fraud_at", at(9))]), [IGNORED, labelled[0].as_str()]);
+    assert_eq!(map.pay("a1", &[("time", at(10))]), [IGNORED, labelled[0].as_str()]);
+    assert!(map.stored("a1", "time", |time| time == at(0)));
+    assert_eq!(map.frauds("s", 10), 1.0);
 }

@@ -109,6 +109,11 @@ public final class Put {
         return Json.list(answer.path("uncounted"), JsonNode::asText);
     }
 
+    /** {@return the columns that keep their stored values, because the row's labels outdate or contradict the write; none without the grant {@code read}} */
+    public List<String> ignored() {
+        return Json.list(answer.path("ignored"), JsonNode::asText);
+    }
+
     @Override
     public String toString() {
         return answer.toString();

@@ -81,6 +81,11 @@ public final class Row {
         return Json.list(stored.path("uncounted"), JsonNode::asText);
     }
 
+    /** {@return for the result of a SQL update, the columns of {@link Put#ignored}} */
+    public List<String> ignored() {
+        return Json.list(stored.path("ignored"), JsonNode::asText);
+    }
+
     @Override
     public String toString() {
         return key + " (version " + version() + "): " + stored.path("row");

@@ -144,6 +144,16 @@ class ScoringTest extends ProxiedTest {
     }
 
     @Test
+    void aRedeliveredRowNamesTheLabelThatItLeaves() {
+        String label = "columns = [{ name = 'bad', type = 'bool', nullable = true, label = true }, ";
+        GridMap visits = grid.map(node.createMap(EVENTS.replace("columns = [", label)));
+        Map<String, Object> row = Map.of("card", "card", "shop", 1, "time", NOW, "bad", false);
+        visits.put(ONE, row);
+        assertEquals(List.of(), visits.executeOnKey(ONE.withAffinity("card"), "SET bad = true").ignored());
+        assertEquals(List.of("bad"), visits.put(ONE, row).ignored());
+    }
+
+    @Test
     void adviceIsInTheTermsOfJava() {
         GridMap visits = grid.map(node.createMap(EVENTS));
         Map<String, Object> seconds = Map.of("card", "card", "shop", 0, "time", NOW.getEpochSecond());

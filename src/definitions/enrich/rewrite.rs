@@ -1,0 +1,158 @@
+//! The comparison of a written label with the stored one: a change, a repeat, or an outdated report (protocol rule 66).
+
+use embergrid_base::{
+    row::{
+        RowRef,
+        label::{BoolLabel, Changes, check_stated},
+    },
+    types::{Error, Result, Timestamp},
+};
+
+/// A write, as far as labels depend on it.
+#[derive(Clone, Copy, Debug)]
+pub struct Rewrite<'a> {
+    /// The row that is written.
+    pub new: RowRef<'a>,
+    /// The row that it replaces.
+    pub old: Option<RowRef<'a>>,
+    /// Whether the client has sent a whole row, in which a null label is one that it does not know.
+    pub is_put: bool,
+    /// Whether the row is loaded as history, so that the present is not when its labels became known.
+    pub is_history: bool,
+    /// Whether the row that it replaces awaits its replay.
+    pub is_pending: bool,
+    /// Whether an update job writes the row.
+    pub is_job: bool,
+    /// The event time of the row; none in a map without rolling features.
+    pub time: Option<Timestamp>,
+    /// Partition time.
+    pub now: Timestamp,
+}
+
+/// The effect of a write on a `bool` label.
+pub(super) enum Report {
+    /// The write changes or repeats the label, which has these changes afterwards.
+    Current(Changes),
+    /// The label has changed since the report was made.
+    Outdated,
+}
+
+impl<'a> Rewrite<'a> {
+    /// Whether it is a blind write: a put over a stored row, which needs no grant `read`. A refusal that depends on the stored labels
+    /// would reveal them, so a report that contradicts them is ignored instead.
+    pub(super) fn is_blind(&self) -> bool {
+        self.is_put && self.old.is_some()
+    }
+
+    /// Whether it is a put that leaves a stored label as it is, by a null.
+    pub(super) fn omits(&self, column: usize) -> bool {
+        self.is_blind() && self.new.is_null(column)
+    }
+
+    /// Whether it gives a stored label another value.
+    pub(super) fn alters(&self, column: usize) -> bool {
+        !self.omits(column) && self.old.is_some_and(|old| old.differs(&self.new, column))
+    }
+
+    /// The row whose value a label with these changes takes. A put may list the reversal of a label that it leaves null.
+    pub(super) fn source_of(&self, label: BoolLabel, changes: &Changes) -> RowRef<'a> {
+        let agrees = |old: &RowRef<'_>| changes.last().is_none() || label.is_true(*old) == changes.is_true();
+        self.old.filter(|_| self.omits(label.value)).filter(agrees).unwrap_or(self.new)
+    }
+
+    pub(super) fn name(&self, column: usize) -> &str {
+        &self.new.schema().columns()[column].name
+    }
+
+    /// Whether the label is true or has a time, in either row.
+    pub(super) fn concerns(&self, label: BoolLabel) -> bool {
+        label.is_true(self.new)
+            || !self.new.is_null(label.time)
+            || !self.new.is_null(label.changes)
+            || self.old.is_some_and(|old| !old.is_null(label.time))
+    }
+
+    pub(super) fn other_time(&self, column: usize) -> Error {
+        Error::invalid(format!("`{}` already has another time, which never changes", self.name(column)))
+            .hint("to take the label back, set it to false; to correct the times of labels, remove their rows, load them again, and run `embergrid job rebuild`")
+    }
+
+    /// Refuses the times of a label that are wrong or missing whatever label is stored.
+    pub(super) fn check_times(&self, label: BoolLabel) -> Result<()> {
+        let (stated, listed) = (self.new.i64(label.time).map(Timestamp), label.listed(self.new)?);
+        if self.is_put && label.is_true(self.new) && stated.is_none() && listed.is_none() {
+            return self.check_live(label);
+        }
+        let listed = listed.unwrap_or_default().0.into_iter().map(|time| (label.changes, time));
+        let times = stated.map(|time| (label.time, time)).into_iter().chain(listed);
+        times
+            .filter(|(at, _)| self.is_put || self.old.is_none() || self.alters(*at))
+            .try_for_each(|(at, time)| check_stated(self.name(at), time, self.time, self.now.known()?))
+    }
+
+    /// Compares the written label with its stored changes. A time that equals the stored one is not stated: an update leaves it in
+    /// the row, and so does a client that writes back what it has read.
+    pub(super) fn report(&self, label: BoolLabel, stored: &Changes) -> Result<Report> {
+        let stated = self.new.i64(label.time).map(Timestamp).filter(|time| Some(*time) != stored.last());
+        let Some(listed) = label.listed(self.new)?.filter(|listed| listed != stored) else {
+            return self.report_at(label, stored.clone(), stated);
+        };
+        label.check_listed(self.new, &listed, stated)?;
+        if listed.0.iter().zip(&stored.0).any(|(listed, stored)| listed != stored) {
+            return Err(self.other_time(label.changes));
+        }
+        Ok(if listed.0.len() > stored.0.len() { Report::Current(listed) } else { Report::Outdated })
+    }
+
+    /// Like [`report`](Self::report), for a write that lists no other changes.
+    fn report_at(&self, label: BoolLabel, mut changes: Changes, stated: Option<Timestamp>) -> Result<Report> {
+        let is_true = label.is_true(self.source_of(label, &changes));
+        // A put of false without a time may be a redelivery of the row as it was first written.
+        let may_be_redelivered =
+            self.is_put && !is_true && !self.omits(label.value) && self.new.is_null(label.time);
+        let time = match (stated, changes.first()) {
+            (Some(_), None) if !is_true => return Err(label.time_without_label(self.new)),
+            (Some(stated), Some(first)) if !is_true && changes.is_true() && stated < first => {
+                return Err(self.early_reversal(label, stated));
+            }
+            (Some(_), _) if stated < changes.last() && changes.0.len() > 1 => return Ok(Report::Outdated),
+            (None, Some(_)) if may_be_redelivered => return Ok(Report::Outdated),
+            _ if is_true == changes.is_true() => None,
+            (Some(_), _) => stated,
+            // The column became a label after it was set, so nobody knows when that was.
+            (None, None) if self.old.is_some_and(|old| label.is_true(old)) => None,
+            (None, _) => Some(self.present(label, &changes)?),
+        };
+        time.map_or(Ok(()), |time| changes.push(self.name(label.value), time))?;
+        Ok(Report::Current(changes))
+    }
+
+    fn early_reversal(&self, label: BoolLabel, stated: Timestamp) -> Error {
+        let (name, time) = (self.name(label.value), self.name(label.time));
+        Error::invalid(format!("the label `{name}` is taken back at {stated}, before it turned true"))
+            .hint(format!("state a later `{time}`, or leave it out to take the label back now"))
+    }
+
+    /// Refuses a change without a time where the present is not when it became known.
+    fn check_live(&self, label: BoolLabel) -> Result<()> {
+        if self.is_history {
+            return Err(label.change_without_time(self.new).hint(
+                "history needs the time at which a label became known: add the column, or give a label delay",
+            ));
+        }
+        if self.is_pending {
+            let (missing, time) = (label.change_without_time(self.new).message, self.name(label.time));
+            return Err(Error::invalid(format!("{missing}, and the row awaits its replay"))
+                .hint(format!("state `{time}`: dated now, the change would count nowhere in the replay")));
+        }
+        Ok(())
+    }
+
+    /// The time of a change that states none.
+    fn present(&self, label: BoolLabel, stored: &Changes) -> Result<Timestamp> {
+        self.check_live(label)?;
+        // The row's own time and the last change may be a little ahead of the clock.
+        let now = self.now.known()?;
+        Ok(self.time.max(stored.last()).map_or(now, |last| now.max(Timestamp(last.0.saturating_add(1)))))
+    }
+}
