@@ -128,3 +128,19 @@ fn an_erased_address_is_in_no_data_directory_after_a_kill() {
         );
     }
 }
+
+#[test]
+fn an_erasure_says_which_other_names_of_the_person_it_needs() {
+    let node = Node::start(&[]);
+    node.request(
+        "POST",
+        "/v1/apply",
+        &MAPS.replace(r#"entity = "device","#, r#"entity = "device", read_by = "email","#),
+    );
+    let erased = node.run(&["map", "erase", "payments", "--entity", "email", ADDRESS, "--detach", "--yes"]);
+    assert!(erased.stderr.contains("add `--also card=VALUE`"), "{erased:?}");
+    let unreached = erased.json()["erasure"]["unreached"].to_string();
+    for note in ["rows that name the person as `device` stay", "erase by `card` too"] {
+        assert!(unreached.contains(note), "{unreached}");
+    }
+}

@@ -31,10 +31,10 @@ def append(cluster, rows):
         log.writelines(json.dumps(row) + "\n" for row in rows)
 
 
-def put(cluster, number, **columns):
+def put(cluster, number, token=None, **columns):
     row = reading(number) | columns
     del row["id"]
-    eventually(lambda: http(cluster, "PUT", f"/v1/maps/readings/rows/{number}", row)[0] == 200)
+    eventually(lambda: http(cluster, "PUT", f"/v1/maps/readings/rows/{number}", row, token)[0] == 200)
 
 
 def http(cluster, method, path, body=None, token=None):
@@ -99,16 +99,21 @@ def test_an_overrun_is_counted_and_a_snapshot_follows_unless_the_sink_is_to_fail
 
 
 @pytest.mark.long
-def test_an_erasure_in_another_map_overruns_only_a_sink_that_misses_the_grace_period(start):
+def test_an_erasure_in_another_map_overruns_only_a_sink_that_misses_the_grace_period(start, monkeypatch):
     grid = start(storage__purge_grace_s=3)
-    grid.apply(readings() + "[map.people]\n" + directory(grid) + file_sink("prompt") + file_sink("late"))
+    people = '[map.people]\nkey = { name = "id", type = "str" }\ncolumns = []\n'
+    grid.apply(readings() + people + directory(grid) + file_sink("prompt") + file_sink("late"))
     grid.run("connector", "pause", "late")
     put(grid, 1)
-    report = grid.run("map", "erase", "people", "ida", "--yes")["erasure"]
+    root = grid.run("user", "add", "root", "--can=all").strip()
+    monkeypatch.setenv("EMBERGRID_TOKEN", root)
+    stranger = grid.run("user", "add", "stranger", *(f"--can={grant}:people" for grant in ("admin", "read", "write"))).strip()
+    assert http(grid, "POST", "/v1/maps/people/jobs/erase", {"values": ["ida"]}, stranger)[0] == 409
+    report = json.loads(grid.run("--json", "map", "erase", "people", "ida", "--yes"))["erasure"]
     assert [place["name"] for place in report["unreached"] if place["kind"] == "sink"] == ["late"]
     grid.run("connector", "resume", "late")
     eventually(lambda: parquet_rows(grid.files / "late", "id, __op") == [(1, "snapshot")])
-    put(grid, 1 + SENSORS)
+    put(grid, 1 + SENSORS, root)
     for sink, first in ("prompt", "insert"), ("late", "snapshot"):
         rows = [(1, first), (1 + SENSORS, "insert")]
         eventually(lambda sink=sink, rows=rows: sorted(parquet_rows(grid.files / sink, "id, __op")) == rows)

@@ -16,6 +16,7 @@ use crate::{
     erasure::Subjects,
     job::{EventPage, EventQuery, Host, Pass, PassEnd, Pending, tests::finish},
     partition::{Barrier, JobBatch, JobWork, MapView, Origin, Ticket, WorkReply},
+    rolling::Tag,
     store::Reader,
 };
 
@@ -117,17 +118,30 @@ impl Payments {
         })
     }
 
-    fn erase(self, kind: &str, value: &str) -> Self {
-        self.start_erasure(kind, value).run_stages(4)
+    fn recompute_without(mut self, row: &str) -> Self {
+        self.write(about(row, Op::Remove { expected: None, want_old: false }));
+        let task = JobTask::Backfill { features: Vec::new(), recompute: true };
+        self.apply(Command::StartJob(NewJob::new("payments", task, Timestamp(0))));
+        self.run_stages(2)
     }
 
-    /// Whether any table of the map has the bytes `secret`.
+    fn erase(self, kind: &str, value: &str) -> Self {
+        let map = self.start_erasure(kind, value).run_stages(4);
+        assert!(!map.has(&Tag::of(kind, value.as_bytes()).0), "the hash would confirm a guess");
+        map
+    }
+
     fn has_secret(&self) -> bool {
+        self.has(b"secret")
+    }
+
+    /// Whether any table of the map has these bytes.
+    fn has(&self, wanted: &[u8]) -> bool {
         let (view, reader) = (self.bench.core.view().maps[&PAYMENTS].clone(), self.bench.core.reader());
         let tables = view.plans().map(|(id, _)| id.window_states()).chain([PAYMENTS, PAYMENTS.outbox()]);
         let mut records =
             tables.flat_map(|table| reader.read_table(table, |table| table.rows(), || 0).unwrap_or_default());
-        records.any(|record| record.bytes().windows(6).any(|bytes| bytes == b"secret"))
+        records.any(|record| record.bytes().windows(wanted.len()).any(|bytes| bytes == wanted))
     }
 
     /// A value as text, with a question mark if it is missing.
@@ -229,6 +243,29 @@ fn a_row_that_has_left_the_entity_loses_the_former_values_of_its_label() {
 }
 
 #[test]
+fn the_value_of_a_label_belongs_to_the_entities_that_its_row_had_then() {
+    let by_card = "[[context.windows]]\nentity = 'upper(card)'\non = 'is_fraud'\n\
+        features = [{ name = 'last', agg = 'last', of = 'amount', over = '10s' }]\n";
+    let mut map = Payments::new(&[ROLLING, SALES, by_card]);
+    map.pay("a1", &[SECRET_AMOUNT, ("shop", Scalar::Str("x")), ("is_fraud", Scalar::Bool(true))]);
+    map.update("a1", "SET shop = 's', amount = 2");
+    map.wait_until(10);
+    map.pay("a2", &[]);
+    assert_eq!(map.cell("a2", "last"), SECRET.to_string());
+    assert_eq!(map.erase("shop", "x").cell("a2", "last"), "null?");
+}
+
+#[test]
+fn a_key_that_only_reads_windows_is_an_entity_too() {
+    let mut map =
+        Payments::new(&[ROLLING, &FIRST_AMOUNT.replace("'shop'", "'upper(card)'\nread_by = 'shop'")]);
+    map.pay("a1", &[SECRET_AMOUNT, ("shop", Scalar::Str("x"))]);
+    map.pay("b2", &[("shop", Scalar::Str("A"))]);
+    assert_eq!(map.cell("b2", "first"), SECRET.to_string());
+    assert!(!map.erase("shop", "x").has_secret());
+}
+
+#[test]
 fn a_void_pending_event_shows_its_value_to_no_later_row() {
     let [mut lost, mut map] = [(); 2].map(|()| Payments::new(&[ROLLING, FIRST_AMOUNT]));
     lost.request(lost.payment("a1", PutMode::Always, &[SECRET_AMOUNT]));
@@ -264,6 +301,15 @@ fn a_later_row_stays_without_its_copies_and_is_counted() {
 
 #[test]
 fn scores_stay_and_nothing_quotes_the_value() {
+    check_quotes(|map| map);
+}
+
+#[test]
+fn nothing_quotes_a_value_whose_origin_a_recompute_has_dropped() {
+    check_quotes(|map| map.recompute_without("a1"));
+}
+
+fn check_quotes(before_erasure: impl FnOnce(Payments) -> Payments) {
     let binding = "format = 1\nname = 'fraud'\nmap = 'payments'\nmodel = 'fraud@champion'\non_deadline = 'store_unscored'\n\
         features = { amount = 'coalesce(first, 0)' }\noutputs = { risk = 'p[0]' }\n[reasons]\ncolumn = 'why'\nwhen = 'risk > 0.25'";
     let explained = |nonce| Input::Explained {
@@ -283,7 +329,7 @@ fn scores_stay_and_nothing_quotes_the_value() {
         map.score(nonce, score);
     }
     map.input(explained(3));
-    let mut map = map.erase("card", "a");
+    let mut map = before_erasure(map).erase("card", "a");
     map.input(explained(5));
     assert!(!map.has_secret());
     for row in ["c3", "d4"] {
@@ -298,10 +344,7 @@ fn a_recompute_leaves_no_copy_without_its_origin() {
     map.pay("a1", &[SECRET_AMOUNT]);
     map.pay("b2", &[]);
     map.apply(payments(&[ROLLING, FIRST_AMOUNT]));
-    map.write(about("a1", Op::Remove { expected: None, want_old: false }));
-    let task = JobTask::Backfill { features: Vec::new(), recompute: true };
-    map.apply(Command::StartJob(NewJob::new("payments", task, Timestamp(0))));
-    assert!(!map.run_stages(2).erase("card", "a").has_secret());
+    assert!(!map.recompute_without("a1").erase("card", "a").has_secret());
 }
 
 #[test]
