@@ -46,12 +46,15 @@ pub struct StartRebuild {
     pub map: String,
     /// An `entity` in the schema, such as `merchant`. By default all, or the affinity column if there are `values`.
     pub entity: Option<String>,
-    /// Up to 1,000 values of that entity; all by default.
+    /// Up to 1,000 values of that entity, as text: integers in decimal, and bytes in base64. All by default.
     #[serde(default)]
     pub values: Vec<String>,
     /// Rebuilds although rows may have expired within a window. Their events are then lost.
     #[serde(default)]
     pub force: bool,
+    /// Fails if the name has passed to another map than this one.
+    #[schemars(skip)]
+    pub expected: Option<MapIdentity>,
 }
 
 /// Starts a job that runs a SQL update or a processor on each stored row, exactly once.

@@ -34,7 +34,7 @@ impl Rebuild {
         let Rebuild { map, values, entity, force, detach } = self;
         let interrupt = Interrupt::listen()?;
         let client = env.connect().await?;
-        let job = client.call(StartRebuild { map, entity, values, force }).await?;
+        let job = client.call(StartRebuild { map, entity, values, force, expected: None }).await?;
         watch(env, client, job, (!detach).then_some(interrupt)).await
     }
 }

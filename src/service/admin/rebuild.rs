@@ -17,6 +17,7 @@ impl Handle<StartRebuild> for Service {
         cx.act.add_details(request.entity.as_ref().map(|name| format!("entity {}", shown_name(name))));
         cx.act.add_details((!request.values.is_empty()).then(|| format!("{} values", request.values.len())));
         cx.act.add_details(request.force.then(|| "forced".to_owned()));
+        self.expected_map(&request.map, request.expected)?;
         let task = task(&*self.map(&request.map)?, &request)?;
         self.start_job(cx, NewJob::new(&request.map, task, self.grid.time_of_day())).await
     }

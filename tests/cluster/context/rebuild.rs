@@ -7,7 +7,7 @@ use crate::rolling::number;
 
 fn rebuild(entity: Option<&str>, values: &[&str]) -> StartRebuild {
     let values = values.iter().map(|value| value.to_string()).collect();
-    StartRebuild { map: "payments".into(), entity: entity.map(str::to_owned), values, force: false }
+    StartRebuild { map: "payments".into(), entity: entity.map(str::to_owned), values, ..Default::default() }
 }
 
 #[tokio::test(flavor = "multi_thread")]
