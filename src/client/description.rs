@@ -120,9 +120,9 @@ impl Description {
         self.entities.iter().filter_map(|entity| entity.name.as_deref())
     }
 
-    /// The features of an entity of the context or, without a name, the rolling features.
-    pub(super) fn features_of(&self, entity: Option<&str>) -> Option<&[String]> {
-        self.entities.iter().find(|known| known.name.as_deref() == entity).map(|known| &*known.features)
+    /// An entity of the context or, without a name, that of the rolling features.
+    pub(super) fn entity(&self, name: Option<&str>) -> Option<&v1::EntityDescription> {
+        self.entities.iter().find(|known| known.name.as_deref() == name)
     }
 }
 

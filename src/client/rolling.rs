@@ -7,7 +7,10 @@ use serde::Serialize;
 
 use super::{IntoKey, Map, Row, channel};
 use crate::wire::v1::{self, PutMode, forget_request::Entities, op::Verb};
-use embergrid_base::types::{Key, Result, Timestamp};
+use embergrid_base::{
+    row::{Kind, parse_entity},
+    types::{Key, Result, Timestamp},
+};
 
 impl Map {
     /// The rolling features of an entity as of now: what its next event would get.
@@ -41,7 +44,7 @@ impl Map {
     }
 
     /// As [`get_features_at`](Self::get_features_at), for another entity: the features of all sections of context windows whose
-    /// `entity` is `entity_name`. Features that await their backfill are null.
+    /// `entity` is `entity_name`. A `value` of bytes is given in base64. Features that await their backfill are null.
     ///
     /// # Errors
     /// `invalid` if the map has no such section, or `value` is not of the entity's type.
@@ -66,12 +69,19 @@ impl Map {
 
     async fn read_features(&self, entity: Option<&str>, value: String, at: Option<Timestamp>) -> Result<Row> {
         let op = v1::FeaturesOp { at_ms: at.map(|at| at.0), entity: entity.map(str::to_owned) };
-        let row = self.call_for_row(Key::of_entity(value.as_bytes())?, Verb::Features(op)).await?;
         let mut description = self.description();
-        if description.features_of(entity).is_none() {
+        if description.entity(entity).is_none() {
             description = self.refresh().await?;
         }
-        row.retain_features(description.features_of(entity).unwrap_or_default())
+        let value = match entity.zip(description.entity(entity)) {
+            Some((name, known)) if known.is_bytes => parse_entity(name, Kind::Bytes, &value)?,
+            _ => value.into(),
+        };
+        let row = self.call_for_row(Key::of_entity(&value)?, Verb::Features(op)).await?;
+        // The reply may have brought a newer description, with more features.
+        row.retain_features(
+            self.description().entity(entity).map(|known| &*known.features).unwrap_or_default(),
+        )
     }
 
     /// Forgets an entity: drops what rolling features keep of it, on every replica. Its rows stay, and its next event is its

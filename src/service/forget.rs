@@ -12,7 +12,7 @@ use super::{
     scan::PartitionScan,
 };
 use embergrid_base::{
-    row::{check_entity, require_affinity},
+    row::parse_entity,
     types::{Error, Key, KeyRef, MapId, PartitionId, Result, Timestamp, shown_name},
 };
 use embergrid_core::{
@@ -58,7 +58,7 @@ impl Service {
     ) -> Result<u64> {
         caller.check("Grid/Forget", Action::Update(&map.map.name))?;
         let name = name.unwrap_or(window_states_by_entity(map)?.0);
-        let (ids, key) = (window_states_of(map, name)?, entity_key(map, name, value)?);
+        let (ids, key) = (window_states_of(map, name)?, parse_entity_key(map, name, value)?);
         let partition = self.grid.partition_of(&key);
         forget(&self.grid, map.map.id, Entities::One(ids, key), [partition]).await
     }
@@ -88,17 +88,8 @@ pub(crate) fn window_states_of(map: &MapView, name: &str) -> Result<WindowStateI
 }
 
 /// The key of the window states of one value of an entity, which must have its type.
-pub(crate) fn entity_key(map: &MapView, name: &str, value: &str) -> Result<Key> {
-    let own = window_states_by_entity(map)?.0;
-    if let Some(schema) = map.map.schema().filter(|_| name == own) {
-        require_affinity(schema, &Key::of_entity(value.as_bytes())?)?;
-    }
-    let sections = map.enricher.iter().flat_map(|enricher| &enricher.sections);
-    let mut windows = sections.filter(|section| section.name == name && section.windows().is_some());
-    if let Some(kind) = windows.find_map(|section| section.key_kind()) {
-        check_entity(name, kind, value.as_bytes())?;
-    }
-    Ok(Key::new(KeyRef::Bytes(value.as_bytes()), None)?)
+pub(crate) fn parse_entity_key(map: &MapView, name: &str, value: &str) -> Result<Key> {
+    Ok(Key::new(KeyRef::Bytes(&parse_entity(name, map.entity_type(name), value)?), None)?)
 }
 
 /// The name of a map's own entity, and its window states by the name of their entity. Retired sections count: they may still have some.

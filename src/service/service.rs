@@ -11,7 +11,10 @@ use super::{
     rates::RecentTraffic,
     throttle::Throttle,
 };
-use embergrid_base::types::{Error, Key, Result, Timestamp};
+use embergrid_base::{
+    row::parse_entity,
+    types::{Error, Key, Result, Timestamp},
+};
 use embergrid_client::wire::v1::{self, op::Verb};
 use embergrid_core::{
     partition::{MapView, Outcome},
@@ -182,7 +185,11 @@ impl Service {
             at_ms: at.map(|at| at.0),
             entity: entity_name.map(str::to_owned),
         });
-        self.write(caller, (map, &Key::of_entity(entity.as_bytes())?), verb, WriteOptions::default()).await
+        let value = match entity_name.filter(|name| map.entities().contains(name)) {
+            Some(name) => parse_entity(name, map.entity_type(name), entity)?,
+            None => entity.into(),
+        };
+        self.write(caller, (map, &Key::of_entity(&value)?), verb, WriteOptions::default()).await
     }
 
     async fn write(

@@ -1,9 +1,6 @@
 //! Gives turns to the rows of a batch that share a window state of another entity (protocol rule 93).
 
-use crate::{
-    row::Scalar,
-    types::{Key, KeyRef, Turn, WindowKey},
-};
+use crate::types::{Turn, WindowKey};
 
 /// The maximum number of rows in a batch with turns: one for each rank. A window state stays exact if so many events overtake each other.
 pub const ORDERED_ROWS: usize = 1 << u8::BITS;
@@ -24,17 +21,6 @@ pub fn assign_turns(batch: u64, rows: &[Vec<WindowKey>]) -> Vec<Vec<Turn>> {
         }
     }
     turns
-}
-
-/// The window state of the entity that is the value of a column; none for null, and for a value that is too long for a key.
-pub fn window_of_value(section: u8, value: Scalar<'_>) -> Option<WindowKey> {
-    let of = |bytes: &[u8]| Some(WindowKey::of(section, &Key::new(KeyRef::Bytes(bytes), None).ok()?));
-    match value {
-        Scalar::I32(_) | Scalar::I64(_) => of(value.to_string().as_bytes()),
-        Scalar::Str(text) => of(text.as_bytes()),
-        Scalar::Bytes(bytes) => of(bytes),
-        _ => None,
-    }
 }
 
 #[cfg(test)]

@@ -2,7 +2,7 @@
 
 use std::borrow::Cow;
 
-use super::{Column, Kind, RowRef, Scalar, Schema};
+use super::{Column, RowRef, Scalar, Schema, check_entity};
 use crate::types::{Error, Key, Result, shown_name};
 
 /// The key under which a row is stored: `key` with the value of the row's affinity column, if the schema has one.
@@ -51,20 +51,4 @@ pub fn require_affinity(schema: &Schema, key: &Key) -> Result<()> {
     Err(Error::invalid(format!("the key {key} lacks its affinity, the row's `{column}`")).hint(format!(
         "give the `{column}` with the key (`--affinity VALUE`), or find the row with `map query --where`"
     )))
-}
-
-/// Refuses an affinity that is no value of the entity `name`, which is of type `kind`. Affinities are compared as text, so an
-/// integer has one spelling: `17.0` and `017` would find nothing of `17`.
-pub fn check_entity(name: &str, kind: Kind, affinity: &[u8]) -> Result<()> {
-    let is_decimal = match affinity {
-        [b'0'] => true,
-        [b'-', b'1'..=b'9', rest @ ..] | [b'1'..=b'9', rest @ ..] => rest.iter().all(u8::is_ascii_digit),
-        _ => false,
-    };
-    if is_decimal || matches!(kind, Kind::Str | Kind::Bytes) {
-        return Ok(());
-    }
-    let shown = String::from_utf8_lossy(affinity);
-    Err(Error::invalid(format!("`{}` is not a valid value of `{name}`, which is {kind}", shown_name(&shown)))
-        .hint("write an integer without a decimal point, a plus sign or leading zeros, such as 17"))
 }

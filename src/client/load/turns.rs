@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use embergrid_base::{
-    load::{ORDERED_ROWS, assign_turns, window_of_value},
-    row::RowRef,
+    load::{ORDERED_ROWS, assign_turns},
+    row::{RowRef, entity_key},
     types::{Key, Turn, WindowKey},
 };
 use tokio::sync::{Semaphore, SemaphorePermit};
@@ -80,7 +80,7 @@ impl Description {
         let row = RowRef::new(self.schema.as_ref()?, row).ok()?;
         let window = |entity: &v1::WindowColumn| {
             let column = Some(entity.column? as usize).filter(|at| *at < row.schema().columns().len())?;
-            window_of_value(entity.section.try_into().ok()?, row.value(column))
+            Some(WindowKey::of(entity.section.try_into().ok()?, &entity_key(row.value(column)).ok()??))
         };
         Some(self.window_columns.iter().filter_map(window).collect())
     }

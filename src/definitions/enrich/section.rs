@@ -3,7 +3,7 @@
 use std::{ops::Range, sync::Arc};
 
 use embergrid_base::{
-    row::{Kind, RowRef, Scalar, Schema, label::BoolLabel},
+    row::{Kind, RowRef, Scalar, Schema, entity_key, label::BoolLabel},
     types::{Error, Key, KeyRef, MapId, Result, SchemaId, Timestamp},
 };
 
@@ -131,17 +131,10 @@ impl Section {
 
     fn evaluate(&self, key: &Expr, row: &Source<'_>) -> Result<Option<Key>> {
         let within = |error: Error| error.within(format_args!("context `{}`", self.name));
-        let key = key.with_scalar(row, |value| {
-            let mut digits = itoa::Buffer::new();
-            let payload = match (value, &self.kind) {
-                (Scalar::I64(number), SectionKind::Lookup(_)) => KeyRef::I64(number),
-                (Scalar::Str(text), SectionKind::Lookup(_)) => KeyRef::Str(text),
-                (Scalar::I64(number), _) => KeyRef::Bytes(digits.format(number).as_bytes()),
-                (Scalar::Str(text), _) => KeyRef::Bytes(text.as_bytes()),
-                (Scalar::Bytes(bytes), _) => KeyRef::Bytes(bytes),
-                _ => return Ok(None),
-            };
-            Key::new(payload, None).map(Some)
+        let key = key.with_scalar(row, |value| match (value, &self.kind) {
+            (Scalar::I64(number), SectionKind::Lookup(_)) => Key::new(KeyRef::I64(number), None).map(Some),
+            (Scalar::Str(text), SectionKind::Lookup(_)) => Key::new(KeyRef::Str(text), None).map(Some),
+            _ => entity_key(value),
         });
         key.map_err(within)?.map_err(|error| within(error.into()))
     }

@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 
 use embergrid_base::{
-    row::{Kind, RowRef, enrichment::Section},
-    types::{Error, Key, KeyKind, KeyRef, Result, count, shown_name},
+    row::{Kind, RowRef, enrichment::Section, parse_entity},
+    types::{Error, Key, KeyRef, Result, count, shown_name},
 };
 use serde::{Deserialize, Serialize};
 
@@ -30,22 +30,22 @@ pub struct Subjects {
 }
 
 impl Subjects {
-    /// Adds entities of one kind, which are spelled as keys are.
+    /// Adds entities of one kind, given [as text](parse_entity).
     ///
     /// # Errors
     /// `invalid` if the map has no such kind, a value is not of its type, or there are none or too many. No error quotes a value,
     /// because errors are logged.
     pub fn add(&mut self, map: MapShape<'_>, kind: &str, values: &[String]) -> Result<()> {
-        let key_kind = Selector::of(map, kind)?.key_kind(map, kind);
+        let selector = Selector::of(map, kind)?;
         if values.is_empty() || self.tags.len() + values.len() > MAX_SUBJECTS.into() {
             let (most, given) = (count(MAX_SUBJECTS), count(values.len() as u64));
             return Err(Error::invalid(format!("`{kind}` has {given} values"))
                 .hint(format!("an erasure takes 1 to {most} values in all")));
         }
         for (number, value) in (1..).zip(values) {
-            let key = Key::parse(value, key_kind, None).map_err(|_| {
+            let key = selector.parse(map, kind, value).map_err(|_| {
                 Error::invalid(format!("value {number} of `{kind}` is too long, or not of its type"))
-                    .hint("write an integer in decimal, and bytes in base64")
+                    .hint("write an integer in decimal without leading zeros, and bytes in base64")
             })?;
             self.tags.insert(Tag::of_key(kind, key.payload()));
         }
@@ -91,12 +91,14 @@ impl Selector {
         })
     }
 
-    fn key_kind(&self, map: MapShape<'_>, kind: &str) -> Option<KeyKind> {
-        match self {
-            Selector::Key => map.key,
-            Selector::Affinity => key_kind(map.schema?.named(kind)?.kind),
-            Selector::Value(entity) => key_kind(entity.value.kind()?),
-        }
+    /// Parses a value of the entity `kind` into the payload of a key.
+    fn parse(&self, map: MapShape<'_>, kind: &str, text: &str) -> Result<Key> {
+        let of_type = match self {
+            Selector::Key => return Key::parse(text, map.key, None),
+            Selector::Affinity => map.schema.and_then(|schema| Some(schema.named(kind)?.kind)),
+            Selector::Value(entity) => entity.value.kind(),
+        };
+        Ok(Key::new(KeyRef::Bytes(&parse_entity(kind, of_type.unwrap_or(Kind::Str), text)?), None)?)
     }
 
     /// The tag of a row's entity; none if it has none.
@@ -124,18 +126,11 @@ fn kinds_of(map: MapShape<'_>) -> BTreeSet<&str> {
     } else {
         let columns = map.schema.into_iter().flat_map(|schema| &schema.columns()[..schema.data_columns()]);
         kinds.extend(
-            columns.filter(|column| key_kind(column.kind).is_some()).map(|column| column.name.as_str()),
+            columns
+                .filter(|column| matches!(column.kind, Kind::I32 | Kind::I64 | Kind::Str | Kind::Bytes))
+                .map(|column| column.name.as_str()),
         );
         kinds.insert(KEY);
     }
     kinds
-}
-
-fn key_kind(kind: Kind) -> Option<KeyKind> {
-    match kind {
-        Kind::I32 | Kind::I64 => Some(KeyKind::I64),
-        Kind::Str => Some(KeyKind::Str),
-        Kind::Bytes => Some(KeyKind::Bytes),
-        _ => None,
-    }
 }

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use crate::{Caller, Service};
-use embergrid_base::types::Result;
+use embergrid_base::{row::Kind, types::Result};
 use embergrid_client::wire::v1;
 use embergrid_core::{
     catalog::{Action, Binding, Catalog, Map, MapKind},
@@ -71,6 +71,7 @@ fn entities(map: &MapView) -> Vec<v1::EntityDescription> {
     let describe = |name: Option<&str>| v1::EntityDescription {
         name: name.map(str::to_owned),
         features: map.feature_names(name).into_iter().map(str::to_owned).collect(),
+        is_bytes: name.is_some_and(|name| map.entity_type(name) == Kind::Bytes),
     };
     own.into_iter().chain(map.entities().into_iter().map(Some)).map(describe).collect()
 }

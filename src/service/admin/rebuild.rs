@@ -2,7 +2,7 @@
 
 use crate::{
     Context, Handle, Service,
-    forget::{entity_key, window_states_by_entity, window_states_of},
+    forget::{parse_entity_key, window_states_by_entity, window_states_of},
 };
 use embergrid_api::{admin::StartRebuild, report::job::Job};
 use embergrid_base::types::{Error, MapId, Result, shown_name};
@@ -41,7 +41,8 @@ fn task(view: &MapView, StartRebuild { entity, values, force, .. }: &StartRebuil
         let message = format!("the map `{}` has no features of the entity `{name}`", view.map.name);
         return Err(Error::invalid(message).hint("name an entity that has some, with `--entity`"));
     };
-    let keys: Vec<_> = values.iter().map(|value| entity_key(view, name, value)).collect::<Result<_>>()?;
+    let keys: Vec<_> =
+        values.iter().map(|value| parse_entity_key(view, name, value)).collect::<Result<_>>()?;
     if !force {
         check_expiry(view, longest_ms)?;
     }

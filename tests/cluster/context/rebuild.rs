@@ -1,9 +1,13 @@
 //! The rebuild of live windows.
 
-use embergrid_client::{Class, admin::StartRebuild};
+use embergrid_client::{
+    Class,
+    admin::{StartErasure, StartRebuild},
+};
+use serde_json::json;
 
 use super::{CARDS, edited, finish, key, start};
-use crate::rolling::number;
+use crate::{http::json_of, nodes::Cluster, rolling::number};
 
 fn rebuild(entity: Option<&str>, values: &[&str]) -> StartRebuild {
     let values = values.iter().map(|value| value.to_string()).collect();
@@ -54,4 +58,31 @@ async fn only_named_entities_are_rebuilt_and_a_short_ttl_takes_force() {
     assert_eq!(client.call(rebuild(None, &[])).await.unwrap_err().class, Class::Conflict);
     finish(&client, client.call(StartRebuild { force: true, ..rebuild(None, &[]) }).await.unwrap().job).await;
     payments.check_count(1, "seen_1d", 0).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn every_call_takes_an_entity_of_bytes_in_base64() {
+    let cluster = Cluster::found(1).await;
+    let client = cluster.client(0).await;
+    client.create_map("customers", Some(super::CUSTOMERS)).await.unwrap();
+    let schema = edited(r#""merchant", type = "i64""#, r#""merchant", type = "bytes""#);
+    client.create_map("payments", Some(&schema)).await.unwrap();
+    let (map, address) = (client.map("payments").await.unwrap(), &cluster.nodes[0].address);
+    // These bytes are no UTF-8.
+    let (merchant, time) = ("gICA", cluster.grid(0).time_of_day().to_string());
+    let row = json!({ "card": 1, "merchant": merchant, "time": time, "amount": 1.0 });
+    json_of(address, "PUT", "/v1/maps/payments/rows/1", &row.to_string()).await;
+
+    assert!(map.forget_of("merchant", merchant).await.unwrap());
+    finish(&client, client.call(rebuild(Some("merchant"), &[merchant])).await.unwrap().job).await;
+    assert_eq!(number(&map.get_features_of("merchant", merchant, None).await.unwrap(), "seen_1d"), Some(1));
+    let path = format!("/v1/maps/payments/features/{merchant}?entity=merchant");
+    assert_eq!(json_of(address, "GET", &path, "").await.1["features"]["seen_1d"], 1);
+
+    let wrong = rebuild(Some("merchant"), &["m-1"]);
+    let StartRebuild { map, entity, values, .. } = wrong.clone();
+    let erasure = StartErasure { map, entity, values, ..Default::default() };
+    for refused in [client.call(wrong).await, client.call(erasure).await] {
+        assert!(refused.unwrap_err().hint.unwrap().contains("base64"));
+    }
 }

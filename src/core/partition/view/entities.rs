@@ -1,6 +1,9 @@
 //! The entities of a map, and the names of their features.
 
-use embergrid_base::types::{Error, Result, shown_name};
+use embergrid_base::{
+    row::Kind,
+    types::{Error, Result, shown_name},
+};
 
 use crate::{enrich::Section, partition::MapView};
 
@@ -14,6 +17,14 @@ impl MapView {
             }
         }
         names
+    }
+
+    /// The type of the entity `name`, which is a column or the expression of a section, even a retired one. Text if it is neither.
+    pub fn entity_type(&self, name: &str) -> Kind {
+        let sections = self.enricher.iter().flat_map(|enricher| &enricher.sections);
+        let mut windows = sections.filter(|section| section.name == name && section.windows().is_some());
+        let of_column = || Some(self.map.schema()?.named(name)?.kind);
+        windows.find_map(Section::key_kind).or_else(of_column).unwrap_or(Kind::Str)
     }
 
     /// The names of the features of one of its [entities](Self::entities) or, without one, of its rolling features. They are in
