@@ -92,13 +92,6 @@ pub struct ComputedSpec {
     pub expr: String,
 }
 
-impl WindowsSpec {
-    /// `read_by`, unless it only repeats the default.
-    fn other_key(&self) -> Option<&String> {
-        self.read_by.as_ref().filter(|key| **key != self.entity)
-    }
-}
-
 impl ContextSpec {
     /// The spec of the sections that are not retired; `None` if it would have only defaults.
     pub(super) fn of(enrichment: &Enrichment) -> Option<ContextSpec> {
@@ -195,7 +188,8 @@ impl Checker<'_> {
     }
 
     fn windows(&mut self, spec: &WindowsSpec, path: &str) -> Checked<Windows> {
-        self.check_windows(spec)
+        let section = self
+            .section(spec)
             .map_err(|error| error.within(format_args!("windows of `{}`", shown_name(&spec.entity))))
             .map_err(SpecError::at(path))?;
         let first = self.features.len();
@@ -204,15 +198,11 @@ impl Checker<'_> {
                 .map_err(|error| error.within(format_args!("feature `{}`", shown_name(&feature.name))))
                 .map_err(SpecError::at(format!("{path}.features.{at}")))?;
         }
-        Ok(Windows {
-            entity: spec.entity.clone(),
-            read_by: spec.other_key().cloned(),
-            on: spec.on.clone(),
-            features: self.features[first..].to_vec(),
-        })
+        Ok(Windows { features: self.features[first..].to_vec(), ..section })
     }
 
-    fn check_windows(&self, spec: &WindowsSpec) -> Result<()> {
+    /// Checks a section, and returns it without its features.
+    fn section(&self, spec: &WindowsSpec) -> Result<Windows> {
         check_expression_length(&spec.entity)?;
         spec.read_by.as_deref().map_or(Ok(()), check_expression_length)?;
         if !self.has_rolling {
@@ -222,16 +212,18 @@ impl Checker<'_> {
         if spec.features.is_empty() {
             return Err(Error::invalid("`features` is empty").hint("add a feature, or leave the section out"));
         }
-        let identity = (&spec.entity, spec.other_key(), &spec.on);
-        if self
-            .enrichment
-            .windows()
-            .any(|other| (&other.entity, other.read_by.as_ref(), &other.on) == identity)
-        {
+        spec.on.as_deref().map_or(Ok(()), |on| self.check_on(on))?;
+        let section = Windows {
+            entity: spec.entity.clone(),
+            read_by: spec.read_by.clone().filter(|key| *key != spec.entity),
+            on: spec.on.clone(),
+            features: Vec::new(),
+        };
+        if self.enrichment.windows().any(|other| other.is_same_section(&section)) {
             return Err(Error::invalid("another section has the same `entity`, `read_by` and `on`")
                 .hint("list the features of both in one section"));
         }
-        spec.on.as_deref().map_or(Ok(()), |on| self.check_on(on))
+        Ok(section)
     }
 
     fn check_on(&self, on: &str) -> Result<()> {

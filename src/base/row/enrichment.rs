@@ -239,6 +239,11 @@ impl Windows {
         self.features.iter().filter(|feature| !feature.is_retired)
     }
 
+    /// The names for its entities. With `read_by`, what an account has received is also the sender's window state.
+    pub fn entity_names(&self) -> impl Iterator<Item = &str> {
+        std::iter::once(self.entity.as_str()).chain(self.read_by.as_deref())
+    }
+
     /// Whether both count the same events, and are read by the same key.
     pub fn is_same_section(&self, other: &Windows) -> bool {
         (&self.entity, &self.read_by, &self.on) == (&other.entity, &other.read_by, &other.on)

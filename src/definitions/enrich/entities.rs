@@ -13,11 +13,6 @@ use crate::{
     rolling::{EntityKind, Plan},
 };
 
-/// The names for the entities of a section. With `read_by`, what an account has received is also the sender's window state.
-pub(crate) fn names_of(windows: &Windows) -> impl Iterator<Item = &String> {
-    std::iter::once(&windows.entity).chain(&windows.read_by)
-}
-
 impl<'a> MapShape<'a> {
     /// The name of its affinity column.
     pub fn affinity(self) -> Option<&'a str> {
@@ -38,8 +33,8 @@ impl<'a> MapShape<'a> {
 
     fn plan(self, rolling: &Rolling, own: Option<&str>) -> Result<Plan> {
         let mut names = Vec::from_iter(own);
-        for entity in self.enrichment.windows().flat_map(names_of) {
-            if !names.contains(&entity.as_str()) && self.affinity() != Some(entity) {
+        for entity in self.enrichment.windows().flat_map(Windows::entity_names) {
+            if !names.contains(&entity) && self.affinity() != Some(entity) {
                 names.push(entity);
             }
         }

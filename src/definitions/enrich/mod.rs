@@ -25,7 +25,6 @@ pub use columns::with_columns;
 pub use compile::{MapShape, OtherMaps};
 pub use computed::ComputedColumns;
 pub use enricher::{ContextColumns, Enricher, Incident, Progress};
-pub(crate) use entities::names_of;
 pub use labels::{Label, Labels};
 pub use rewrite::Rewrite;
 pub use section::{Lookup, Section, SectionEvent, SectionKind, Windows};

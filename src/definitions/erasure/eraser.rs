@@ -9,7 +9,7 @@ use embergrid_base::{
 
 use super::{Subjects, subjects::Selector};
 use crate::{
-    enrich::{MapShape, names_of},
+    enrich::MapShape,
     rolling::{
         Layout, Tag, WindowState,
         origin::{is_copy, origin_of},
@@ -42,11 +42,9 @@ impl Eraser {
         let selectors = subjects.kinds.iter().map(|kind| Ok((kind.clone(), Selector::of(map, kind)?)));
         let mut window_keys = BTreeMap::from([(map.id, Vec::from_iter(map.affinity().map(str::to_owned)))]);
         for (section, number) in map.enrichment.sections.iter().zip(0..) {
-            window_keys.extend(
-                section
-                    .windows()
-                    .map(|windows| (map.id.section(number), names_of(windows).cloned().collect())),
-            );
+            window_keys.extend(section.windows().map(|windows| {
+                (map.id.section(number), windows.entity_names().map(str::to_owned).collect())
+            }));
         }
         let own = map.rolling.into_iter().flat_map(|own| &own.features).map(|feature| (feature, true));
         let features = own.chain(map.enrichment.features().map(|feature| (feature, false)));

@@ -3,13 +3,17 @@
 use std::collections::BTreeSet;
 
 use embergrid_base::{
-    row::{Kind, RowRef, enrichment::Section, parse_entity},
+    row::{
+        Kind, RowRef,
+        enrichment::{Section, Windows},
+        parse_entity,
+    },
     types::{Error, Key, KeyRef, Result, count, shown_name},
 };
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    enrich::{MapShape, names_of},
+    enrich::MapShape,
     rolling::{EntityKind, Tag, origin::is_copy},
 };
 
@@ -116,12 +120,7 @@ fn kinds_of(map: MapShape<'_>) -> BTreeSet<&str> {
     let mut kinds = BTreeSet::from([map.affinity().unwrap_or(AFFINITY)]);
     if map.rolling.is_some() {
         kinds.extend(
-            map.enrichment
-                .sections
-                .iter()
-                .filter_map(Section::windows)
-                .flat_map(names_of)
-                .map(String::as_str),
+            map.enrichment.sections.iter().filter_map(Section::windows).flat_map(Windows::entity_names),
         );
     } else {
         let columns = map.schema.into_iter().flat_map(|schema| &schema.columns()[..schema.data_columns()]);

@@ -109,9 +109,10 @@ impl Places<'_> {
         let own = map.shape().affinity().filter(|_| map.rolling.is_some());
         let (mut others, mut namesakes) = (BTreeSet::from_iter(own), BTreeSet::new());
         for windows in map.enrichment.sections.iter().filter_map(Section::windows) {
-            let names = [windows.entity.as_str(), windows.read_by.as_deref().unwrap_or(&windows.entity)];
-            others.insert(names[0]);
-            namesakes.extend(names.into_iter().filter(|_| names.into_iter().any(is_erased)));
+            others.insert(windows.entity.as_str());
+            if windows.entity_names().any(is_erased) {
+                namesakes.extend(windows.entity_names());
+            }
         }
         for &name in others.union(&namesakes).filter(|name| !is_erased(name)) {
             let note = match namesakes.contains(name) {
