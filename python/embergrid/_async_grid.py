@@ -17,8 +17,8 @@ from ._binding import AsyncBinding
 from ._comparison import Comparison, to_comparison
 from ._explanation import Explanation
 from ._frames import Frame, NumpyFrame, listed, wrap
+from ._jobs import to_job
 from ._model import ModelVersion, Score, move_alias
-from ._processors import to_job
 from ._resources import Declared, Resource, documents, to_json
 from ._results import Applied, Defined, Deployed, Job
 from ._session import AsyncioSession, Session
@@ -283,6 +283,10 @@ class AsyncGrid:
         """See `Grid.deploy_processor`."""
         content = module if isinstance(module, bytes) else await self._session.compute(Path(module).read_bytes)
         return await self._session.run((await self._session.client()).deploy_processor(name, content, alias))
+
+    async def jobs(self) -> list[Job]:
+        """See `Grid.jobs`."""
+        return [to_job(job) for job in (await self._session.call("ListJobs"))["jobs"]]
 
     async def job(self, job: int) -> Job:
         """See `Grid.job`."""

@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
+import json
+from base64 import b64encode
 from collections.abc import Awaitable, Callable, Iterable, Mapping
 from datetime import datetime, timedelta
 from numbers import Integral
 from typing import Any, TypeVar
 
-from . import _loads, _native, _processors
+from . import _jobs, _loads, _native, _processors
 from ._columns import to_table
 from ._explanation import RowExplanation, of_row
 from ._frames import Frame, listed, wrap
@@ -20,6 +22,9 @@ from ._values import Key, Row, Seconds, TimeUnit, Zone, duration, normalize, to_
 from .errors import InvalidError, NotFoundError, OutdatedError
 
 T = TypeVar("T")
+Entity = str | int | bytes
+#: One value of an entity, or several.
+Entities = Entity | Iterable[Entity]
 
 
 class AsyncMap:
@@ -214,7 +219,7 @@ class AsyncMap:
     ) -> Job:
         """See `Map.execute_where`."""
         call = (await self._open()).execute_where(where, update, decide_again)
-        return await _processors.run_job(self._session, call, wait)
+        return await _jobs.follow(self._session, json.loads(await self._session.run(call)), wait)
 
     async def invoke(self, key: Key, processor: str, argument: Any = None, *, affinity: Key | None = None) -> Invoked:
         """See `Map.invoke`."""
@@ -232,7 +237,7 @@ class AsyncMap:
     ) -> Job:
         """See `Map.invoke_where`."""
         call = (await self._open()).invoke_where(where, processor, _processors.to_json(argument), decide_again)
-        return await _processors.run_job(self._session, call, wait)
+        return await _jobs.follow(self._session, json.loads(await self._session.run(call)), wait)
 
     async def predict(
         self, key: Key, row: Mapping[str, Any], *, timezone: Zone = None, time_unit: TimeUnit = None
@@ -242,13 +247,13 @@ class AsyncMap:
         arguments = (key, None), dict(row), timezone or self._timezone, time_unit
         return await self._send_row(native, lambda: self._session.run(native.predict(*arguments)))
 
-    async def get_features(self, value: str | int, *, entity: str | None = None, at: datetime | None = None) -> Row:
+    async def get_features(self, value: Entity, *, entity: str | None = None, at: datetime | None = None) -> Row:
         """See `Map.get_features`."""
         text = _entity(value)
         at_ms = None if at is None else normalize(at, self._timezone)[1]
         return await self._session.run((await self._open()).get_features(text, entity, at_ms))
 
-    async def forget(self, value: str | int, *, entity: str | None = None) -> bool:
+    async def forget(self, value: Entity, *, entity: str | None = None) -> bool:
         """See `Map.forget`."""
         return await self._session.run((await self._open()).forget(_entity(value), entity))
 
@@ -259,6 +264,31 @@ class AsyncMap:
     async def backfill(self, *, recompute: bool = False) -> None:
         """See `Map.backfill`."""
         _loads.warn_refused(await self._session.run((await self._open()).backfill(recompute)))
+
+    async def rebuild(
+        self, values: Entities | None = None, *, entity: str | None = None, force: bool = False, wait: bool = True
+    ) -> Job:
+        """See `Map.rebuild`."""
+        texts = [] if values is None else _entities(values)
+        return await self._run_job("StartRebuild", wait, values=texts, entity=entity, force=force)
+
+    async def erase(
+        self,
+        values: Entities,
+        *,
+        entity: str | None = None,
+        also: Mapping[str, Entities] | None = None,
+        wait: bool = True,
+    ) -> Job:
+        """See `Map.erase`."""
+        others = {name: _entities(each) for name, each in (also or {}).items()}
+        return await self._run_job("StartErasure", wait, values=_entities(values), entity=entity, also=others)
+
+    async def _run_job(self, call: str, wait: bool, **fields: Any) -> Job:
+        if self._idempotency_key is not None:
+            raise InvalidError("this call takes no idempotency key, so nothing was done", "make it without one")
+        started = await self._session.call(call, map=self.name, expected=self._identity, **fields)
+        return await _jobs.follow(self._session, started, wait)
 
     async def size(self) -> int:
         """See `Map.size`."""
@@ -303,7 +333,20 @@ def _version(version: int | None) -> int | None:
     return version
 
 
-def _entity(entity: str | int) -> str:
+def _entity(entity: Entity) -> str:
+    if isinstance(entity, bytes):
+        return b64encode(entity).decode()
     if not isinstance(entity, str | Integral):
-        raise InvalidError(f"the entity is {entity!r}", "give a string or an integer")
+        raise InvalidError(f"the entity is {entity!r}", "give a string, an integer or bytes")
     return str(entity)
+
+
+def _entities(values: Entities) -> list[str]:
+    if isinstance(values, str | bytes) or not isinstance(values, Iterable):
+        return [_entity(values)]
+    # A frame or a dict would yield its names, and a buffer its bytes as integers.
+    if isinstance(values, Mapping | bytearray | memoryview) or hasattr(values, "columns"):
+        raise InvalidError(f"the values are a {type(values).__name__}", "give one value, a list or a column")
+    if texts := [_entity(value) for value in values]:
+        return texts
+    raise InvalidError("the list of values is empty", "name at least one entity")

@@ -390,6 +390,10 @@ class Grid:
         """
         return complete(self._grid.deploy_processor(name, module, alias=alias))
 
+    def jobs(self) -> list[Job]:
+        """The recent jobs on the maps that the caller administers, and its own backtests, oldest first."""
+        return complete(self._grid.jobs())
+
     def job(self, job: int) -> Job:
         """The state and the progress of the job with this id."""
         return complete(self._grid.job(job))

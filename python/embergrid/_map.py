@@ -6,7 +6,7 @@ from collections.abc import Iterable, Mapping
 from datetime import datetime, timedelta
 from typing import Any
 
-from ._async_map import AsyncMap
+from ._async_map import AsyncMap, Entities, Entity
 from ._explanation import RowExplanation
 from ._loads import OnReport
 from ._processors import FullKey
@@ -37,7 +37,7 @@ class Map:
 
         The key names one call's writes to each row. For five minutes, a repeat by the same user gets the first answers
         and changes nothing. Another write to that row raises `InvalidError`, as do `execute_where`, `invoke_where`,
-        `backfill` and the calls that forget entities. The client's own retries need no key.
+        `backfill`, `rebuild`, `erase` and the calls that forget entities. The client's own retries need no key.
 
         Args:
             key: 1 to 255 visible ASCII characters, such as the id of an order.
@@ -309,7 +309,7 @@ class Map:
         """The row with the rolling features and the scores of the current models. Nothing is stored or counted."""
         return complete(self._rows.predict(key, row, timezone=timezone, time_unit=time_unit))
 
-    def get_features(self, value: str | int, *, entity: str | None = None, at: datetime | None = None) -> Row:
+    def get_features(self, value: Entity, *, entity: str | None = None, at: datetime | None = None) -> Row:
         """The features of the entity with this value, for windows that end now or `at` that time.
 
         They are null at a time that is more than `lateness` before the entity's newest event or label.
@@ -324,10 +324,10 @@ class Map:
         """
         return complete(self._rows.get_features(value, entity=entity, at=at))
 
-    def forget(self, value: str | int, *, entity: str | None = None) -> bool:
+    def forget(self, value: Entity, *, entity: str | None = None) -> bool:
         """Drops an entity's window state, and returns whether it had any. Its rows are kept. See `get_features`.
 
-        Other windows keep its values. To erase a person, use `grid.call("StartErasure", map=.., values=[..])`.
+        Other windows keep its values. To erase a person, use `erase`.
         """
         return complete(self._rows.forget(value, entity=entity))
 
@@ -348,6 +348,58 @@ class Map:
             ConflictError: The job failed, or was cancelled or paused.
         """
         complete(self._rows.backfill(recompute=recompute))
+
+    def rebuild(
+        self, values: Entities | None = None, *, entity: str | None = None, force: bool = False, wait: bool = True
+    ) -> Job:
+        """Computes the live windows again from the stored rows, while writes go on. No row changes.
+
+        Use it after you have corrected or removed rows. It is a job, which continues if this call is interrupted.
+        It needs the grants `admin`, `read` and `write`.
+
+        Args:
+            values: One value of the entity, or up to 1,000. Default: all.
+            entity: An `entity` of the map's windows. Default: that of `rolling` if there are `values`, else all.
+            force: Goes on although rows may have expired within a window, or are refused. Their events are lost.
+
+        Raises:
+            ConflictError: The map has an unfinished rebuild, or its rows expire within a window.
+            JobError: With `wait`, if the job has refused rows, or is not done.
+
+        Example::
+
+            payments.rebuild("m-4", entity="merchant")
+        """
+        return complete(self._rows.rebuild(values, entity=entity, force=force, wait=wait))
+
+    def erase(
+        self,
+        values: Entities,
+        *,
+        entity: str | None = None,
+        also: Mapping[str, Entities] | None = None,
+        wait: bool = True,
+    ) -> Job:
+        """Erases entities without confirmation: their rows and windows, and their values in those of others.
+
+        It is a job, which continues if this call is interrupted, and ends when the data has left the logs of all nodes.
+        A sink or a subscriber of any map overruns if it lags by more than `storage.purge_grace_s`.
+        It needs the grants `admin`, `read` and `write`.
+
+        Args:
+            values: One value of the entity, or up to 1,000.
+            entity: An `entity` of the map's windows or, without windows, a column. Default: the affinity, else the key.
+            also: Entities of other kinds, such as `{"email": "ida@example.org"}`.
+
+        Raises:
+            JobError: With `wait`, if the job is not done.
+
+        Example::
+
+            for place in payments.erase("c-17").erasure.unreached:
+                print(place["note"])
+        """
+        return complete(self._rows.erase(values, entity=entity, also=also, wait=wait))
 
     def size(self) -> int:
         """The number of rows."""

@@ -1,19 +1,17 @@
-"""Arguments and results of entry processors, of batches on keys, and of update jobs."""
+"""Arguments and results of entry processors, and of batches on keys."""
 
 from __future__ import annotations
 
 import json
-import warnings
 from collections.abc import Callable, Iterable
 from typing import Any, TypeVar
 
 import numpy as np
 
 from . import _native
-from ._results import Invoked, Job
-from ._session import Session
+from ._results import Invoked
 from ._values import Key
-from .errors import BatchError, Error, InvalidError, JobError, _of_class
+from .errors import BatchError, InvalidError, _of_class
 
 _T = TypeVar("_T")
 #: A key, or a pair of a key and its affinity.
@@ -51,26 +49,3 @@ def conclude(by_key: _native.ByKey, convert: Callable[[Any], _T]) -> list[_T]:
     if errors := {position: _of_class(*error) for position, (_, error) in enumerate(by_key) if error}:
         raise BatchError(errors, [None if error else convert(result) for result, error in by_key])
     return [convert(result) for result, _ in by_key]
-
-
-def to_job(reply: dict[str, Any]) -> Job:
-    uncounted = None if reply["total"] is None else reply.get("uncounted_rows", 0)
-    fields = {name: reply[name] for name in ["state", "total", "done", "refused", "reason", "refusal"]}
-    return Job(id=reply["job"], uncounted_rows=uncounted, started_by=reply.get("started_by"), **fields)
-
-
-async def run_job(session: Session, start: _native.Call[str], wait: bool) -> Job:
-    job = to_job(json.loads(await session.run(start)))
-    if not wait:
-        return job
-    try:
-        job = to_job(json.loads(await session.run((await session.client()).wait_for_job(job.id))))
-    except Error as error:
-        # A caller who retries after an ordinary error would start the job again.
-        raise JobError(job) from error
-    if job.uncounted_rows:
-        changed = f"job {job.id} has changed columns that windows have read, in {job.uncounted_rows:,} of its rows"
-        warnings.warn(f"{changed}: live windows do not count that, but a backfill does", stacklevel=2)
-    if job.state != "done" or job.refused:
-        raise JobError(job)
-    return job

@@ -87,19 +87,37 @@ class Invoked(Put):
 
 
 @dataclass(slots=True)
+class Erasure:
+    """The report of `Map.erase`.
+
+    Attributes:
+        counts: The removed `rows`, the changed `window_states`, the other rows that have lost `copies`, and the
+            `later_rows` that the entities have written during the job, which stay.
+        unreached: The places that may still have the data, each with its `kind`, its `name` and a `note` on what to do.
+    """
+
+    counts: dict[str, int]
+    unreached: list[dict[str, Any]]
+
+
+@dataclass(slots=True)
 class Job:
     """The state of a job at one moment. The counts cover finished partitions, and are None without the grant `read`.
 
     Attributes:
+        kind: `score`, `backfill`, `update`, `backtest`, `rebuild` or `erasure`.
         state: `running`, `paused`, `done`, `cancelled` or `failed`.
         total: The number of rows to process; an estimate until the job is done.
         uncounted_rows: The number of rows in which an update has changed a column after a window read it.
         reason: Why it has failed, has paused by itself, or makes no progress.
         refusal: The error of one of the `refused` rows.
         started_by: The user who has started it; None if the cluster had no users.
+        erasure: The report of an erasure; None for other jobs, and without the grant `read`.
     """
 
     id: int
+    map: str
+    kind: str
     state: str
     total: int | None
     done: int | None
@@ -107,7 +125,8 @@ class Job:
     uncounted_rows: int | None
     reason: str | None
     refusal: str | None
-    started_by: str | None = None
+    started_by: str | None
+    erasure: Erasure | None
 
 
 @dataclass(slots=True)

@@ -151,7 +151,7 @@ class BatchError(Error):
 
 
 class JobError(Error):
-    """An update job has refused rows, has stopped early, or could not be followed. Updated rows stay so.
+    """A job has refused rows, has stopped early, or could not be followed. What it has changed stays so.
 
     Attributes:
         job: Its `Job`.
@@ -162,7 +162,9 @@ class JobError(Error):
             what = f"has refused {job.refused:,} of {job.total:,} rows"
         else:
             what = f"is {job.state}"
-        hint = "another job would update its finished rows again"
+        hint = "it is safe to run again once it has ended"
+        if job.kind == "update":
+            hint = "another job would update its finished rows again"
         if job.state == "paused":
             hint = f"`resume_job({job.id})` continues it"
         super().__init__(": ".join(filter(None, [f"job {job.id} {what}", job.reason, job.refusal])), hint)

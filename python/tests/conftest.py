@@ -31,6 +31,7 @@ def own_address():
     ports = ["--listen", "127.0.0.1:0", "--peer-listen", "127.0.0.1:0"]
     command = [os.environ["EMBERGRID_BINARY"], "--json", "node", *ports]
     settings = {"EMBERGRID_NODE__PARTITIONS": "8", "EMBERGRID_NODE__FAILURE_TIMEOUT_MS": "10000"}
+    settings["EMBERGRID_STORAGE__PURGE_GRACE_S"] = "1"
     with subprocess.Popen(command, stdout=subprocess.PIPE, env=os.environ | settings) as node:
         try:
             yield json.loads(node.stdout.readline())["addr"]

@@ -287,3 +287,48 @@ def test_labels_that_are_known_later_change_no_earlier_feature(grid, name, histo
     is_before = (history["time"] <= cutoff).to_numpy()
     pd.testing.assert_frame_equal(without[is_before], replayed[is_before], rtol=1e-9, atol=1e-9)
     assert (without["frauds"] < replayed["frauds"])[~is_before].any()
+
+
+def test_history_is_corrected_before_its_replay_and_rebuilt(grid, name):
+    payments = create(grid, name)
+    history = daily(3).assign(shop=["a", "typo", "a"])
+    payments.put_all(history, history=True, replay=False)
+    with pytest.warns(UserWarning, match="3 rows existed"), pytest.warns(UserWarning, match="the column `shop`"):
+        payments.put_all(daily(3), history=True)
+    assert list(export(payments)["sales"]) == [0, 1, 2]
+
+    def sales():
+        return [payments.get_features(shop, entity="shop", at=START + 3 * DAY)["sales"] for shop in ["a", "typo"]]
+
+    assert sales() == [2, 1]
+    payments.rebuild("typo", entity="shop")
+    assert sales() == [2, 0]
+    job = payments.rebuild()
+    assert sales() == [3, 0]
+    assert [each.kind for each in grid.jobs() if each.map == name] == ["backfill", "rebuild", "rebuild"]
+    assert grid.job(job.id) == job
+
+
+def test_an_erasure_returns_its_report(own_address):
+    with embergrid.connect(own_address, timeout=120) as grid:
+        payments = create(grid, "payments", columns=[{"name": "shop", "type": "bytes"}])
+        for card, shop in enumerate([b"a", b"a", b"\xff", b"a"]):
+            payments.put(card, payment(10 - card, card) | {"shop": shop})
+        job = payments.erase(np.arange(2), also={"shop": b"\xff"})
+        assert (job.kind, job.state, job.erasure.counts["rows"]) == ("erasure", "done", 3)
+        assert "backups" in [place["kind"] for place in job.erasure.unreached]
+        assert list(export(payments).index) == [3]
+
+
+@pytest.mark.parametrize("start", [embergrid.Map.rebuild, embergrid.Map.erase])
+def test_a_job_on_entities_is_refused_if_it_could_hit_others(grid, name, start):
+    payments = create(grid, name)
+    for values in [[], daily(1), {"card": 1}, bytearray(b"1"), 1.0]:
+        with pytest.raises(embergrid.InvalidError):
+            start(payments, values, entity="shop")
+    with pytest.raises(embergrid.InvalidError, match="no idempotency key"):
+        start(payments.with_idempotency_key("k"), 1)
+    grid.drop_map(name)
+    create(grid, name)
+    with pytest.raises(embergrid.NotFoundError):
+        start(payments, "a", entity="shop")

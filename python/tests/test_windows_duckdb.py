@@ -1,7 +1,6 @@
 """Differential test: windows over transfers with bursts and reversed labels equal DuckDB's, on three nodes with a kill."""
 
 import itertools
-import time
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack
 
@@ -133,9 +132,7 @@ def test_live_backfilled_and_replayed_windows_equal_duckdb(tmp_path, seed, minut
                 each.update_all(changes[changes["minute"] == minute].drop(columns="minute"), skip_errors=False)
             if minute == 2:
                 assert live.forget(0, entity="device") and live.forget("a01", entity="receiver")
-                job = grid.call("StartRebuild", map="live")["job"]
-                while grid.call("GetJob", job=job)["state"] == "running":
-                    time.sleep(0.05)
+                live.rebuild()
 
         define(grid, "backfilled", transfers).backfill()
         export = live.query().to_pandas()

@@ -1,0 +1,50 @@
+"""Jobs: their descriptions, and the wait for their end."""
+
+from __future__ import annotations
+
+import json
+import warnings
+from typing import Any
+
+from ._results import Erasure, Job
+from ._session import Session
+from .errors import Error, JobError
+
+#: The first of these fields that a reply has tells its kind.
+_KINDS = {
+    "erasure": "erasure",
+    "rebuilds": "rebuild",
+    "backtest": "backtest",
+    "update": "update",
+    "processor": "update",
+}
+
+
+def to_job(reply: dict[str, Any]) -> Job:
+    kinds = (kind for field, kind in _KINDS.items() if field in reply)
+    erasure = reply.get("erasure", {})
+    return Job(
+        id=reply["job"],
+        kind=next(kinds, "score" if reply["binding"] else "backfill"),
+        uncounted_rows=None if reply["total"] is None else reply.get("uncounted_rows", 0),
+        started_by=reply.get("started_by"),
+        erasure=Erasure(erasure["counts"], erasure["unreached"]) if erasure.get("counts") else None,
+        **{name: reply[name] for name in ["map", "state", "total", "done", "refused", "reason", "refusal"]},
+    )
+
+
+async def follow(session: Session, started: dict[str, Any], wait: bool) -> Job:
+    job = to_job(started)
+    if not wait:
+        return job
+    try:
+        job = to_job(json.loads(await session.run((await session.client()).wait_for_job(job.id))))
+    except Error as error:
+        # A caller who retries after an ordinary error would start the job again.
+        raise JobError(job) from error
+    if job.uncounted_rows:
+        changed = f"job {job.id} has changed columns that windows have read, in {job.uncounted_rows:,} of its rows"
+        warnings.warn(f"{changed}: live windows do not count that, but a backfill or a rebuild does", stacklevel=2)
+    if job.state != "done" or job.refused:
+        raise JobError(job)
+    return job
