@@ -97,6 +97,8 @@ def test_a_paused_job_is_cancelled(empty, open_console):
     console.go("operate/jobs")
     console.act(console.row("Jobs", "paused"), "Cancel job")
     expect(console.row("Jobs", "balance-check")).to_contain_text("cancelled")
+    empty.run("map", "erase", "accounts", "a", "--yes", "--detach")
+    expect(console.row("Jobs", "erase by")).to_contain_text("out of reach: earlier backups")
 
 
 def test_the_first_user_keeps_its_token_and_its_session(empty, open_console):

@@ -1,4 +1,4 @@
-// Jobs that score, backfill or update stored rows.
+// The recent jobs of all kinds.
 
 import { get, path, post } from "../../api.js";
 import { count, seconds } from "../../format.js";
@@ -34,9 +34,20 @@ export function Jobs() {
     <//>`;
 }
 
-function task({ binding, backtest, update, processor, rebuilds, where, decide_again, include_decided, started_by, reason, refusal }) {
-  const what = binding ? `${backtest ? "backtest of" : "score by"} ${binding}` : processor ? `run ${processor}` : update != null ? html`update <code>${update}</code>` : rebuilds ? `rebuild the windows by ${rebuilds.join(", ")}` : "backfill";
-  return html`${what}${where && html` where <code>${where}</code>`}${decide_again && ", and decide again"}${include_decided && ", decided rows too"}${[started_by && `started by ${started_by}`, reason, refusal].map((text) => text && html`<div class="muted">${text}</div>`)}`;
+function work({ binding, backtest, update, processor, rebuilds, erasure, recompute }) {
+  if (binding) return `${backtest ? "backtest of" : "score by"} ${binding}`;
+  if (processor) return `run ${processor}`;
+  if (update != null) return html`update <code>${update}</code>`;
+  if (rebuilds) return `rebuild the windows by ${rebuilds.join(", ")}`;
+  if (erasure) return erasure.entities.length ? `erase by ${erasure.entities.join(", ")}` : "erase";
+  return recompute ? "recompute the windows" : "backfill";
+}
+
+function task(job) {
+  const { where, decide_again, include_decided, started_by, user, reason, refusal, erasure } = job;
+  const unreached = (erasure?.unreached ?? []).map(({ note }) => `out of reach: ${note}`);
+  const notes = [started_by && `started by ${started_by}`, user && user !== started_by && `resumed by ${user}`, reason, refusal, ...unreached];
+  return html`${work(job)}${where && html` where <code>${where}</code>`}${decide_again && ", and decide again"}${include_decided && ", decided rows too"}${notes.map((text) => text && html`<div class="muted">${text}</div>`)}`;
 }
 
 function progress({ map, state, done, total, refused, kept_for_decisions: kept, uncounted_rows: uncounted }) {
