@@ -3,7 +3,7 @@
 
 use embergrid_base::{
     row::{Editor, RowRef, Scalar, enrichment::ContextStatus, with_scores},
-    types::{Error, Key, Result, SchemaId, Timestamp},
+    types::{Result, SchemaId, Timestamp},
 };
 use smallvec::SmallVec;
 
@@ -93,7 +93,6 @@ impl<'a, 'b> Enrichment<'a, 'b> {
         let labels = enricher.relabel(&request.key, &rewrite, &mut value, failed)?;
         let row = RowRef::trusted(schema, &value)?;
         let source = Source::row(row, request.key.payload(), &steps);
-        self.check_sent_events(&request.key, &rewrite, row)?;
         let mut events = match rewrite.time.filter(|_| replaced.is_none()) {
             Some(time) => {
                 enricher.events(&source, SchemaId(0)..enricher.progress_of(row).sent, time, failed)?
@@ -142,27 +141,6 @@ impl<'a, 'b> Enrichment<'a, 'b> {
         let is_put = matches!(op.request.op, Op::Put { .. });
         let is_job = matches!(op.issuer, Issuer::Job(_));
         Ok(Rewrite { new, old, is_put, is_history, is_pending, is_job, time, now })
-    }
-
-    /// Refuses a write that changes the events which a pending row has sent. Its replay would count the new ones, and the live
-    /// window states the old ones.
-    fn check_sent_events(&self, key: &Key, rewrite: &Rewrite<'_>, new: RowRef<'_>) -> Result<()> {
-        let Some((old, plan)) = rewrite.old.filter(|_| rewrite.is_pending).zip(self.view.rolling.as_ref())
-        else {
-            return Ok(());
-        };
-        let events = |row: RowRef<'_>, time: Timestamp| {
-            let (steps, sent) = (StepBudget::for_row(), self.enricher.progress_of(old).sent);
-            self.enricher.events(&Source::row(row, key.payload(), &steps), SchemaId(0)..sent, time, &mut drop)
-        };
-        if events(old, plan.stated_time(old))? == events(new, rewrite.time.unwrap_or(plan.stated_time(new)))?
-        {
-            return Ok(());
-        }
-        Err(Error::invalid(
-            "the row awaits its replay, and this write changes its time, an entity or a value that context windows have counted",
-        )
-        .hint("run `embergrid job backfill` first; after the correction, `job rebuild` repairs the live windows and `job backfill --recompute` the rows"))
     }
 
     /// Marks the derived values of a new row as missing, until they are filled. Returns the sections that the row does not bring,

@@ -44,17 +44,14 @@ fn without_events_history_drops_the_lookups_of_a_row_only_if_it_changes_it() {
 }
 
 #[test]
-fn the_events_of_a_pending_row_cannot_change() {
-    let mut map = Payments::new(&[ROLLING, SALES, FRAUDS]);
-    let load = |map: &mut Payments, values: &[_]| map.write(map.payment("a1", PutMode::History, values));
-    assert_eq!(load(&mut map, &[]), ["a1 n=0 pending"]);
-    assert_eq!(load(&mut map, &[("amount", Scalar::I64(7))]), ["a1 n=0 pending"], "no window reads it");
-    let refusals = [
-        load(&mut map, &[("shop", Scalar::Str("other"))]),
-        load(&mut map, &[("time", at(-1))]),
-        map.update("a1", "SET shop = null"),
-    ];
-    for lines in refusals {
-        assert!(matches!(&lines[..], [line] if line.contains("windows have counted")), "{lines:?}");
-    }
+fn a_pending_row_is_corrected_with_a_warning_and_sends_no_second_event() {
+    let mut map = Payments::new(&[ROLLING, SALES]);
+    let mut load = |values: &[_]| map.write(map.payment("a1", PutMode::History, values));
+    let other = ("shop", Scalar::Str("other"));
+    assert_eq!(load(&[]), ["a1 n=0 pending"]);
+    assert_eq!(load(&[other]), ["a1 n=0 pending"]);
+    assert_eq!(load(&[other, ("time", at(-1))]), ["a1 n=0 pending"]);
+    assert_eq!(map.changed_inputs, ["shop", "time"]);
+    assert_eq!(map.pay("b1", &[]), ["b1 n=0 sales=1"]);
+    assert_eq!(map.pay("c1", &[other]), ["c1 n=0 sales=0"]);
 }

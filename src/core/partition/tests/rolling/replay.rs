@@ -180,7 +180,7 @@ fn a_replay_fills_an_overwritten_row_but_not_another_event_under_its_key() {
     let mut map = Payments::of(1, &with_peers());
     ["a1", "b1", "c1"].into_iter().for_each(|row| map.load(row, 0, 1.0));
     let (steps, _) = map.replay_part(ReplayMode::Fill, usize::MAX, &map.rows(), &[]);
-    map.request(map.payment("b1", 0, 1.5));
+    map.request(map.payment("b1", 0, 1.25));
     map.request(remove("c1"));
     map.load("c1", 0, 1.0);
     steps.into_iter().for_each(|step| map.amend(step));
