@@ -3,16 +3,20 @@
 use std::time::Duration;
 
 use embergrid_api::{
-    admin::{AdminCall, Backtest, BacktestReport, Canary, Compare, PauseJob, ResumeJob, Rollback, Shadow},
+    admin::{
+        AdminCall, Backtest, BacktestReport, Canary, Compare, PauseJob, ResetLost, ResumeJob, Rollback,
+        Shadow,
+    },
     report::comparison::{Baseline, Comparison},
 };
 use embergrid_client::{Client, Result};
 use embergrid_core::catalog::{Command, GuardCounts, JobTask, NewJob};
+use embergrid_node::runtime::{Durability, Grid, Options};
 use serde_json::Value;
 
 use crate::{
     jobs_failover::over,
-    nodes::{Cluster, soon},
+    nodes::{Cluster, options, soon},
     scoring::{model, patients, text},
 };
 
@@ -51,6 +55,16 @@ async fn control(cluster: &Cluster, client: &Client, action: impl AdminCall) {
     client.call(action).await.unwrap();
     let version = cluster.grid(0).adopted();
     cluster.wait_until("all have cut over", |grid| grid.adopted() >= version).await;
+}
+
+/// The command that repeats the last backtest, to be added up by this node.
+fn repeated_on(grid: &Grid) -> Command {
+    let last = grid.catalog().jobs().last().unwrap().clone();
+    let mut new = NewJob::new("screening", last.task.clone(), last.started_at);
+    let JobTask::Backtest { home, .. } = &mut new.task else { panic!("{last:?}") };
+    let leads = |at: &_| grid.primary_of(*at) == Some(grid.me());
+    *home = grid.partitions().find(leads).unwrap();
+    Command::StartJob(new)
 }
 
 fn guard_counts(cluster: &Cluster, step: u32) -> GuardCounts {
@@ -130,18 +144,16 @@ async fn a_backtest_outlives_a_pause_and_the_node_that_was_to_run_it() {
     let expected = run(&client, backtest).await.unwrap();
 
     // The same job again. It cannot begin before the failover.
-    let first = cluster.grid(0).catalog().jobs().last().unwrap().clone();
     let follower = (1..3).find(|node| cluster.grid(0).leader() != Some(cluster.grid(*node).me())).unwrap();
-    let mut new = NewJob::new("screening", first.task.clone(), first.started_at);
-    let JobTask::Backtest { home, .. } = &mut new.task else { panic!("{first:?}") };
-    *home = cluster.grid(0).partitions().find(|at| cluster.grid(follower).is_here(*at)).unwrap();
+    cluster.wait_until("all know the job", |grid| grid.catalog().jobs().len() == 1).await;
+    let start = repeated_on(cluster.grid(follower));
     cluster.kill(follower);
-    let (grid, job) = (cluster.grid(0), first.id.0 + 1);
+    let (grid, job) = (cluster.grid(0), 2);
     let pause = async {
         grid.follow().wait_for(|catalog| catalog.jobs().len() == 2).await.map(drop).unwrap();
         client.call(PauseJob { job }).await
     };
-    let (started, paused) = tokio::join!(grid.propose(Command::StartJob(new)), pause);
+    let (started, paused) = tokio::join!(grid.propose(start), pause);
     started.unwrap();
     // On a starved machine the job may be done before the pause.
     if paused.is_ok() {
@@ -152,4 +164,37 @@ async fn a_backtest_outlives_a_pause_and_the_node_that_was_to_run_it() {
     let report = soon(client.call(BacktestReport { job })).await.unwrap();
     assert_eq!((report.rows, report.scores), (expected.rows, expected.scores));
     assert_eq!(client.job(job).await.unwrap().done, Some(expected.rows));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_resumed_backtest_keeps_the_rows_that_it_has_tested() {
+    let options = Options { backup_count: 0, durability: Durability::Off, ..options() };
+    let mut cluster = Cluster::found_with(3, options).await;
+    let client = cluster.client(0).await;
+    bind(&client).await;
+    let map = client.map("screening").await.unwrap();
+    map.put_all(patients()[..50].iter().map(|(id, row)| (*id, row))).await.unwrap();
+    let backtest = Backtest { binding: BINDING.into(), baseline: Baseline::Stable, ..Default::default() };
+    run(&client, backtest).await.unwrap();
+
+    // The same job again. Lost partitions keep it from ending.
+    cluster.kill(2);
+    cluster.restart(2).await;
+    let has_lost = |grid: &Grid| grid.catalog().configurations().iter().any(|held| held.is_lost());
+    cluster.wait_until("the partitions of the restarted node are lost", has_lost).await;
+    cluster.grid(0).propose(repeated_on(cluster.grid(0))).await.unwrap();
+    cluster
+        .wait_until("it has tested rows", |grid| {
+            grid.catalog().jobs().nth(1).is_some_and(|job| job.tally.done > 0)
+        })
+        .await;
+    let tested = client.call(PauseJob { job: 2 }).await.unwrap().done.unwrap();
+
+    control(&cluster, &client, ResetLost::default()).await;
+    map.remove_where("__key >= 0").await.unwrap();
+    assert_eq!(map.size().await.unwrap(), 0);
+    client.call(ResumeJob { job: 2 }).await.unwrap();
+    let report = soon(client.call(BacktestReport { job: 2 })).await.unwrap();
+    assert!(report.rows >= tested, "{} of {tested}", report.rows);
+    assert_eq!(client.job(2).await.unwrap().done, Some(report.rows));
 }

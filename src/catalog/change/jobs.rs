@@ -64,7 +64,7 @@ pub(super) fn stall(catalog: &mut Catalog, id: JobId, reason: &str, at: Timestam
 
 /// Pauses running jobs. The caller must raise the catalog's version, so that partitions stop their updates.
 pub(super) fn pause_all(catalog: &mut Catalog, is_affected: impl Fn(&Job) -> bool, reason: &str) {
-    // A backtest has no progress to keep, and would take the place of another for ever.
+    // A backtest leaves no rows half changed, and if paused would take the place of another for ever.
     fail(catalog, |job| job.is_backtest() && is_affected(job), reason);
     for job in jobs_mut(catalog, |job| job.state == JobState::Running && is_affected(job)) {
         // The command has no time, so the time since the last start or resume is not counted.

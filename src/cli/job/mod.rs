@@ -44,7 +44,7 @@ enum Command {
     /// Pause a job.
     #[command(after_help = "Example:\n  embergrid job pause 1")]
     Pause(Id),
-    /// Resume a paused job. Rows that it has already finished are skipped, but a backtest starts over.
+    /// Resume a paused job. Rows that it has already finished are skipped.
     #[command(after_help = "Example:\n  embergrid job resume 1")]
     Resume(Id),
     /// Cancel a job. The scores and updates that it has stored are kept.

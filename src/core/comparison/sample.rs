@@ -28,7 +28,7 @@ impl Point {
 }
 
 /// The points whose hash is below a cutoff. The cutoff falls by an eighth whenever they exceed the capacity.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub struct Sample {
     pub(super) points: Vec<Point>,
     cutoff: u64,
@@ -39,6 +39,11 @@ impl Sample {
     /// An empty sample of at most `capacity` points.
     pub fn new(capacity: usize) -> Self {
         Sample { points: Vec::new(), cutoff: 1 << u32::BITS, capacity }
+    }
+
+    /// The number of points that it holds.
+    pub fn rows(&self) -> usize {
+        self.points.len()
     }
 
     /// Offers more points.

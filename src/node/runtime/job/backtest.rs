@@ -1,6 +1,4 @@
 //! The stage of a backtest: one node adds up the pages of all partitions.
-//!
-//! Its sample of scores is too large for the catalog, so a pass that starts over tests all rows again.
 
 use std::collections::BTreeMap;
 
@@ -8,7 +6,10 @@ use futures_util::{StreamExt, TryStreamExt, stream};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
-use super::remote::ask;
+use super::{
+    backtest_sums::{BacktestSums, Sum},
+    remote::ask,
+};
 use crate::runtime::{
     Grid,
     comparison::{Source, TestPage, compile_backtest},
@@ -18,7 +19,7 @@ use embergrid_base::types::{Class, Error, JobId, PartitionId, Result, RowVersion
 use embergrid_control::try_blocking;
 use embergrid_core::{
     catalog::{JobPart, MAX_BACKTEST_BYTES},
-    comparison::{MAX_SAMPLE_ROWS, Point, Sample, Summary},
+    comparison::{MAX_SAMPLE_ROWS, Point},
     job::Pass,
 };
 
@@ -32,29 +33,18 @@ struct Stored {
     failed_rows: BTreeMap<Source, (PartitionId, RowVersion)>,
 }
 
-/// The results so far.
-struct Sum {
-    summary: Summary,
-    sample: Sample,
-    failed_rows: BTreeMap<Source, (PartitionId, RowVersion)>,
-    /// The report of the home partition, which comes last and ends the job.
-    last: JobPart,
-}
-
-pub(super) async fn run(grid: &Grid, pass: &Pass, home: PartitionId) -> Result<JobPart> {
+/// Returns the report of the home partition, which comes last and ends the job.
+pub(super) async fn run(grid: &Grid, pass: &Pass, home: PartitionId, sums: &BacktestSums) -> Result<JobPart> {
     let backtest = compile_backtest(&grid.catalog(), &pass.job);
-    let sample = Sample::new(MAX_SAMPLE_ROWS.min(pass.budget / 4 / size_of::<Point>()));
-    let sum = Mutex::new(Sum {
-        summary: Summary::default(),
-        sample,
-        failed_rows: BTreeMap::new(),
-        last: JobPart::new(home),
-    });
+    let sum = sums.open(pass.job.id, MAX_SAMPLE_ROWS.min(pass.budget / 4 / size_of::<Point>()));
     // Two batches for each core keep the score pools busy.
     let (partitions, width) =
         (stream::iter(Vec::from_iter(grid.partitions())), 2 * grid.parallelism() * (grid.others().len() + 1));
-    let tested = partitions.map(Ok).try_for_each_concurrent(width, |at| test(grid, pass, at, &sum)).await;
-    let Sum { summary, sample, failed_rows, last } = sum.into_inner();
+    let tested =
+        partitions.map(Ok).try_for_each_concurrent(width, |at| test(grid, pass, home, at, &sum)).await;
+    let last = part(home, &sum.lock());
+    // A copy, because the job may yet be paused.
+    let Sum { summary, sample, failed_rows, .. } = sum.lock().clone();
     let report = move || storable(tested.and(backtest)?.report(&summary, sample)?);
     match try_blocking("failed to compute the report", report).await {
         Err(error) if !matches!(error.class, Class::Invalid | Class::NotFound | Class::Conflict) => {
@@ -68,32 +58,39 @@ pub(super) async fn run(grid: &Grid, pass: &Pass, home: PartitionId) -> Result<J
     }
 }
 
-async fn test(grid: &Grid, pass: &Pass, partition: PartitionId, sum: &Mutex<Sum>) -> Result<()> {
-    let (job, home, mut part, mut after) =
-        (pass.job.id, sum.lock().last.partition, JobPart::new(partition), None);
+async fn test(
+    grid: &Grid,
+    pass: &Pass,
+    home: PartitionId,
+    partition: PartitionId,
+    sum: &Mutex<Sum>,
+) -> Result<()> {
+    let job = pass.job.id;
     while grid.is_here(home) {
-        let page = pass
-            .retry(|| ask(grid, partition, TestPage { job, partition, after: after.clone(), only: None }))
-            .await?;
-        let mut sum = sum.lock();
-        sum.failed_rows.extend(page.errors.iter().map(|(source, (row, _))| (*source, (partition, *row))));
-        if page.errors.contains_key(&Source::Selection) {
+        let from = sum.lock().position(partition);
+        if sum.lock().failed_rows.contains_key(&Source::Selection) {
             return Err(Error::invalid("the condition or the label has failed on a row").hint(NOT_KEPT));
         }
-        sum.summary.merge(&page.summary);
-        sum.sample.extend(page.points);
-        part.tally.done += page.rows;
-        after = page.position;
-        if after.is_none() {
-            if partition == home {
-                sum.last = part
-            } else {
-                pass.host.report(part)
+        if from.is_finished {
+            if partition != home {
+                pass.host.report(part(partition, &sum.lock()));
             }
             return Ok(());
         }
+        let page = pass
+            .retry(|| {
+                ask(grid, partition, TestPage { job, partition, after: from.after.clone(), only: None })
+            })
+            .await?;
+        sum.lock().add(partition, &from, page);
     }
     Err(Error::unavailable("the backtest has moved to another node"))
+}
+
+fn part(partition: PartitionId, sum: &Sum) -> JobPart {
+    let mut part = JobPart::new(partition);
+    part.tally.done = sum.position(partition).rows;
+    part
 }
 
 fn storable(mut report: Comparison) -> Result<Comparison> {

@@ -15,7 +15,7 @@ use tokio::{
     time::sleep,
 };
 
-use super::host::NodeHost;
+use super::{backtest_sums::BacktestSums, host::NodeHost};
 use crate::runtime::Grid;
 use embergrid_base::types::{Error, JobId, PartitionId, Result};
 use embergrid_core::{
@@ -41,8 +41,10 @@ pub(in crate::runtime) async fn run(grid: Grid) {
     let (shares, mut failing) = (Semaphore::new(slots(&grid)), BTreeMap::new());
     let (mut catalogs, mut busy, mut sweeps) =
         (grid.follow(), BTreeSet::new(), stream::FuturesUnordered::new());
+    let sums = Arc::<BacktestSums>::default();
     loop {
         let catalog = catalogs.borrow_and_update().clone();
+        sums.drop_ended(&catalog);
         for job in catalog.jobs().filter(|job| job.state == JobState::Running) {
             // The workers may lag behind the catalog: a pass that starts too early is interrupted.
             let leads =
@@ -53,7 +55,12 @@ pub(in crate::runtime) async fn run(grid: Grid) {
             let is_backtest = |id: &JobId| catalog.job(*id).is_ok_and(|job| job.is_backtest());
             let is_queued = job.is_backtest() && busy.iter().any(is_backtest);
             if !open.is_empty() && !is_queued && busy.insert(id) {
-                let host = NodeHost { grid: grid.clone(), job: job.clone(), finished: Default::default() };
+                let host = NodeHost {
+                    grid: grid.clone(),
+                    job: job.clone(),
+                    finished: Default::default(),
+                    sums: sums.clone(),
+                };
                 let swept = sweep(Arc::new(host), open, &shares, failing.remove(&id));
                 sweeps.push(swept.map(move |since_us| (id, since_us)).boxed());
             }

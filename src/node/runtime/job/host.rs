@@ -5,7 +5,7 @@ use std::sync::Arc;
 use futures_util::FutureExt;
 use parking_lot::Mutex;
 
-use super::{backtest, remote};
+use super::{backtest, backtest_sums::BacktestSums, remote};
 use crate::{
     runtime::{Grid, purge::PurgeCause},
     scoring::Batch,
@@ -28,6 +28,7 @@ pub(super) struct NodeHost {
     pub(super) job: Arc<Job>,
     /// The finished partitions that the catalog may not have yet.
     pub(super) finished: Mutex<Vec<JobPart>>,
+    pub(super) sums: Arc<BacktestSums>,
 }
 
 impl NodeHost {
@@ -98,7 +99,7 @@ impl Host for NodeHost {
     }
 
     fn backtest<'a>(&'a self, pass: &'a Pass, home: PartitionId) -> Pending<'a, JobPart> {
-        backtest::run(&self.grid, pass, home).boxed()
+        backtest::run(&self.grid, pass, home, &self.sums).boxed()
     }
 
     fn has_purged(&self, purge: CatalogVersion) -> Pending<'_, bool> {

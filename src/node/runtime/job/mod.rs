@@ -1,6 +1,7 @@
 //! Runs [jobs](embergrid_core::job): every node processes the partitions that it leads.
 
 mod backtest;
+mod backtest_sums;
 mod driver;
 mod host;
 mod remote;

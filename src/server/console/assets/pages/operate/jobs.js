@@ -60,8 +60,8 @@ function actions({ job, map, state, backtest }) {
     <${Action} small grant=${backtest ? [] : `admin:${map}`} label=${label} tone=${tone} title="${label.split(" ")[0]} job ${job}?" text=${text}
       command=${() => cli(`job ${verb}`, [job])} run=${async () => void (await post(path`jobs/${job}/${verb}`))} />`;
   return [
-    state === "running" && action("pause", "Pause", backtest ? "It will start over." : "It keeps its position."),
-    state === "paused" && action("resume", "Resume", backtest ? "It starts over." : "It continues from its position."),
+    state === "running" && action("pause", "Pause", "It keeps its position."),
+    state === "paused" && action("resume", "Resume", "It continues from its position."),
     ["running", "paused"].includes(state) && action("cancel", "Cancel job", "It cannot be resumed. The rows that it has changed stay changed, and the others stay as they are.", "danger"),
   ];
 }

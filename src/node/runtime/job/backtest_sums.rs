@@ -1,0 +1,78 @@
+//! The partial results of the backtests that this node adds up. They outlive a pass, so a paused backtest keeps its position.
+//!
+//! They are soft state, because a sample of scores is too large for the catalog. Without its sum, a backtest starts over.
+
+use std::{collections::BTreeMap, sync::Arc};
+
+use parking_lot::Mutex;
+
+use crate::runtime::comparison::{Page, Source};
+use embergrid_base::types::{JobId, Key, PartitionId, RowVersion};
+use embergrid_core::{
+    catalog::Catalog,
+    comparison::{Sample, Summary},
+};
+
+/// The sums of unfinished backtests.
+#[derive(Default)]
+pub(super) struct BacktestSums(Mutex<BTreeMap<JobId, Arc<Mutex<Sum>>>>);
+
+/// The results of the pages of one backtest so far.
+#[derive(Clone)]
+pub(super) struct Sum {
+    pub(super) summary: Summary,
+    pub(super) sample: Sample,
+    pub(super) failed_rows: BTreeMap<Source, (PartitionId, RowVersion)>,
+    positions: BTreeMap<PartitionId, Position>,
+}
+
+/// The progress of a backtest in one partition.
+#[derive(Clone, Default, PartialEq)]
+pub(super) struct Position {
+    pub(super) rows: u64,
+    pub(super) after: Option<Key>,
+    pub(super) is_finished: bool,
+}
+
+impl BacktestSums {
+    /// The sum of a job, or a new one that samples up to `capacity` rows. Any reader may pause backtests, so the samples of all
+    /// others must fit into that capacity once more: newer jobs go first, and the rest lose their sums.
+    pub(super) fn open(&self, job: JobId, capacity: usize) -> Arc<Mutex<Sum>> {
+        let (mut sums, mut room) = (self.0.lock(), capacity);
+        for other in Vec::from_iter(sums.keys().rev().copied().filter(|other| *other != job)) {
+            let rows = sums[&other].lock().sample.rows();
+            match room.checked_sub(rows) {
+                Some(left) => room = left,
+                None => drop(sums.remove(&other)),
+            }
+        }
+        sums.entry(job).or_insert_with(|| Arc::new(Mutex::new(Sum::new(capacity)))).clone()
+    }
+
+    pub(super) fn drop_ended(&self, catalog: &Catalog) {
+        self.0.lock().retain(|id, _| catalog.job(*id).is_ok_and(|job| !job.state.is_over()));
+    }
+}
+
+impl Sum {
+    fn new(capacity: usize) -> Self {
+        let (summary, failed_rows, positions) = Default::default();
+        Sum { summary, sample: Sample::new(capacity), failed_rows, positions }
+    }
+
+    pub(super) fn position(&self, partition: PartitionId) -> Position {
+        self.positions.get(&partition).cloned().unwrap_or_default()
+    }
+
+    /// Adds the page that follows `from`. Idempotent, because the last poll of a stopped pass may overlap the next pass.
+    pub(super) fn add(&mut self, partition: PartitionId, from: &Position, page: Page) {
+        if self.position(partition) == *from {
+            let (rows, is_finished) = (from.rows + page.rows, page.position.is_none());
+            self.positions.insert(partition, Position { rows, after: page.position, is_finished });
+            self.failed_rows
+                .extend(page.errors.iter().map(|(source, (row, _))| (*source, (partition, *row))));
+            self.summary.merge(&page.summary);
+            self.sample.extend(page.points);
+        }
+    }
+}
