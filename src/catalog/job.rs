@@ -57,9 +57,9 @@ pub struct Job {
     pub binding: Option<BindingId>,
     /// The map's level when it was started. The features up to here are ready once they are seeded.
     pub level: SchemaId,
-    /// Its stages, in order.
+    /// The job's stages, in order.
     pub stages: Vec<JobStage>,
-    /// The current one.
+    /// The current stage.
     pub stage: JobStage,
     /// The name of the user who has started it, which outlives that user.
     pub started_by: Option<String>,
@@ -333,7 +333,7 @@ impl Job {
         matches!(self.task, JobTask::Rebuild { .. })
     }
 
-    /// Its entities and its progress, if it is an erasure.
+    /// The entities and the progress, if the job is an erasure.
     pub fn erasure(&self) -> Option<&Erasure> {
         if let JobTask::Erase(erasure) = &self.task { Some(erasure) } else { None }
     }

@@ -34,7 +34,7 @@ pub struct ErasureCounts {
 pub struct Unreached {
     /// The kind of place.
     pub kind: UnreachedKind,
-    /// Its name; null if it has none, and for a map that the caller may not read.
+    /// The place's name; null if it has none, and for a map that the caller may not read.
     pub name: Option<String>,
     /// What it may have, and what to do.
     pub note: String,

@@ -161,7 +161,7 @@ impl v1::PutOp {
         v1::PutOp { after: after.map_or(0, u64::from), token: token.map_or(0, u64::from), ..self }
     }
 
-    /// Its turns in its batch.
+    /// The row's turns in its batch.
     ///
     /// # Errors
     /// `invalid` if there are too many, or one is malformed.

@@ -38,9 +38,9 @@ pub struct Pass {
 /// The end of a pass.
 #[derive(Debug, PartialEq)]
 pub enum PassEnd {
-    /// It has reported the partitions that it has finished.
+    /// The pass has reported the partitions that it has finished.
     Done,
-    /// It has stalled, or what it has read is outdated: another pass must start over.
+    /// The pass has stalled, or what it has read is outdated: another pass must start over.
     Interrupted(Error),
     /// The job cannot go on without its user, and must be paused.
     Stuck(Error),

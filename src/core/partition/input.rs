@@ -124,7 +124,7 @@ pub struct Request {
     pub deadline_us: Option<u64>,
     /// The order relative to other writes of its client.
     pub precedence: Precedence,
-    /// Its turns in its batch that it has yet to take or to skip (rule 93).
+    /// The turns in its batch that the request has yet to take or to skip (rule 93).
     pub turns: Vec<Turn>,
 }
 

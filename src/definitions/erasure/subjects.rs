@@ -29,7 +29,7 @@ const MAX_SUBJECTS: u16 = 1_000;
 pub struct Subjects {
     /// The names of their kinds.
     pub kinds: BTreeSet<String>,
-    /// Their hashes.
+    /// The hashes of the entities.
     pub tags: BTreeSet<Tag>,
 }
 

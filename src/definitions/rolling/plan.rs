@@ -470,7 +470,7 @@ impl FeaturePlan {
         }
     }
 
-    /// Its column, and that of its origin.
+    /// The feature's column, and that of its origin.
     pub(super) fn columns(&self) -> impl Iterator<Item = usize> {
         std::iter::once(self.column).chain(self.origin)
     }

@@ -32,15 +32,15 @@ pub struct PurgeHoldup {
 /// The reason why a node has not finished a purge.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum PurgeCause {
-    /// It waits for the grace period, for its partitions, or for their snapshots.
+    /// The node waits for the grace period, for its partitions, or for their snapshots.
     Working,
-    /// It does not answer.
+    /// The node does not answer.
     Down,
-    /// It keeps a diverged copy until an operator decides (rule 46).
+    /// The node keeps a diverged copy until an operator decides (rule 46).
     Diverged,
-    /// It keeps the files of a damaged partition for their repair (rule 45).
+    /// The node keeps the files of a damaged partition for their repair (rule 45).
     Damaged,
-    /// Its disk is full, hangs or has failed.
+    /// The node's disk is full, hangs or has failed.
     DiskFault,
 }
 

@@ -84,7 +84,7 @@ pub struct Read {
     pub counts_pending: bool,
     /// The row's event for this window state, if it has one.
     pub announcement: Option<Announcement>,
-    /// Its turn, if other rows of its batch share the window state.
+    /// The reading row's turn, if other rows of its batch share the window state.
     pub turn: Option<Turn>,
     /// Whether it has stopped waiting for the turns before its own.
     pub is_overdue: bool,
@@ -101,7 +101,7 @@ impl Read {
 /// An admitted event, sent ahead of its delivery.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Announcement {
-    /// Its row.
+    /// The event's row.
     pub row: RowId,
     /// The epoch in which the sender became the primary.
     pub tenure: Epoch,

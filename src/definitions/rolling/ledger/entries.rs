@@ -23,7 +23,7 @@ pub(super) struct Entry<'a> {
 }
 
 impl<'a> Entry<'a> {
-    /// Its place among events. The row breaks ties, so the order of delivery does not matter.
+    /// The entry's place among events. The row breaks ties, so the order of delivery does not matter.
     pub(super) fn rank(self) -> (i64, u64) {
         (self.from, self.row)
     }

@@ -60,7 +60,7 @@ pub(crate) struct Page {
     pub(crate) points: Vec<Point>,
     /// One error of each source, with its row.
     pub(crate) errors: BTreeMap<Source, (RowVersion, Error)>,
-    /// Its last key; none if the partition has no more rows.
+    /// The page's last key; none if the partition has no more rows.
     pub(crate) position: Option<Key>,
 }
 

@@ -43,7 +43,7 @@ impl<'a> EntryRef<'a> {
         self.take_position()
     }
 
-    /// Its position and its catalog version.
+    /// The entry's position and catalog version.
     pub(crate) fn head(mut self) -> Option<(Position, CatalogVersion)> {
         self.take_head()
     }
