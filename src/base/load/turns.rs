@@ -2,20 +2,23 @@
 
 use crate::types::{Turn, WindowKey};
 
-/// The maximum number of rows in a batch with turns: one for each rank. A window state stays exact if so many events overtake each other.
+/// The most rows of a batch that share a window state: one for each rank. The state stays exact if so many events overtake each other.
 pub const ORDERED_ROWS: usize = 1 << u8::BITS;
 
-/// The turns of each row, given the window states that each reads or counts in. A row that shares none gets no turn, and neither
-/// do those beyond [`ORDERED_ROWS`]. `batch` must be random.
-pub fn assign_turns(batch: u64, rows: &[Vec<WindowKey>]) -> Vec<Vec<Turn>> {
+/// The turns of each row, given the window states that each reads or counts in. A row that shares none gets no turn. The result ends
+/// before the first row that would exceed [`ORDERED_ROWS`], and so must the batch. `batch` must be random.
+pub fn assign_turns(batch: u64, rows: &[impl AsRef<[WindowKey]>]) -> Vec<Vec<Turn>> {
     let mut uses = Vec::new();
-    for (row, windows) in rows.iter().enumerate().take(ORDERED_ROWS) {
-        uses.extend(windows.iter().map(|window| (*window, row)));
+    for (row, windows) in rows.iter().enumerate() {
+        uses.extend(windows.as_ref().iter().map(|window| (*window, row)));
     }
     uses.sort_unstable();
     uses.dedup();
-    let mut turns = vec![Vec::new(); rows.len()];
-    for shared in uses.chunk_by(|(one, _), (other, _)| one == other).filter(|uses| uses.len() > 1) {
+    let same_window = |one: &(WindowKey, usize), other: &(WindowKey, usize)| one.0 == other.0;
+    let excess = uses.chunk_by(same_window).filter_map(|uses| Some(uses.get(ORDERED_ROWS)?.1));
+    let mut turns = vec![Vec::new(); excess.min().unwrap_or(rows.len())];
+    uses.retain(|(_, row)| *row < turns.len());
+    for shared in uses.chunk_by(same_window).filter(|uses| uses.len() > 1) {
         for (rank, &(window, row)) in (0..=u8::MAX).zip(shared) {
             turns[row].push(Turn { window, batch, rank });
         }
@@ -26,6 +29,15 @@ pub fn assign_turns(batch: u64, rows: &[Vec<WindowKey>]) -> Vec<Vec<Turn>> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_batch_ends_where_a_window_state_has_no_rank_left() {
+        let len = |entities: u64| {
+            let rows = (0..1_000).map(|row| [WindowKey { section: 0, entity: row % entities }]);
+            assign_turns(7, &Vec::from_iter(rows)).len()
+        };
+        assert_eq!([1, 3, 4].map(len), [256, 768, 1_000]);
+    }
 
     #[test]
     fn a_row_gets_one_turn_for_each_window_state_that_it_shares() {

@@ -3,11 +3,13 @@
 use std::mem;
 
 use bytes::Bytes;
+use tokio::time::Instant;
 
 use super::{
     Packed,
     queue::{Entry, Queue, Step},
     repacker::Repacker,
+    turns::next_batch_rows,
 };
 use crate::{
     Map, Put,
@@ -17,7 +19,7 @@ use crate::{
 use embergrid_base::{
     load::{
         Attempt, BATCH_BYTES, BATCH_ROWS, Fault, Load, LoadInput, LoadMode, LoadPlan, LoadReport,
-        PastEventsCheck, Receipt, RowOutcome,
+        ORDERED_ROWS, PastEventsCheck, Receipt, RowOutcome,
     },
     row::{Found, Patch, RowRef, with_affinity},
     types::{Class, Error, Key, Result, Turn},
@@ -80,6 +82,8 @@ pub struct Loader {
     repacker: Repacker,
     /// Whether a row of the last batch has found no primary within the timeout.
     has_outage: bool,
+    /// The most rows of the next batch, if it is ordered.
+    ordered_rows: usize,
 }
 
 impl Loader {
@@ -93,6 +97,7 @@ impl Loader {
             load,
             queue: Queue::default(),
             has_outage: false,
+            ordered_rows: ORDERED_ROWS,
             occurrences: Occurrences::default(),
         }
     }
@@ -239,12 +244,7 @@ impl Loader {
     /// Sends batches until each row has its answer.
     async fn write(&mut self, part: &mut [Entry]) -> Vec<Result<Put>> {
         self.load.queue(part.iter().map(|entry| (&entry.key, entry.verb.row())));
-        loop {
-            let has_turns = self.takes_turns();
-            let most = if has_turns { self.map.client().ordered_rows().per_batch } else { BATCH_ROWS };
-            let Some(mut batch) = self.load.next_batch(most) else { break };
-            let turns =
-                if has_turns && batch.len() > 1 { self.turns(&batch, part).await } else { Vec::new() };
+        while let Some((mut batch, turns)) = self.next_batch(part).await {
             for (at, attempt) in batch.iter().enumerate() {
                 if let Verb::Put(put) = &mut part[attempt.row].verb {
                     let turns = turns.get(at).map_or(&[][..], Vec::as_slice);
@@ -252,8 +252,10 @@ impl Loader {
                 }
             }
             let permit = self.map.client().ordered_rows().admit(&turns).await;
+            let began = Instant::now();
             let mut puts = self.attempt(&batch, part).await;
             drop(permit);
+            self.ordered_rows = next_batch_rows(self.ordered_rows, batch.len(), began.elapsed());
             self.has_outage =
                 puts.iter().any(|put| put.as_ref().is_err_and(|error| error.class == Class::Unavailable));
             let is_outdated =
@@ -280,11 +282,22 @@ impl Loader {
             && !self.map.description().window_columns.is_empty()
     }
 
-    async fn turns(&self, batch: &[Attempt], part: &[Entry]) -> Vec<Vec<Turn>> {
+    /// The next rows to send together, with their turns if they are ordered.
+    async fn next_batch(&mut self, part: &[Entry]) -> Option<(Vec<Attempt>, Vec<Vec<Turn>>)> {
+        let is_ordered = self.takes_turns();
+        let mut batch = self.load.next_batch(if is_ordered { self.ordered_rows } else { BATCH_ROWS })?;
+        if !is_ordered || batch.len() == 1 {
+            return Some((batch, Vec::new()));
+        }
         let rows = Vec::from_iter(
             batch.iter().map(|attempt| (self.load.key(attempt), part[attempt.row].verb.row())),
         );
-        self.map.turns(&rows).await
+        let turns = self.map.turns(&rows).await;
+        if turns.len() < batch.len() {
+            // The prefix is chained again, so that no primary keeps a token for a successor that is not sent (rule 58).
+            batch = self.load.next_batch(turns.len())?;
+        }
+        Some((batch, turns))
     }
 
     async fn attempt(&self, batch: &[Attempt], part: &[Entry]) -> Vec<Result<Put>> {
