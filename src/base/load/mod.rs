@@ -23,7 +23,7 @@ pub use pace::{BATCH_BYTES, BATCH_ROWS};
 pub use past_events::PastEventsCheck;
 pub use plan::{LoadMode, LoadOptions, LoadPlan, LoadTarget};
 pub use report::LoadReport;
-pub use turns::{ORDERED_ROWS, assign_turns};
+pub use turns::{ORDERED_ROWS, admissible_row, assign_turns};
 
 use crate::{
     row::{EmptyKeys, event_order, ignored_warning, uncounted_warning},

@@ -1,6 +1,9 @@
 //! Gives turns to the rows of a batch that share a window state of another entity (protocol rule 93).
 
-use crate::types::{Turn, WindowKey};
+use crate::{
+    row::{self, RowRef, Schema, Writer},
+    types::{Key, KeyKind, Turn, WindowKey},
+};
 
 /// The most rows of a batch that share a window state: one for each rank. The state stays exact if so many events overtake each other.
 pub const ORDERED_ROWS: usize = 1 << u8::BITS;
@@ -24,6 +27,20 @@ pub fn assign_turns(batch: u64, rows: &[impl AsRef<[WindowKey]>]) -> Vec<Vec<Tur
         }
     }
     turns
+}
+
+/// The row of a put; none if a node refuses it before it reaches its partition. Such a row must get no turn, because only a
+/// partition skips one.
+pub fn admissible_row<'a>(
+    schema: &'a Schema,
+    key_kind: Option<KeyKind>,
+    key: &Key,
+    row: &'a [u8],
+) -> Option<RowRef<'a>> {
+    let row = RowRef::new(schema, row).ok()?;
+    row::check_affinity(key, row).ok()?;
+    row::check(schema, row, Writer::Client).ok()?;
+    key_kind.is_none_or(|kind| kind == key.payload().kind()).then_some(row)
 }
 
 #[cfg(test)]

@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use embergrid_base::{
-    load::{BATCH_ROWS, ORDERED_ROWS, assign_turns},
-    row::{RowRef, entity_key},
+    load::{BATCH_ROWS, ORDERED_ROWS, admissible_row, assign_turns},
+    row::entity_key,
     types::{Key, Turn, WindowKey},
 };
 use tokio::sync::{Semaphore, SemaphorePermit};
@@ -63,7 +63,7 @@ impl Map {
     pub(super) async fn turns(&self, rows: &[(&Key, &[u8])]) -> Vec<Vec<Turn>> {
         let map = self.description();
         let windows: Vec<_> = match map.window_columns.iter().all(|entity| entity.column.is_some()) {
-            true => rows.iter().map(|(_, row)| map.window_keys(row).unwrap_or_default()).collect(),
+            true => rows.iter().map(|(key, row)| map.window_keys(key, row).unwrap_or_default()).collect(),
             false => self.locate(rows).await,
         };
         let mut turns = assign_turns(crate::unique::unique_id(), &windows);
@@ -90,9 +90,9 @@ impl Map {
 }
 
 impl Description {
-    /// The window states of the entities that are columns; `None` for a malformed row.
-    fn window_keys(&self, row: &[u8]) -> Option<Vec<WindowKey>> {
-        let row = RowRef::new(self.schema.as_ref()?, row).ok()?;
+    /// The window states of the entities that are columns; `None` for a row that a node refuses.
+    fn window_keys(&self, key: &Key, row: &[u8]) -> Option<Vec<WindowKey>> {
+        let row = admissible_row(self.schema.as_ref()?, self.key_kind, key, row)?;
         let window = |entity: &v1::WindowColumn| {
             let column = Some(entity.column? as usize).filter(|at| *at < row.schema().columns().len())?;
             Some(WindowKey::of(entity.section.try_into().ok()?, &entity_key(row.value(column)).ok()??))

@@ -3,7 +3,7 @@
 use std::{sync::Arc, time::Duration};
 
 use embergrid_base::{
-    load::LoadTarget,
+    load::{LoadTarget, admissible_row},
     row::{
         RowRef,
         enrichment::{ContextStatus, LABEL_WITHOUT_ROW},
@@ -60,7 +60,9 @@ impl MapView {
     /// The window states of those entities for a packed row, with repeats. It leaves out those on which the row's write will fail.
     pub fn window_keys(&self, key: &Key, row: &[u8]) -> Vec<WindowKey> {
         let schema = self.ordered_sections().next().and(self.map.schema());
-        let Some(row) = schema.and_then(|schema| RowRef::new(schema, row).ok()) else { return Vec::new() };
+        let Some(row) = schema.and_then(|schema| admissible_row(schema, self.map.key_kind, key, row)) else {
+            return Vec::new();
+        };
         let steps = StepBudget::for_row();
         let row = Source::row(row, key.payload(), &steps);
         let of = |section: &Section| {

@@ -105,3 +105,15 @@ fn a_read_that_cannot_be_answered_keeps_its_turn() {
     map.wait_until(13);
     assert_eq!(map.settle(), ["b1 n=0 sales=0", "c1 n=0 sales=1"]);
 }
+
+#[test]
+fn a_row_that_will_not_reach_its_partition_gets_no_turn() {
+    let map = Payments::new(&[ROLLING, SALES]);
+    let Request { key, op: Op::Put { value, .. }, .. } = map.payment("a1", PutMode::Always, &[]) else {
+        unreachable!()
+    };
+    let of_another_card = Key::new(KeyRef::I64(1), Some(b"b")).unwrap();
+    let of_another_type = Key::new(KeyRef::Str("1"), Some(b"a")).unwrap();
+    let has_windows = |key| !map.bench.core.view().maps[&PAYMENTS].window_keys(&key, &value).is_empty();
+    assert_eq!([key, of_another_card, of_another_type].map(has_windows), [true, false, false]);
+}
