@@ -144,6 +144,11 @@ impl Section {
         self.windows().is_some_and(|windows| windows.on.is_none())
     }
 
+    /// Whether its [entity](Self::entity) is another expression than its [key](Self::key).
+    pub fn is_read_by_another_key(&self) -> bool {
+        self.windows().is_some_and(|windows| windows.entity.text() != self.key.text())
+    }
+
     /// The columns that are its [key](Self::key) and its [entity](Self::entity); none for any other expression.
     pub fn plain_columns(&self) -> [Option<usize>; 2] {
         [self.key.as_column(), self.windows().and_then(|windows| windows.entity.as_column())]

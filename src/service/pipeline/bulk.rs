@@ -12,6 +12,7 @@ use super::{
     Answer, AnswerSink, Operation, Pipeline,
     single::{Done, Failure, RETRY_FOR, SingleAnswer, unexpected, unknown_outcome},
     turns::with_turn,
+    window_keys,
 };
 use crate::{
     access::Caller,
@@ -21,7 +22,7 @@ use crate::{
 };
 use embergrid_base::{
     load::{Attempt, Load, assign_turns},
-    types::{Class, Error, Key, PartitionId, Result, SessionId},
+    types::{Class, Error, Key, PartitionId, Result, SessionId, Turn},
 };
 use embergrid_client::wire::v1::op::Verb;
 use embergrid_core::partition::MapView;
@@ -106,7 +107,11 @@ impl Bulk {
                 true => self.map.window_keys(load.key(attempt), puts[attempt.row].verb.row()),
                 false => Vec::new(),
             }));
-            let chained = |(attempt, turns): (&Attempt, Vec<_>)| {
+            let to_wire = |turn: Turn| {
+                Some(Turn { window: window_keys::to_wire(&grid, &self.map, turn.window)?, ..turn })
+            };
+            let chained = |(attempt, turns): (&Attempt, Vec<Turn>)| {
+                let turns = Vec::from_iter(turns.into_iter().filter_map(to_wire));
                 let verb = match puts[attempt.row].verb.clone() {
                     Verb::Put(put) => Verb::Put(put.with_precedence(attempt.precedence).with_turns(&turns)),
                     other => other,

@@ -19,6 +19,7 @@ mod permissions;
 mod repack;
 mod single;
 mod turns;
+mod window_keys;
 mod written;
 
 use std::{

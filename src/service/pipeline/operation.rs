@@ -4,12 +4,13 @@ use std::sync::{Arc, Weak};
 
 use prost::{DecodeError, Message};
 
+use super::window_keys;
 use crate::idempotency::KeyedWrite;
 use embergrid_api::resource::processor::{MAX_VALUE_BYTES, check_argument};
 use embergrid_base::{
     row::{self, MAX_ROW_BYTES, Patch, RowRef, Writer},
     types::{
-        Error, Key, KeyKind, MapId, Precedence, RequestId, Result, RowVersion, SessionId, Timestamp, Turn,
+        Error, Key, KeyKind, MapId, Precedence, RequestId, Result, RowVersion, SessionId, Timestamp,
         WindowKey,
     },
 };
@@ -170,11 +171,15 @@ impl<'a> BatchEnv<'a> {
         }
         let precedence = if let Verb::Put(put) = &verb { put.precedence() } else { Precedence::default() };
         let turns = match &verb {
-            Verb::Put(put) if !put.turns.is_empty() => own_turns(map, &key, put)?,
+            Verb::Put(put) if !put.turns.is_empty() => window_keys::turns_of(self.grid, map, put)?,
             _ => Vec::new(),
         };
         let op = match verb {
-            Verb::Locate(locate) => return Ok(Checked::Located(map.window_keys(&key, &locate.value))),
+            Verb::Locate(locate) => {
+                let to_wire = |window| window_keys::to_wire(self.grid, map, window);
+                let windows = map.window_keys(&key, &locate.value).into_iter().filter_map(to_wire);
+                return Ok(Checked::Located(windows.collect()));
+            }
             Verb::Get(get) => {
                 // The forwarding node may not know about the restore yet.
                 self.view.check_not_restoring()?;
@@ -257,18 +262,6 @@ fn check_value(map: &MapView, key: &Key, value: &[u8], mode: PutMode) -> Result<
         ))),
         None => Ok(()),
     }
-}
-
-/// The turns of a put, at most one for each window state that its row reads or counts in. Others would let any client fill the
-/// reorder buffers of any partition.
-fn own_turns(map: &MapView, key: &Key, put: &v1::PutOp) -> Result<Vec<Turn>> {
-    let mut turns = put.checked_turns()?;
-    let is_live = !matches!(put.mode(), v1::PutMode::DryRun | v1::PutMode::History);
-    let windows = if is_live { map.window_keys(key, &put.value) } else { Vec::new() };
-    turns.retain(|turn| windows.contains(&turn.window));
-    turns.sort_unstable();
-    turns.dedup_by_key(|turn| turn.window);
-    Ok(turns)
 }
 
 fn remove(op: v1::RemoveOp) -> Result<Op> {

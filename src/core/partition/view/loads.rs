@@ -45,7 +45,7 @@ impl MapView {
     }
 
     /// The sections in which the rows of a batch count in their order (protocol rule 93).
-    fn ordered_sections(&self) -> impl Iterator<Item = &Section> {
+    pub fn ordered_sections(&self) -> impl Iterator<Item = &Section> {
         self.enricher.iter().flat_map(|enricher| enricher.active()).filter(|section| section.counts_rows())
     }
 
@@ -66,8 +66,11 @@ impl MapView {
         let steps = StepBudget::for_row();
         let row = Source::row(row, key.payload(), &steps);
         let of = |section: &Section| {
-            [section.key(&row), section.entity(&row)]
-                .map(|entity| Some(WindowKey::of(section.number, &entity.ok()??)))
+            [
+                section.key(&row),
+                if section.is_read_by_another_key() { section.entity(&row) } else { Ok(None) },
+            ]
+            .map(|entity| Some(WindowKey::of(section.number, &entity.ok()??)))
         };
         self.ordered_sections().flat_map(of).flatten().collect()
     }
