@@ -28,7 +28,7 @@ impl<'a> MapShape<'a> {
     pub fn section_plan(self, windows: &Windows) -> Result<Plan> {
         let own = self.rolling.ok_or_else(|| Error::invalid("the map has no [rolling] table"))?;
         let plan = self.plan(&windows.rolling(own), self.affinity())?;
-        Ok(if windows.on.is_some() { plan.over_labels() } else { plan })
+        Ok(if windows.on.is_some() { plan.over_labels() } else { plan.over_deliveries() })
     }
 
     fn plan(self, rolling: &Rolling, own: Option<&str>) -> Result<Plan> {

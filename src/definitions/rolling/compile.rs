@@ -137,6 +137,16 @@ impl Plan {
         self
     }
 
+    /// The plan for events that other partitions deliver. They arrive in any order, so values break ties, live as in a replay.
+    #[must_use]
+    pub(crate) fn over_deliveries(mut self) -> Plan {
+        for (series, plan) in Arc::make_mut(&mut self.layout).series.iter_mut().zip(&self.series) {
+            let is_copy = matches!(series.kind, SeriesKind::First | SeriesKind::Last);
+            series.sorts_ties_as = plan.features.first().filter(|_| is_copy).map(|feature| feature.kind);
+        }
+        self
+    }
+
     /// Compiles the features of a map whose schema has their columns: see [`with_features`].
     pub fn compile(schema: &Arc<Schema>, key: Option<KeyKind>, rolling: &Rolling) -> Result<Plan> {
         let (mut layout, mut series) = (Vec::new(), Vec::new());
@@ -158,7 +168,14 @@ impl Plan {
             let of = of.filter(|_| group.iter().any(|located| located.feature.of.is_some()));
             // The last value does not depend on a window's old edge, and texts would use up a window state's bytes.
             let keep = if kind == SeriesKind::Last { DEFAULT_KEEP } else { rolling.keep } as usize;
-            layout.push(Series { kind, windows_ms, keep, is_of_labels: false, is_traced });
+            layout.push(Series {
+                kind,
+                windows_ms,
+                keep,
+                is_of_labels: false,
+                is_traced,
+                sorts_ties_as: None,
+            });
             let features = group.iter().map(|&Located { feature, column, .. }| FeaturePlan {
                 column,
                 origin: origin_of(schema, column),

@@ -1,5 +1,6 @@
 //! The layout of window states: what a replica has to know to fold events.
 
+use embergrid_base::row::Kind;
 pub use embergrid_base::row::enrichment::MAX_AHEAD_MS;
 use serde::{Deserialize, Serialize};
 
@@ -28,6 +29,8 @@ pub(super) struct Series {
     pub(super) is_of_labels: bool,
     /// Whether its samples begin with their [origin](super::origin).
     pub(super) is_traced: bool,
+    /// The type by which `first` and `last` sort the values of one time; none if those keep the order of their arrival.
+    pub(super) sorts_ties_as: Option<Kind>,
 }
 
 /// The data that a series keeps of an event, besides its time.

@@ -80,7 +80,7 @@ pub(super) fn fold<'a>(
             return push(present, next, out);
         }
         older = take_merged(timeline, &mut rest, &mut sample, next.floor());
-        // Of equal times, only the one that was admitted first can begin a window.
+        // Of equal times, only the first can begin a window.
         let is_redundant = older.is_some_and(|older| {
             (kind == SeriesKind::First && older.time == time)
                 || (!next.is_exact(rank, time) && newer - older.time <= next.tile_ms(newer))
@@ -108,10 +108,30 @@ fn take_merged<'a>(
     new: &mut Option<Sample<'a>>,
     floor: i64,
 ) -> Option<Sample<'a>> {
-    match new.take_if(|new| rest.is_empty() || timeline.time(rest) <= new.time) {
+    let is_newest = |new: &mut Sample<'a>| {
+        rest.is_empty()
+            || timeline.time(rest) < new.time
+            || (timeline.time(rest) == new.time && is_less(timeline, new.value, rest) != Some(true))
+    };
+    match new.take_if(is_newest) {
         None => take(timeline, rest).filter(|stored| stored.time > floor),
         new => new,
     }
+}
+
+/// Whether a new sample has a lesser value than the first packed one; none if the series does not sort ties, or a value is erased.
+#[cold]
+fn is_less<'a>(timeline: &Timeline<'_>, new: &'a [u8], mut packed: &'a [u8]) -> Option<bool> {
+    let kind = timeline.series.sorts_ties_as?;
+    let value =
+        |sample: &'a [u8]| Some(if timeline.series.is_traced { origin::split(sample)?.1 } else { sample });
+    let (new, stored) = (value(new)?, value(take(timeline, &mut packed)?.value)?);
+    Some(match (unpack(new, kind)?, unpack(stored, kind)?) {
+        (Scalar::I64(new), Scalar::I64(stored)) => new < stored,
+        (Scalar::F64(new), Scalar::F64(stored)) => new < stored,
+        (Scalar::Timestamp(new), Scalar::Timestamp(stored)) => new < stored,
+        _ => new < stored,
+    })
 }
 
 #[inline(always)]

@@ -21,7 +21,8 @@ use crate::{
 };
 
 /// An amount whose bytes are easy to find.
-const SECRET: i64 = i64::from_le_bytes(*b"secret\0\0");
+/// It is negative, and so the `first` among the amounts of its time.
+const SECRET: i64 = i64::from_le_bytes(*b"secret\xff\xff");
 const SECRET_AMOUNT: (&str, Scalar<'static>) = ("amount", Scalar::I64(SECRET));
 
 /// The bench as the host of an erasure. Messages arrive while the job sleeps.

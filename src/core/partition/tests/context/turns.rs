@@ -117,3 +117,17 @@ fn a_row_that_will_not_reach_its_partition_gets_no_turn() {
     let has_windows = |key| !map.bench.core.view().maps[&PAYMENTS].window_keys(&key, &value).is_empty();
     assert_eq!([key, of_another_card, of_another_type].map(has_windows), [true, false, false]);
 }
+
+#[test]
+fn first_and_last_of_one_time_do_not_depend_on_the_order_of_arrival() {
+    let edges = "[[context.windows]]\nentity = 'shop'\nfeatures = [\
+        { name = 'first', agg = 'first', of = 'amount', over = '10s' },\
+        { name = 'last', agg = 'last', of = 'amount', over = '10s' }]\n";
+    for amounts in [[-1, 2, 256], [256, 2, -1], [2, 256, -1], [256, -1, 2]] {
+        let mut map = Payments::new(&[ROLLING, edges]);
+        for (row, amount) in ["a1", "b1", "c1"].into_iter().zip(amounts) {
+            map.pay(row, &[("amount", Scalar::I64(amount))]);
+        }
+        assert_eq!(map.pay("d1", &[]), ["d1 first=-1 last=256 n=0"]);
+    }
+}
