@@ -382,6 +382,8 @@ mutants! {
     GoesOnAfterRefusal,
     /// Rule 71: a batch is taken although its range begins above the watermark.
     IgnoresGaps,
+    /// Rule 71: a batch with turns runs beside another batch of its split.
+    RunsSplitTwice,
     /// Rule 72: a reader stores its offset in the catalog, and the next one starts there.
     StartsFromCatalog,
     /// Rule 73: later records are sent while a dead letter is not committed.

@@ -85,6 +85,35 @@ fn a_source_shows_its_state_rate_and_lag_and_is_paused_resumed_and_reset() {
 }
 
 #[test]
+fn a_burst_in_a_file_counts_in_its_order() {
+    const COUNT: u64 = 600;
+    let site = Site::start();
+    let line = |id: u64| {
+        let time = format!("2025-03-01T12:00:00.{:03}Z", id / 2);
+        let line = format!("{}\n", json!({ "id": id, "card": id % 100, "device": id % 2, "time": time }));
+        // Some records are overwrites.
+        line.repeat(1 + usize::from(id.is_multiple_of(50)))
+    };
+    fs::write(site.directory.path().join("app.log"), String::from_iter((0..COUNT).map(line))).unwrap();
+    let columns = [("card", "i64"), ("device", "i64"), ("time", "timestamp")];
+    let uses = json!({ "name": "uses", "agg": "count", "over": "1h" });
+    let resources = json!({
+        "map": { "events": {
+            "key": { "name": "id", "type": "i64", "affinity": "card" },
+            "columns": columns.map(|(name, kind)| json!({ "name": name, "type": kind })),
+            "rolling": { "entity": "card", "time": "time" },
+            "context": { "deadline_ms": 60_000, "windows": [{ "entity": "device", "features": [uses] }] },
+        } },
+        "connection": { "files": { "type": "files", "directory": site.directory.path(), "shared": true } },
+        "source": { "in": { "connection": "files", "path": "*.log", "map": "events", "live": true } },
+    });
+    site.apply(&resources).json();
+    eventually(|| site.size() == COUNT);
+    let exact = site.node.run(&["sql", "SELECT count(*) AS n FROM events WHERE uses = id / 2"]);
+    assert_eq!(exact.json()["n"], COUNT);
+}
+
+#[test]
 fn a_build_that_lacks_a_system_names_its_feature() {
     let (site, secret) = (Site::start(), json!({ "secret": "absent" }));
     let sasl = json!({ "mechanism": "SCRAM-SHA-512", "user": "grid", "password": secret });

@@ -100,13 +100,19 @@ pub(crate) fn support() -> ConnectorSupport {
 }
 
 /// The map, its binding and its connectors. Without rolling features the binding is strict, so that a record may be refused while
-/// later ones are being scored.
-pub(crate) fn birth(is_rolling: bool) -> [Command; 3] {
+/// later ones are being scored. With windows of another entity, the records take turns.
+pub(crate) fn birth(dice: &mut Dice) -> [Command; 3] {
+    let percentile = dice.below(100);
+    let (is_rolling, has_context) = (percentile < 70, percentile < 20);
     let binding = grid::binding(MAP, if is_rolling { "store_unscored" } else { "reject" });
-    [Command::apply_map(&map(is_rolling)), Command::apply_binding(&binding), Command::Apply(connectors())]
+    [
+        Command::apply_map(&map(is_rolling, has_context)),
+        Command::apply_binding(&binding),
+        Command::Apply(connectors(has_context)),
+    ]
 }
 
-fn map(is_rolling: bool) -> MapFile {
+fn map(is_rolling: bool, has_context: bool) -> MapFile {
     let mut text = format!(
         "format = 1
         map = '{MAP}'
@@ -129,10 +135,16 @@ fn map(is_rolling: bool) -> MapFile {
             features = [{{ name = '{EARLIER}', agg = 'count', over = '1h' }}]"
         );
     }
+    if has_context {
+        text += "
+            [[context.windows]]
+            entity = 'sensor / 4'
+            features = [{ name = 'nearby', agg = 'count', over = '1h' }]";
+    }
     MapSpec::parse_file("readings.toml", &text).unwrap()
 }
 
-fn connectors() -> ChangeSet {
+fn connectors(is_live: bool) -> ChangeSet {
     let [table, topic] = SINKS;
     let sink = format!("map = '{MAP}'\nsnapshot = true\nremovals = 'delete'");
     let text = format!(
@@ -149,6 +161,7 @@ fn connectors() -> ChangeSet {
         topic = 'readings'
         map = '{MAP}'
         start = 'earliest'
+        live = {is_live}
         [sink.{table}]
         connection = 'database'
         table = 'readings'

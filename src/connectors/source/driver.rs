@@ -38,11 +38,6 @@ const BUFFER_BYTES: usize = 4 << 20;
 const LETTER_BYTES: usize = 256 << 10;
 /// The most calls in flight. They share the streams to a peer with the cluster's own calls.
 const MAX_CALLS: usize = 12;
-/// Maximum records and bytes per round. A worker takes a call in one tick.
-const ROUND_RECORDS: usize = 1024;
-const ROUND_BYTES: usize = 1 << 20;
-/// A partition counts as stalled after so many failures in a row, which take longer than a failover.
-const STALLED_AFTER: u32 = 12;
 
 type Replies = Vec<(PartitionId, Result<BatchReply>)>;
 
@@ -57,7 +52,7 @@ pub(super) struct Driver {
     pub(super) status: Arc<TaskStatus>,
     /// Whether splits are read side by side into a map whose events have an order.
     pub(super) samples_entities: bool,
-    map: Arc<MapView>,
+    pub(super) map: Arc<MapView>,
     dead_letters: DeadLetters,
 }
 
@@ -117,7 +112,11 @@ impl Driver {
         dead_letters: DeadLetters,
         status: &Arc<TaskStatus>,
     ) -> Self {
-        let reader = SourceReader::new(definition.entry.connector.resource_version, grid.partition_count());
+        let reader = SourceReader::new(
+            definition.entry.connector.resource_version,
+            grid.partition_count(),
+            fastrand::u64(..),
+        );
         Driver {
             grid: grid.clone(),
             state: Mutex::new(State {
@@ -189,8 +188,8 @@ impl Driver {
     fn next_round(&self, now_us: u64) -> BTreeMap<Option<NodeId>, Batches> {
         let (primaries, mut state) = (self.grid.primaries(), self.state.lock());
         let (mut round, mut records, mut bytes) = (BTreeMap::<_, Batches>::new(), 0, 0);
-        while records < ROUND_RECORDS
-            && bytes < ROUND_BYTES
+        while records < SourceReader::ROUND_RECORDS
+            && bytes < SourceReader::ROUND_BYTES
             && let Some((partition, batch)) = state.reader.next_batch(now_us)
         {
             (records, bytes) = (records + batch.records.len(), bytes + batch_size(&batch));
@@ -226,8 +225,7 @@ impl Driver {
             observed.repeats += u64::from(repeated);
             observed.has_too_late_event |= too_late;
             if failure.is_some() || observed.stall.is_some() {
-                observed.stall =
-                    failure.or(observed.stall.take()).filter(|_| state.reader.failures() >= STALLED_AFTER);
+                observed.stall = failure.or(observed.stall.take()).filter(|_| state.reader.is_stalled());
             }
         });
         true

@@ -8,7 +8,7 @@ use xxhash_rust::xxh3::xxh3_64;
 use super::driver::{Driver, State};
 use embergrid_base::types::{Key, Offset, Result, SplitId};
 use embergrid_core::{
-    ingest::DeadLetter,
+    ingest::{DeadLetter, RecordEvent},
     partition::{RecordOp, SourceRecord},
 };
 
@@ -81,7 +81,7 @@ impl SplitWriter {
 
     /// Queues some of the records. Returns when the rate allows more.
     fn queue(&self, items: &mut impl Iterator<Item = Item>) -> Option<u64> {
-        let (Driver { grid, status, samples_entities, .. }, split) = (&*self.driver, self.id);
+        let (Driver { grid, status, samples_entities, map, .. }, split) = (&*self.driver, self.id);
         let mut state = self.driver.state.lock();
         let step = state.rate.as_ref().map_or(STEP_RECORDS, |rate| rate.step().min(STEP_RECORDS));
         let mut queued = 0;
@@ -99,11 +99,10 @@ impl SplitWriter {
                         if let Some(entity) = key.affinity().filter(|_| *samples_entities) {
                             observed.sample_entity(xxh3_64(entity), split);
                         }
-                        let is_new = state.reader.push(
-                            grid.partition_of(&key),
-                            SourceRecord { split, offset, key, op },
-                            payload,
-                        );
+                        let record = SourceRecord { split, offset, key, op, turns: Vec::new() };
+                        let (partition, event) =
+                            (grid.partition_of(&record.key), RecordEvent::of(map, &record));
+                        let is_new = state.reader.push(partition, record, event, payload);
                         queued += usize::from(is_new);
                         observed.repeats += u64::from(!is_new);
                     }

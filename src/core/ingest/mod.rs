@@ -9,5 +9,5 @@ mod reader;
 mod sink;
 
 pub use dead_letter::DeadLetter;
-pub use reader::{Progress, Refused, SourceReader, is_refusal};
+pub use reader::{Progress, RecordEvent, Refused, SourceReader, is_refusal};
 pub use sink::{Commit, CommitPolicy, Committed, ResumeError, SinkWriter};

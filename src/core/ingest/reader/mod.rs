@@ -1,5 +1,7 @@
 //! The reader of a source on one node: which records go to which partition, and when (protocol rules 71 to 73).
 
+mod rounds;
+
 use std::{
     collections::{BTreeMap, BTreeSet, VecDeque},
     time::Duration,
@@ -7,6 +9,8 @@ use std::{
 
 use bytes::Bytes;
 
+pub use self::rounds::RecordEvent;
+use self::rounds::Rounds;
 use crate::partition::{BatchReply, SourceBatch, SourceRecord, SplitRange};
 use embergrid_base::{
     mutant::Mutant,
@@ -18,6 +22,8 @@ const BATCH_RECORDS: usize = 256;
 const BATCH_BYTES: usize = 128 << 10;
 /// A partition with `async` durability has synced an entry well within so many microseconds.
 const RELEASE_DELAY_US: u64 = 30_000_000;
+/// A partition counts as stalled after so many failures in a row, which take longer than a failover.
+const STALLED_AFTER: u32 = 12;
 /// The pauses before a batch is sent again.
 const RETRY: Backoff = Backoff::new(Duration::from_millis(5), Duration::from_millis(250));
 
@@ -43,6 +49,9 @@ pub struct SourceReader {
     /// The dead letters that are not committed yet. Nothing is sent meanwhile.
     letters: BTreeSet<(SplitId, Offset)>,
     bytes: usize,
+    /// The number of records that were queued so far.
+    pushed: u64,
+    rounds: Rounds,
 }
 
 #[derive(Debug)]
@@ -62,7 +71,7 @@ impl SplitState {
     }
 }
 
-/// The records for one partition, of all splits, in the order in which they were read.
+/// The records for one partition, of all splits, in the order in which they are sent.
 #[derive(Debug, Default)]
 struct Lane {
     queue: VecDeque<Queued>,
@@ -72,6 +81,14 @@ struct Lane {
     /// When the last batch was sent that had a range of every split, and found no gap.
     verified_us: u64,
     failures: u32,
+    /// The number of its first records that are in the present round, until they are sent.
+    released: usize,
+}
+
+impl Lane {
+    fn is_stalled(&self) -> bool {
+        self.failures >= STALLED_AFTER
+    }
 }
 
 #[derive(Debug, Default)]
@@ -88,6 +105,9 @@ enum LaneState {
 struct Queued {
     record: SourceRecord,
     payload: Bytes,
+    event: RecordEvent,
+    /// Its place in the order in which the reader got its records.
+    number: u64,
 }
 
 /// The effect of a reply.
@@ -121,16 +141,24 @@ pub struct Refused {
 
 impl Queued {
     fn size(&self) -> usize {
-        size_of::<Queued>() + self.record.key.packed().len() + self.record.op.size() + self.payload.len()
+        size_of::<Queued>()
+            + self.record.key.packed().len()
+            + self.record.op.size()
+            + self.payload.len()
+            + size_of_val(&*self.event.windows)
     }
 }
 
 impl SourceReader {
     /// The interval of [`catch_up`](Self::catch_up), in microseconds. It bounds what a new reader reads again.
     pub const CATCH_UP_US: u64 = 10_000_000;
+    /// The most records that are sent together. A worker takes its share in one tick.
+    pub const ROUND_RECORDS: usize = 1024;
+    /// The same in bytes.
+    pub const ROUND_BYTES: usize = 1 << 20;
 
-    /// A reader without splits, for one resource version of a source.
-    pub fn new(resource_version: u64, partitions: u16) -> Self {
+    /// A reader without splits, for one resource version of a source. `seed` must be random: it keeps the turns of readers apart.
+    pub fn new(resource_version: u64, partitions: u16, seed: u64) -> Self {
         SourceReader {
             resource_version,
             splits: BTreeMap::new(),
@@ -139,6 +167,8 @@ impl SourceReader {
             pausing: BTreeSet::new(),
             letters: BTreeSet::new(),
             bytes: 0,
+            pushed: 0,
+            rounds: Rounds::new(seed),
         }
     }
 
@@ -156,13 +186,21 @@ impl SourceReader {
     }
 
     /// Takes the next record of a split. Returns false if it is dropped as a repeat.
-    pub fn push(&mut self, partition: PartitionId, record: SourceRecord, payload: Bytes) -> bool {
+    pub fn push(
+        &mut self,
+        partition: PartitionId,
+        record: SourceRecord,
+        event: RecordEvent,
+        payload: Bytes,
+    ) -> bool {
         let at = usize::from(partition.0);
         let Some(split) = self.splits.get_mut(&record.split) else { return false };
         let is_new = record.offset > split.read && record.offset > split.watermarks[at];
         split.read = split.read.max(record.offset);
         if is_new {
-            let queued = Queued { record, payload };
+            self.rounds.are_needed |= !event.windows.is_empty();
+            let queued = Queued { record, payload, event, number: self.pushed };
+            self.pushed += 1;
             self.bytes += queued.size();
             self.lanes[at].queue.push_back(queued);
             self.schedule(partition);
@@ -217,6 +255,9 @@ impl SourceReader {
             self.ready.push_back(partition);
         }
         while self.letters.is_empty() || Mutant::OvertakesDeadLetters.is_on() {
+            if self.ready.is_empty() && self.rounds.begin(&mut self.lanes) {
+                (0..self.lanes.len()).for_each(|at| self.schedule(PartitionId(at as u16)));
+            }
             let partition = self.ready.pop_front()?;
             let verifies_us = self.lanes[usize::from(partition.0)].is_lagging.then_some(now_us);
             let batch = self.batch_of(usize::from(partition.0));
@@ -242,13 +283,19 @@ impl SourceReader {
             is_open
         });
         let (lane, mut bytes) = (&mut self.lanes[at], 0);
-        let fits = |queued: &&Queued| {
+        let fits = |queued: &&mut Queued| {
             let was_full = bytes >= BATCH_BYTES;
             bytes += queued.size();
             !was_full
         };
-        let records: Vec<_> =
-            lane.queue.iter().take(BATCH_RECORDS).take_while(fits).map(|one| one.record.clone()).collect();
+        // Turns hold for one attempt.
+        let send = |one: &mut Queued| SourceRecord {
+            turns: std::mem::take(&mut one.record.turns),
+            ..one.record.clone()
+        };
+        let allowance = self.rounds.allowance(lane);
+        let records: Vec<_> = lane.queue.iter_mut().take(allowance).take_while(fits).map(send).collect();
+        lane.released = 0;
         let mut ends = BTreeMap::new();
         for record in &records {
             ends.insert(record.split, record.offset);
@@ -300,16 +347,17 @@ impl SourceReader {
             }
         };
         let lane = &mut self.lanes[at];
-        lane.failures = 0;
+        // A partition that is full takes the empty batches between rounds.
+        if sent > 0 || lane.queue.is_empty() {
+            lane.failures = 0;
+        }
         // A batch that has stopped early has raised no watermark to the end of its range.
         match verifies_us {
             Some(sent_us) if taken == sent => lane.verified_us = sent_us,
             Some(_) => lane.is_lagging = true,
             None => {}
         }
-        if lane.is_lagging || !lane.queue.is_empty() {
-            self.schedule(partition);
-        }
+        self.schedule(partition);
         progress
     }
 
@@ -343,7 +391,7 @@ impl SourceReader {
 
     fn schedule(&mut self, partition: PartitionId) {
         let lane = &mut self.lanes[usize::from(partition.0)];
-        if matches!(lane.state, LaneState::Idle) {
+        if matches!(lane.state, LaneState::Idle) && (lane.is_lagging || self.rounds.allowance(lane) > 0) {
             lane.state = LaneState::Scheduled;
             self.ready.push_back(partition);
         }
@@ -354,9 +402,9 @@ impl SourceReader {
         self.pausing.first().map(|(due_us, _)| *due_us)
     }
 
-    /// The most failures in a row that a partition has had, and has not yet got over.
-    pub fn failures(&self) -> u32 {
-        self.lanes.iter().map(|lane| lane.failures).max().unwrap_or(0)
+    /// Whether a partition has kept failing for longer than a failover takes.
+    pub fn is_stalled(&self) -> bool {
+        self.lanes.iter().any(Lane::is_stalled)
     }
 
     /// The bytes of the records that are not committed yet.

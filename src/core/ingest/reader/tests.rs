@@ -1,22 +1,25 @@
-//! Rules 72 to 74, on a reader of one split into two partitions.
+//! Rules 72 to 74 and 93, on a reader of one split into two partitions.
 
 use super::*;
 use crate::partition::RecordOp;
-use embergrid_base::types::Key;
+use embergrid_base::types::{Key, Timestamp, WindowKey};
 
 const SPLIT: SplitId = SplitId(1);
 const SECOND: u64 = 1_000_000;
 
 fn reader(watermarks: [u64; 2]) -> SourceReader {
-    let mut reader = SourceReader::new(1, 2);
+    let mut reader = SourceReader::new(1, 2, 0);
     reader.open(SPLIT, watermarks.map(Offset::new).into());
     reader
 }
 
+fn record(split: SplitId, offset: u64) -> SourceRecord {
+    let (key, offset) = (Key::from(offset as i64), Offset::new(offset));
+    SourceRecord { split, offset, key, op: RecordOp::Remove, turns: Vec::new() }
+}
+
 fn push(reader: &mut SourceReader, partition: u16, offset: u64) -> bool {
-    let record =
-        SourceRecord { split: SPLIT, offset: Offset::new(offset), key: Key::from(1), op: RecordOp::Remove };
-    reader.push(PartitionId(partition), record, Bytes::new())
+    reader.push(PartitionId(partition), record(SPLIT, offset), RecordEvent::NONE, Bytes::new())
 }
 
 /// The batches that are due, each as `partition (after, upto] offsets`.
@@ -60,7 +63,7 @@ fn a_partition_has_one_batch_in_flight_and_gets_it_again_after_a_failure() {
     let due_us = reader.next_deadline_us().unwrap();
     assert_eq!(sent(&mut reader, due_us), ["0 (0, 2] [1, 2]"]);
     take(&mut reader, 0, 2);
-    assert_eq!((reader.bytes(), reader.first_pending(SPLIT), reader.failures()), (0, None, 0));
+    assert_eq!((reader.bytes(), reader.first_pending(SPLIT), reader.lanes[0].failures), (0, None, 0));
 }
 
 #[test]
@@ -114,4 +117,56 @@ fn the_records_of_a_closed_split_are_not_sent_with_those_of_another() {
     reader.catch_up(0);
     assert_eq!(sent(&mut reader, 0), ["0 (0, 0] []", "1 (0, 0] []"]);
     assert_eq!(reader.bytes(), 0);
+}
+
+/// Pushes events of one device, each with its partition, offset and time.
+fn push_burst(reader: &mut SourceReader, split: SplitId, events: &[(u16, u64, i64)]) {
+    for &(partition, offset, time) in events {
+        let event = RecordEvent { time: Timestamp(time), windows: vec![WindowKey { section: 0, entity: 7 }] };
+        reader.push(PartitionId(partition), record(split, offset), event, Bytes::new());
+    }
+}
+
+/// The records that are due, each as `offset:rank`, with a bar between batches.
+fn ranks(reader: &mut SourceReader, now_us: u64) -> String {
+    let shown = |record: &SourceRecord| match record.turns.first() {
+        Some(turn) => format!("{}:{}", record.offset, turn.rank),
+        None => record.offset.to_string(),
+    };
+    let batches = std::iter::from_fn(|| reader.next_batch(now_us));
+    Vec::from_iter(batches.map(|(_, batch)| Vec::from_iter(batch.records.iter().map(shown)).join(" ")))
+        .join(" | ")
+}
+
+#[test]
+fn a_round_merges_its_splits_by_time_and_ends_before_the_next_begins() {
+    let mut reader = reader([0, 0]);
+    reader.open(SplitId(2), [Offset::ZERO; 2].into());
+    push_burst(&mut reader, SPLIT, &[(0, 1, 20), (1, 2, 40), (1, 3, 5)]);
+    push_burst(&mut reader, SplitId(2), &[(0, 11, 10), (0, 12, 30)]);
+    assert_eq!(ranks(&mut reader, 0), "11:0 1:1 12:2 | 2:3 3:4");
+    push_burst(&mut reader, SPLIT, &[(0, 4, 50)]);
+    take(&mut reader, 0, 3);
+    assert_eq!(ranks(&mut reader, 0), "");
+    take(&mut reader, 1, 2);
+    assert_eq!(ranks(&mut reader, 0), "4");
+}
+
+#[test]
+fn new_records_wait_for_a_failing_partition_until_it_is_stalled() {
+    let mut reader = reader([0, 0]);
+    push_burst(&mut reader, SPLIT, &[(0, 1, 0), (1, 2, 0), (1, 3, 0)]);
+    assert_eq!(ranks(&mut reader, 0), "1:0 | 2:1 3:2");
+    take(&mut reader, 0, 1);
+    push_burst(&mut reader, SPLIT, &[(0, 4, 0), (1, 5, 0), (0, 6, 0)]);
+    let fail =
+        |reader: &mut SourceReader| reader.handle_reply(PartitionId(1), Err(Error::overloaded("full")), 0, 0);
+    for _ in 1..STALLED_AFTER {
+        fail(&mut reader);
+        assert_eq!(sent(&mut reader, SECOND), ["1 (0, 0] []"]);
+        take(&mut reader, 1, 0);
+        assert_eq!(ranks(&mut reader, SECOND), "2:0 3:1");
+    }
+    fail(&mut reader);
+    assert_eq!(ranks(&mut reader, SECOND), "2 3 5 | 4:0 6:1");
 }

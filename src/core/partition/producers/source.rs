@@ -4,7 +4,7 @@
 //! if it can wait in line behind them. An admitted event must be committed (rule 29), so none is admitted behind a record that
 //! may still be refused.
 
-use std::collections::VecDeque;
+use std::{collections::VecDeque, mem};
 
 use embergrid_base::{
     mutant::Mutant,
@@ -13,9 +13,11 @@ use embergrid_base::{
 use smallvec::{SmallVec, smallvec};
 
 use super::{DELIVERY_WAIT_US, positions::Positions};
+use crate::enrich::Incident;
 use crate::partition::{
     BatchReply, Effect, Origin, RecordOp, Request, SourceBatch, SourceRecord, SplitRange, SplitView, View,
     WorkReply,
+    delivery::turns::skip_turns,
     primary::{
         log_writer::{LogWriter, NewEntry},
         pending::PendingReply,
@@ -25,14 +27,17 @@ use crate::partition::{
     },
 };
 
-/// The most batches that wait for their turn. Each reader has one at a time, unless its calls time out.
-const MAX_QUEUED: usize = 256;
+/// The most batches that run or wait. Each reader has one at a time, unless its calls time out.
+const MAX_BATCHES: usize = 256;
 
-/// The batches of a primary, which runs one at a time.
+/// The batches of a primary.
 #[derive(Debug, Default)]
 pub(crate) struct Ingestion {
-    running: Option<Run>,
+    /// They have different splits and origins.
+    running: Vec<Run>,
     queued: VecDeque<(Origin, SourceBatch)>,
+    /// Whether a record or a batch has ended, which may unblock another batch.
+    has_progressed: bool,
 }
 
 /// A batch in progress.
@@ -41,6 +46,7 @@ struct Run {
     origin: Origin,
     batch: SourceBatch,
     map: MapId,
+    has_turns: bool,
     /// The watermark of each range before the batch.
     watermarks: SmallVec<[Offset; 4]>,
     /// The index of the next record to admit.
@@ -57,7 +63,7 @@ struct Run {
 
 impl Ingestion {
     pub(crate) fn is_idle(&self) -> bool {
-        self.running.is_none()
+        self.running.is_empty()
     }
 
     /// The parked records, in order.
@@ -65,29 +71,44 @@ impl Ingestion {
         self.running.iter().flat_map(|run| run.waiting.iter().copied())
     }
 
-    fn first(&self) -> Option<OpId> {
-        self.line().next()
+    fn run_of(&mut self, record: &Operation) -> &mut Run {
+        let run = self.running.iter_mut().find(|run| run.origin == record.request.origin);
+        run.expect("a batch outlives its records")
     }
 
-    /// Whether no earlier record is parked.
+    /// Takes the first queued batch that may begin. Batches without turns run one at a time. One with turns does not wait for other
+    /// readers: two of them could each hold a partition that the other's earlier turns need (rule 93).
+    fn pop_runnable(&mut self) -> Option<(Origin, SourceBatch)> {
+        let at = self.queued.iter().position(|(origin, batch)| {
+            let has_turns = has_turns(batch);
+            self.running
+                .iter()
+                .all(|run| (has_turns || run.has_turns) && run.origin != *origin && !run.shares_split(batch))
+        })?;
+        self.queued.remove(at)
+    }
+
+    /// Whether no earlier record of its batch is parked.
     pub(crate) fn is_next(&self, record: &Operation) -> bool {
-        self.first().is_none_or(|first| Some(first) == record.id) || Mutant::AppendsAsScored.is_on()
+        let run = self.running.iter().find(|run| run.origin == record.request.origin);
+        run.and_then(|run| run.waiting.front()).is_none_or(|first| Some(*first) == record.id)
+            || Mutant::AppendsAsScored.is_on()
     }
 
     /// Takes back the admission of a new record that cannot wait in line, if earlier ones are parked. It has changed nothing, and is
     /// admitted again when they are appended.
     pub(crate) fn postpone_if_behind(&mut self, record: &Operation) -> bool {
-        let Some(run) = self.running.as_mut().filter(|run| record.id.is_none() && !run.waiting.is_empty())
-        else {
+        let run = self.run_of(record);
+        if record.id.is_some() || run.waiting.is_empty() {
             return false;
-        };
+        }
         (run.next, run.is_postponed) = (run.next - 1, true);
         true
     }
 
     /// Puts a record in line.
-    pub(crate) fn enqueue(&mut self, id: OpId) {
-        self.running.iter_mut().for_each(|run| run.waiting.push_back(id));
+    pub(crate) fn enqueue(&mut self, record: &Operation, id: OpId) {
+        self.run_of(record).waiting.push_back(id);
     }
 
     /// The origins of all batches that have no reply yet.
@@ -96,7 +117,16 @@ impl Ingestion {
     }
 }
 
+fn has_turns(batch: &SourceBatch) -> bool {
+    batch.records.iter().any(|record| !record.turns.is_empty())
+}
+
 impl Run {
+    fn shares_split(&self, other: &SourceBatch) -> bool {
+        self.batch.ranges.iter().any(|own| other.ranges.iter().any(|range| range.split == own.split))
+            && !Mutant::RunsSplitTwice.is_on()
+    }
+
     fn is_repeat(&self, record: &SourceRecord) -> bool {
         let mut ranges = self.batch.ranges.iter().zip(&self.watermarks);
         ranges.any(|(range, watermark)| range.split == record.split && record.offset <= *watermark)
@@ -104,12 +134,15 @@ impl Run {
     }
 
     /// The request of the next record to admit, past the repeats.
-    fn next_request(&mut self) -> Option<Box<Request>> {
+    fn next_request(&mut self, log: &LogWriter<'_>, effects: &mut Vec<Effect>) -> Option<Box<Request>> {
         while self.stop.is_none() && self.is_repeat(self.batch.records.get(self.next as usize)?) {
+            skip_turns(&mut self.batch.records[self.next as usize].turns, |_| false, log.env, effects);
             self.next += 1;
         }
         let record = self.batch.records.get(self.next as usize).filter(|_| self.stop.is_none())?;
-        Some(Request::internal(self.origin, self.map, record.key.clone(), record.op.to_op()))
+        let mut request = Request::internal(self.origin, self.map, record.key.clone(), record.op.to_op());
+        request.turns.clone_from(&record.turns);
+        Some(request)
     }
 
     /// Takes a record out of the line. Returns the one behind it.
@@ -133,8 +166,8 @@ impl WritePath<'_> {
     /// Takes a batch in. [`ingest`](Self::ingest) runs it.
     pub(crate) fn handle_batch(&mut self, origin: Origin, batch: SourceBatch, effects: &mut Vec<Effect>) {
         let WritePath { log, table, .. } = self;
-        let queued = &mut table.ingestion.queued;
-        let has_capacity = || match queued.len() < MAX_QUEUED {
+        let Ingestion { running, queued, .. } = &mut table.ingestion;
+        let has_capacity = || match running.len() + queued.len() < MAX_BATCHES {
             true => Ok(()),
             false => Err(Error::overloaded("the partition has too many batches of sources under way")),
         };
@@ -142,27 +175,29 @@ impl WritePath<'_> {
             Ok(()) => queued.push_back((origin, batch)),
             Err(error) => effects.push(Effect::WorkReply(origin, Err(error))),
         }
-        self.begin_batch(effects);
+        self.begin_batches(effects);
     }
 
     /// Takes the batches as far as they can go now.
     pub(crate) fn ingest(&mut self, effects: &mut Vec<Effect>) {
-        while !self.table.ingestion.is_idle() {
-            self.append_scored(effects);
-            self.admit_records(effects);
-            let running = &mut self.table.ingestion.running;
-            let Some(run) = running.take_if(|run| run.waiting.is_empty()) else { return };
-            self.end_batch(&run, effects);
-            self.begin_batch(effects);
+        let mut at = 0;
+        while at < self.table.ingestion.running.len() {
+            self.append_scored(at, effects);
+            self.admit_records(at, effects);
+            if self.table.ingestion.running[at].waiting.is_empty() {
+                let run = self.table.ingestion.running.remove(at);
+                self.table.ingestion.has_progressed = true;
+                self.end_batch(run, effects);
+                self.begin_batches(effects);
+            }
+            at = if mem::take(&mut self.table.ingestion.has_progressed) { 0 } else { at + 1 };
         }
     }
 
-    /// Begins the first queued batch that is neither refused nor has a gap, unless one is running.
-    fn begin_batch(&mut self, effects: &mut Vec<Effect>) {
+    /// Begins the queued batches that may run, unless they are refused or have a gap.
+    fn begin_batches(&mut self, effects: &mut Vec<Effect>) {
         let WritePath { log, table, .. } = self;
-        while table.ingestion.is_idle()
-            && let Some((origin, batch)) = table.ingestion.queued.pop_front()
-        {
+        while let Some((origin, batch)) = table.ingestion.pop_runnable() {
             let answer = match check_batch(log, self.view, &batch) {
                 Ok(splits) => {
                     let watermark = |(range, split): (&SplitRange, &SplitView)| {
@@ -175,6 +210,7 @@ impl WritePath<'_> {
                             (splits.first().map_or(MapId(0), |split| split.map), VecDeque::new());
                         let run = Run {
                             origin,
+                            has_turns: has_turns(&batch),
                             batch,
                             map,
                             watermarks,
@@ -184,8 +220,8 @@ impl WritePath<'_> {
                             stop: None,
                             too_late: false,
                         };
-                        table.ingestion.running = Some(run);
-                        return;
+                        table.ingestion.running.push(run);
+                        continue;
                     }
                     Ok(WorkReply::Source(BatchReply::Gap))
                 }
@@ -196,9 +232,9 @@ impl WritePath<'_> {
     }
 
     /// Gives the records at the head of the line their turn. An event may still have to wait for a client's.
-    fn append_scored(&mut self, effects: &mut Vec<Effect>) {
+    fn append_scored(&mut self, at: usize, effects: &mut Vec<Effect>) {
         let mut tried = None;
-        while let Some(id) = self.table.ingestion.first()
+        while let Some(&id) = self.table.ingestion.running[at].waiting.front()
             && tried.replace(id) != Some(id)
             && self.table.awaits_turn(id)
         {
@@ -207,13 +243,13 @@ impl WritePath<'_> {
         }
     }
 
-    fn admit_records(&mut self, effects: &mut Vec<Effect>) {
+    fn admit_records(&mut self, at: usize, effects: &mut Vec<Effect>) {
         let mut is_checked = false;
-        while self.may_admit()
-            && let Some(run) = &mut self.table.ingestion.running
-            && let Some(request) = run.next_request()
+        while self.may_admit(&self.table.ingestion.running[at])
+            && let Some(run) = self.table.ingestion.running.get_mut(at)
+            && let Some(request) = run.next_request(&self.log, effects)
         {
-            if !std::mem::replace(&mut is_checked, true)
+            if !mem::replace(&mut is_checked, true)
                 && let Err(error) = check_batch(&self.log, self.view, &run.batch)
             {
                 run.stop = Some(error);
@@ -226,8 +262,7 @@ impl WritePath<'_> {
     }
 
     /// Whether the next record may follow the last one that waits.
-    fn may_admit(&self) -> bool {
-        let Some(run) = &self.table.ingestion.running else { return false };
+    fn may_admit(&self, run: &Run) -> bool {
         let Some(last) = run.waiting.back() else { return true };
         !run.is_postponed
             && self.table.write(*last).is_some_and(|last| last.event.is_some() || last.map.rolling.is_none())
@@ -245,7 +280,8 @@ impl WritePath<'_> {
             return;
         }
         let Completion { answer, mut changes, .. } = completion;
-        let run = self.table.ingestion.running.as_mut().expect("a batch outlives its records");
+        self.table.ingestion.has_progressed = true;
+        let run = self.table.ingestion.run_of(op);
         let successor = op.id.and_then(|id| run.leave(id));
         let record = &run.batch.records[index as usize];
         run.too_late |= answer.as_ref().is_ok_and(|outcome| outcome.too_late);
@@ -270,8 +306,19 @@ impl WritePath<'_> {
         }
     }
 
+    /// Gives up the turns of the records that a batch has not reached. Later records of their round go on without them.
+    fn skip_rest(&self, run: &mut Run, effects: &mut Vec<Effect>) {
+        let rest = run.batch.records.iter_mut().skip(run.next as usize);
+        for record in rest.filter(|record| !record.turns.is_empty()) {
+            skip_turns(&mut record.turns, |_| false, self.log.env, effects);
+            let map = self.view.maps.get(&run.map);
+            effects.extend(map.map(|map| Effect::Incident(map.map.clone(), Incident::UnorderedWrite)));
+        }
+    }
+
     /// Raises the watermarks of a complete batch to the ends of its ranges, in one entry, and replies once that is committed.
-    fn end_batch(&mut self, run: &Run, effects: &mut Vec<Effect>) {
+    fn end_batch(&mut self, mut run: Run, effects: &mut Vec<Effect>) {
+        self.skip_rest(&mut run, effects);
         let ranges = run.batch.ranges.iter().filter(|_| run.stop.is_none());
         let changes: SmallVec<_> = ranges
             .filter_map(|range| {

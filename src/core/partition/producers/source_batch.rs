@@ -6,7 +6,7 @@
 use bytes::Bytes;
 use embergrid_base::{
     row::Patch,
-    types::{Key, MapId, Offset, SplitId},
+    types::{Key, MapId, Offset, SplitId, Turn},
 };
 use serde::{Deserialize, Serialize};
 
@@ -51,6 +51,8 @@ pub struct SourceRecord {
     pub key: Key,
     /// Its effect.
     pub op: RecordOp,
+    /// Its turns in its round, which the reader fills in (rule 93).
+    pub turns: Vec<Turn>,
 }
 
 /// The effect of a record on its row.

@@ -135,7 +135,7 @@ impl WritePath<'_> {
         if op.id.replace(id).is_none() {
             self.table.last_id = id.0;
             if op.policy.is_batched {
-                self.table.ingestion.enqueue(id);
+                self.table.ingestion.enqueue(&op, id);
             }
         }
         if let Some(event) = stage.write_mut().and_then(|write| write.event.as_mut()) {

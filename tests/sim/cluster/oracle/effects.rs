@@ -63,7 +63,7 @@ pub(super) fn explained(of: &Timeline, request: &Request, answer: &Answer, entry
 }
 
 /// Whether it changes an outbox or a mark.
-fn is_hidden(change: &Change) -> bool {
+pub(super) fn is_hidden(change: &Change) -> bool {
     matches!(change, Change::Trim { .. }) || change.row().is_some_and(|(table, ..)| table >= MapId::HIDDEN)
 }
 

@@ -73,11 +73,8 @@ impl Ledger {
 /// Whether an entry writes one reading or dead letter, and does nothing else that a user sees.
 pub(super) fn explains(view: &View, entry: &Entry) -> bool {
     let is_beside = |change: &Change| {
-        matches!(
-            change,
-            Change::Put { map: MapId::WATERMARKS, .. }
-                | Change::Window { change: WindowChange::Event(_), .. }
-        )
+        super::effects::is_hidden(change)
+            || matches!(change, Change::Window { change: WindowChange::Event(_), .. })
     };
     written(view, entry).is_some() && entry.changes[1..].iter().all(is_beside)
 }

@@ -271,7 +271,7 @@ impl World {
             birth.extend(purchases::birth(&mut dice));
         }
         if plan.connectors {
-            birth.extend(readings::birth(dice.percent(70)));
+            birth.extend(readings::birth(&mut dice));
         }
         if plan.rollouts {
             birth.extend(grid::ROLLED_OUT.map(grid::deploy));

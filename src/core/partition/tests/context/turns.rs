@@ -1,8 +1,12 @@
 //! Rule 93: the rows of a batch read and count in their order.
 
-use embergrid_base::load::assign_turns;
+use embergrid_base::{
+    load::assign_turns,
+    types::{CatalogVersion, Offset, SplitId},
+};
 
 use super::{bench::numbered, *};
+use crate::partition::{Origin, RecordOp, SourceBatch, SourceRecord, SplitRange, SplitView};
 
 const RECEIVED: &str = "[[context.windows]]\nentity = 'shop'\nread_by = 'card'\n\
     features = [{ name = 'received', agg = 'count', over = '10s' }]\n";
@@ -130,4 +134,53 @@ fn first_and_last_of_one_time_do_not_depend_on_the_order_of_arrival() {
         }
         assert_eq!(map.pay("d1", &[]), ["d1 first=-1 last=256 n=0"]);
     }
+}
+
+impl Payments {
+    /// A map into which the splits 1 and 2 are read.
+    fn with_splits() -> Self {
+        let mut map = Payments::new(&[ROLLING, SALES]);
+        map.bench.catalog.version = CatalogVersion(map.bench.catalog.version.0 + 1);
+        let mut view = View::compile(&map.bench.catalog).unwrap();
+        let open = SplitView { map: PAYMENTS, start: Offset::ZERO, resource_version: Some(1) };
+        view.splits.extend([1, 2].map(|split| (SplitId(split), open)));
+        map.input(Input::View(Arc::new(view)));
+        map
+    }
+
+    /// Sends puts as the first records of a split.
+    fn ingest<const N: usize>(&mut self, split: u8, puts: [Request; N]) -> Vec<String> {
+        let (origin, split) = (Origin { connection: 0, tag: split.into() }, SplitId(split.into()));
+        let record = |(Request { key, op, turns, .. }, offset)| {
+            let Op::Put { value, .. } = op else { unreachable!() };
+            SourceRecord { split, offset: Offset::new(offset), key, op: RecordOp::Put(value), turns }
+        };
+        let ranges = vec![SplitRange { split, after: Offset::ZERO, upto: Offset::new(N as u64) }];
+        let records = puts.into_iter().zip(1..).map(record).collect();
+        [
+            self.input(Input::Source(origin, SourceBatch { resource_version: 1, ranges, records })),
+            self.settle(),
+        ]
+        .concat()
+    }
+}
+
+#[test]
+fn a_source_batch_that_waits_for_a_turn_does_not_block_that_of_another_split() {
+    let mut map = Payments::with_splits();
+    let [a, b, c] = map.batch(["a1", "b1", "c1"].map(|row| (row, "s")));
+    assert_eq!([map.ingest(1, [b]), map.ingest(2, [a, c])].concat(), NOTHING);
+    let rows = ["a1", "b1", "c1"].map(|row| map.shown(&map.record(row).unwrap()).unwrap());
+    assert_eq!(rows, ["a1 n=0 sales=0", "b1 n=0 sales=1", "c1 n=0 sales=2"]);
+}
+
+#[test]
+fn a_source_batch_skips_the_turns_of_repeats_and_of_the_records_from_a_refusal_on() {
+    let mut map = Payments::with_splits();
+    map.ingest(1, [map.payment("a1", PutMode::Always, &[])]);
+    let [repeat, b, behind, last] = map.batch(["a1", "b1", "c1", "d1"].map(|row| (row, "s")));
+    let refused =
+        Request { turns: b.turns, ..map.payment("b1", PutMode::Always, &[("time", at(86_400_000))]) };
+    assert_eq!(map.ingest(1, [repeat, refused, behind]), ["UnorderedWrite"; 2]);
+    assert_eq!(map.write(last), ["d1 n=0 sales=1"]);
 }

@@ -28,7 +28,7 @@ fn view_with(bench: &mut Bench, map: Option<MapId>) -> Input {
 fn batch(after: u64, upto: u64, requests: Vec<Request>) -> Input {
     let record = |(request, offset): (Request, u64)| {
         let op = if let Op::Put { value, .. } = request.op { RecordOp::Put(value) } else { RecordOp::Remove };
-        SourceRecord { split: SPLIT, offset: Offset::new(offset), key: request.key, op }
+        SourceRecord { split: SPLIT, offset: Offset::new(offset), key: request.key, op, turns: request.turns }
     };
     let ranges = vec![SplitRange { split: SPLIT, after: Offset::new(after), upto: Offset::new(upto) }];
     let records = requests.into_iter().zip(after + 1..).map(record).collect();

@@ -9,7 +9,7 @@ use embergrid_base::types::{Class, Error, Generation, NodeId, Offset, PartitionI
 use embergrid_core::catalog::{
     Catalog, Command, ConnectorCommand, RunState, Source, Split, SplitChange, TaskId,
 };
-use embergrid_core::ingest::{DeadLetter, Progress, Refused, SourceReader};
+use embergrid_core::ingest::{DeadLetter, Progress, RecordEvent, Refused, SourceReader};
 use embergrid_core::partition::{Op, PutMode, Request, SourceRecord, WorkReply};
 use embergrid_core::worker::Input;
 
@@ -19,7 +19,7 @@ use crate::cluster::events::Arrival;
 use crate::cluster::topic::{Content, Record, Write};
 use crate::cluster::world::{PARTITIONS, World};
 use crate::grid;
-use crate::readings::{LETTERS, SOURCE};
+use crate::readings::{LETTERS, MAP, SOURCE};
 
 /// It stops reading while its uncommitted records have so many bytes.
 const BUFFER_BYTES: usize = 128 << 10;
@@ -97,11 +97,11 @@ fn splits_on(catalog: &Catalog, node: NodeId) -> impl Iterator<Item = (&SplitId,
 }
 
 impl Attempt {
-    fn new(catalog: &Catalog, task: TaskId) -> Self {
+    fn new(catalog: &Catalog, task: TaskId, now_us: u64) -> Self {
         let opening =
             |(id, split): (&SplitId, &Split)| (*id, (split.clone(), Cursor::Opening(Default::default())));
         Attempt {
-            reader: SourceReader::new(task.resource_version, PARTITIONS),
+            reader: SourceReader::new(task.resource_version, PARTITIONS, now_us << 32 | task.node.0 << 24),
             generations: catalog.generations(),
             splits: splits_on(catalog, task.node).map(opening).collect(),
             letters: Vec::new(),
@@ -151,7 +151,7 @@ impl World {
                 return self
                     .propose_as_task(node, ConnectorCommand::Fail(id, Error::conflict("rows are lost")));
             }
-            task.attempt = Some(Attempt::new(&catalog, id));
+            task.attempt = Some(Attempt::new(&catalog, id, self.now_us));
         }
         if task.assignment.is_home && source.splits.len() < self.connectors.topic.logs.len() {
             let change = SplitChange { open: self.connectors.topic.splits(), ..SplitChange::default() };
@@ -186,8 +186,15 @@ impl World {
                 match content {
                     Content::Valid(write) | Content::Refused(write) => {
                         let Write { partition, key, op } = write;
-                        let record = SourceRecord { split: id, offset, key: key.clone(), op: op.clone() };
-                        reader.push(*partition, record, Bytes::new());
+                        let record = SourceRecord {
+                            split: id,
+                            offset,
+                            key: key.clone(),
+                            op: op.clone(),
+                            turns: Vec::new(),
+                        };
+                        let event = RecordEvent::of(&self.view.maps[&grid::map_id(&self.view, MAP)], &record);
+                        reader.push(*partition, record, event, Bytes::new());
                     }
                     Content::Garbled if reader.reject(id, offset) => {
                         self.seen.rejected_records += 1;
