@@ -50,6 +50,8 @@ pub struct Put {
     pub too_late: bool,
     /// Whether the put replaced a row of a map with rolling features: it does not count as an event, and the row keeps the features of its first write.
     pub overwrote: bool,
+    /// Whether the row stopped waiting for an earlier one of its batch, as in a failover: its windows of other entities may lack that row.
+    pub unordered: bool,
     /// The columns that the write has changed after a window read them, which has not counted their new values.
     /// Empty without the grant `read`.
     pub uncounted: Vec<String>,
@@ -369,6 +371,7 @@ fn put(description: &Result<Arc<Description>>, written: v1::Written) -> Result<P
         unscored: written.unscored.into_iter().map(Unscored::new).collect(),
         too_late: written.too_late,
         overwrote: written.overwrote,
+        unordered: written.unordered,
         uncounted: written.uncounted,
         ignored: written.ignored,
         missed: written.missed,

@@ -322,6 +322,7 @@ fn row_outcome<'a>(
         unscored: record.and_then(|record| Some(map.unscored(record).next()?.cause.reason())),
         too_late: outcome.too_late,
         overwrote: outcome.overwrote,
+        unordered: outcome.unordered,
         missed: map.missed_read(outcome),
         has_fallback: decisions.any(|(_, value)| value.ends_with(FALLBACK_SUFFIX)),
         uncounted: outcome.uncounted(),

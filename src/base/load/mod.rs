@@ -27,10 +27,13 @@ pub use turns::{ORDERED_ROWS, admissible_row, assign_turns};
 
 use crate::{
     row::{EmptyKeys, event_order, ignored_warning, uncounted_warning},
-    types::{Error, Key, Result},
+    types::{Class, Error, Key, Result, Turn},
 };
 use bulk::{BulkWrite, Sequencer};
 use pace::Pace;
+
+const UNORDERED_WARNING: &str = "some rows were written out of order, as in a failover or under overload: their windows of other \
+    entities may lack earlier rows of this load; a recompute repairs the stored values";
 
 /// The origin of a load's rows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -122,6 +125,8 @@ pub struct Receipt<'a> {
     pub too_late: bool,
     /// Whether it replaced a row of a map with rolling features.
     pub overwrote: bool,
+    /// Whether it stopped waiting for its turn.
+    pub unordered: bool,
     /// Whether a section of its context could not be read.
     pub missed: bool,
     /// Whether a decision is the fallback.
@@ -144,6 +149,8 @@ pub struct Load<T> {
     counts: LoadReport,
     /// Whether a row was refused for good. A transient error leaves no gap, because its entity's later rows are withheld too.
     has_gaps: bool,
+    /// Whether a row may not have counted an earlier one (protocol rule 93).
+    is_unordered: bool,
     /// The position and the reason of the unscored row that comes first in the input.
     first_unscored: Option<(u64, String)>,
     uncounted: BTreeSet<String>,
@@ -161,6 +168,7 @@ impl<T> Load<T> {
             pace: Pace::new(),
             counts: LoadReport { needs_replay: plan.needs_replay, ..LoadReport::default() },
             has_gaps: false,
+            is_unordered: false,
             first_unscored: None,
             uncounted: BTreeSet::new(),
             ignored: BTreeSet::new(),
@@ -238,6 +246,21 @@ impl<T> Load<T> {
         self.write.next_batch(most.min(self.pace.batch))
     }
 
+    /// Notes for the report whether a row of a batch has overtaken an earlier one of its window state, which has to be sent again.
+    pub fn check_order(&mut self, turns: &[Vec<Turn>], answers: &[Result<T>]) {
+        let mut skipped = BTreeSet::new();
+        for (turns, answer) in turns.iter().zip(answers) {
+            let mut windows = turns.iter().map(|turn| turn.window);
+            match answer {
+                Ok(_) => self.is_unordered |= windows.any(|window| skipped.contains(&window)),
+                Err(error) if error.is_transient() || error.class == Class::Conflict => {
+                    skipped.extend(windows)
+                }
+                Err(_) => {}
+            }
+        }
+    }
+
     /// Takes the answers to a batch, in its order. If rows are retried, returns the backoff, with jitter from `random`.
     pub fn answer(&mut self, batch: Vec<Attempt>, answers: Vec<Result<T>>, random: u64) -> Option<Duration> {
         self.pace.answer(&mut self.write, batch, answers, random)
@@ -271,6 +294,7 @@ impl<T> Load<T> {
         counts.scored += u64::from(receipt.has_scores && receipt.unscored.is_none());
         counts.late += u64::from(receipt.too_late);
         counts.existed += u64::from(receipt.overwrote);
+        self.is_unordered |= receipt.unordered;
         counts.missed += u64::from(receipt.missed);
         counts.fallbacks += u64::from(receipt.has_fallback);
         if let Some(reason) = receipt.unscored.filter(|_| !counts.needs_replay) {
@@ -298,7 +322,9 @@ impl<T> Load<T> {
             self.first_unscored.as_ref().map(|(at, reason)| format!("{place} {at}: {reason}"));
         let uncounted = self.uncounted.iter().map(|column| uncounted_warning(column));
         let ignored = self.ignored.iter().map(|column| ignored_warning(column));
-        let warnings = uncounted.chain(ignored).chain(self.plan.past.warning(map, found)).collect();
+        let unordered = self.is_unordered.then(|| UNORDERED_WARNING.to_owned());
+        let warnings =
+            uncounted.chain(ignored).chain(unordered).chain(self.plan.past.warning(map, found)).collect();
         LoadReport { unscored_reason, warnings, ..self.counts.clone() }.conclude(&self.plan, self.has_gaps)
     }
 }

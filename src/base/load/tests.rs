@@ -1,7 +1,7 @@
 //! Loads into a map without a schema, against scripted answers.
 
 use super::*;
-use crate::types::Timestamp;
+use crate::types::{Timestamp, WindowKey};
 
 fn load(mode: LoadMode, skip_errors: Option<bool>) -> Load<()> {
     let (history_columns, window_times) = Default::default();
@@ -67,4 +67,16 @@ fn incomplete_history_is_not_replayed() {
         load.record(Err(&error));
         assert_eq!(load.report("m", Ok(false)).is_ready_for_replay(), is_ready);
     }
+}
+
+#[test]
+fn the_report_warns_if_a_row_has_overtaken_one_that_is_sent_again() {
+    let warns = |answers: [Result<()>; 2]| {
+        let mut load = load(LoadMode::Live, None);
+        load.check_order(&assign_turns(7, &[[WindowKey { section: 0, entity: 1 }]; 2]), &answers);
+        load.report("m", Ok(false)).warnings == [UNORDERED_WARNING]
+    };
+    assert!(warns([Err(Error::conflict("overtaken")), Ok(())]));
+    assert!(!warns([Ok(()), Err(Error::overloaded("full"))]));
+    assert!(!warns([Err(Error::invalid("refused")), Ok(())]));
 }

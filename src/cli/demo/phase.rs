@@ -122,6 +122,7 @@ mod tests {
             unscored: Vec::new(),
             too_late: false,
             overwrote: false,
+            unordered: false,
             uncounted: Vec::new(),
             ignored: Vec::new(),
             missed: false,

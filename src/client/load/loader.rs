@@ -255,6 +255,7 @@ impl Loader {
             let began = Instant::now();
             let mut puts = self.attempt(&batch, part).await;
             drop(permit);
+            self.load.check_order(&turns, &puts);
             self.ordered_rows = next_batch_rows(self.ordered_rows, batch.len(), began.elapsed());
             self.has_outage =
                 puts.iter().any(|put| put.as_ref().is_err_and(|error| error.class == Class::Unavailable));
@@ -326,6 +327,7 @@ impl Loader {
                 unscored: put.unscored.first().map(|unscored| &*unscored.reason),
                 too_late: put.too_late,
                 overwrote: put.overwrote,
+                unordered: put.unordered,
                 missed: put.missed,
                 has_fallback: put.has_fallback(),
                 uncounted: &put.uncounted,

@@ -229,6 +229,8 @@ pub struct Outcome {
     pub too_late: bool,
     /// The write was a put that replaced a row of a map with rolling features, and so was no event.
     pub overwrote: bool,
+    /// The write stopped waiting for its turn, and may not have counted an earlier row of its batch (rule 93).
+    pub unordered: bool,
     /// The columns that the write has changed after a window read them, if any. A thin pointer, as `value` is.
     pub uncounted: Option<Arc<Vec<String>>>,
     /// The columns whose written values were [ignored](Self::ignored()), if any.

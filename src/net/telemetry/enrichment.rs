@@ -64,7 +64,7 @@ impl EnrichmentMetrics {
             ),
             unordered_writes: Family::new(
                 "embergrid_context_unordered_writes_total",
-                "Rows that stopped waiting for an earlier row of their batch, and may not have counted it.",
+                "Rows that lost their place in the order of their batch or source, so that windows may have lacked an event.",
                 &["map"],
                 Counter::default,
             ),

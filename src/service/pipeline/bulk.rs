@@ -110,17 +110,18 @@ impl Bulk {
             let to_wire = |turn: Turn| {
                 Some(Turn { window: window_keys::to_wire(&grid, &self.map, turn.window)?, ..turn })
             };
-            let chained = |(attempt, turns): (&Attempt, Vec<Turn>)| {
-                let turns = Vec::from_iter(turns.into_iter().filter_map(to_wire));
+            let chained = |(attempt, turns): (&Attempt, &Vec<Turn>)| {
+                let turns = Vec::from_iter(turns.iter().copied().filter_map(to_wire));
                 let verb = match puts[attempt.row].verb.clone() {
                     Verb::Put(put) => Verb::Put(put.with_precedence(attempt.precedence).with_turns(&turns)),
                     other => other,
                 };
                 BulkOperation { key: load.key(attempt).clone(), verb, keyed: puts[attempt.row].keyed }
             };
-            let window: Vec<_> =
-                batch.iter().zip(assign_turns(fastrand::u64(..), &windows)).map(chained).collect();
+            let turns = assign_turns(fastrand::u64(..), &windows);
+            let window: Vec<_> = batch.iter().zip(&turns).map(chained).collect();
             let results = self.execute(&window).await;
+            load.check_order(&turns, &results);
             for (put, result) in window.iter().zip(&results) {
                 if result.as_ref().is_err_and(|error| {
                     !matches!(error.class, Class::Invalid | Class::Conflict | Class::Overloaded)

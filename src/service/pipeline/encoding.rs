@@ -112,6 +112,7 @@ pub(super) fn outcome(map: &MapView, key: &Key, written: v1::Written) -> Result<
         record: record(written.row)?,
         too_late: written.too_late,
         overwrote: written.overwrote,
+        unordered: written.unordered,
         uncounted: (!written.uncounted.is_empty()).then(|| written.uncounted.into()),
         ignored: (!written.ignored.is_empty()).then(|| written.ignored.into()),
         old_omitted: written.old_omitted,

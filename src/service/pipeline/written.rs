@@ -130,13 +130,14 @@ impl ReplyEncoder {
             ref record,
             too_late,
             overwrote,
+            unordered,
             ref uncounted,
             ref ignored,
             old_omitted,
             ref value,
         } = *outcome;
         let (missed, record) = (map.missed_read(outcome), record.as_ref());
-        let has_flags = !applied || too_late || overwrote || old_omitted || missed;
+        let has_flags = !applied || too_late || overwrote || unordered || old_omitted || missed;
         let has_values =
             with_row || old.is_some() || uncounted.is_some() || ignored.is_some() || value.is_some();
         if has_flags || has_values || record.is_some_and(|record| map.unscored(record).next().is_some()) {
@@ -147,6 +148,7 @@ impl ReplyEncoder {
                 unscored: record.map(|record| unscored(map, record)).unwrap_or_default(),
                 too_late,
                 overwrote,
+                unordered,
                 uncounted: outcome.uncounted().to_vec(),
                 ignored: outcome.ignored().to_vec(),
                 old_omitted,

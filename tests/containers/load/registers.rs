@@ -189,6 +189,7 @@ fn written(put: &Put) -> Outcome {
         value: None,
         too_late: false,
         overwrote: false,
+        unordered: false,
         uncounted: None,
         ignored: None,
         old_omitted: false,

@@ -8,6 +8,7 @@ use embergrid_base::{
 };
 use smallvec::SmallVec;
 
+use crate::enrich::Incident;
 use crate::partition::{
     Answer, Answered, Effect, KeyAdmission, MapView, Op, Origin, Request,
     delivery::turns::skip_turns,
@@ -46,6 +47,10 @@ impl WritePath<'_> {
     #[cold]
     fn refuse(&self, request: &mut Request, error: Error, effects: &mut Vec<Effect>) {
         let is_resent = matches!(error.class, Class::NotPrimary | Class::Unavailable);
+        if error.class == Class::Overloaded && !request.turns.is_empty() {
+            let map = self.view.maps.get(&request.map);
+            effects.extend(map.map(|map| Effect::Incident(map.map.clone(), Incident::UnorderedWrite)));
+        }
         skip_turns(&mut request.turns, |_| is_resent, self.log.env, effects);
         effects.push(Effect::Reply { origin: request.origin, answer: Err(error) });
     }

@@ -157,6 +157,7 @@ impl Assembly<'_> {
         let (map, record) = (op.request.map, Some(new.clone()));
         let overwrote =
             write.map.rolling.is_some() && write.old.is_some() && matches!(op.request.op, Op::Put { .. });
+        let unordered = write.is_unordered;
         let too_late = write.is_too_late || (overwrote && self.old_was_too_late());
         let put = Change::Put { map, old: write.old.clone(), new };
         let uncounted = write.uncounted.clone();
@@ -165,6 +166,7 @@ impl Assembly<'_> {
             record,
             too_late,
             overwrote,
+            unordered,
             uncounted,
             ignored,
             ..applied_outcome(&op.request.op, &put)

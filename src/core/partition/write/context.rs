@@ -49,6 +49,7 @@ impl WritePath<'_> {
             }
         }
         skip_turns(&mut op.request.turns, |_| false, self.log.env, effects);
+        write.is_unordered = reads.is_unordered;
         op.score_from_us = now_us;
         Next::Go(Stage::Compute(write))
     }

@@ -139,6 +139,8 @@ pub(crate) struct Write {
     pub(crate) event: Option<AdmittedEvent>,
     /// Whether it creates a row that is too late to get rolling features, or is a dry run of one.
     pub(super) is_too_late: bool,
+    /// Whether it has stopped waiting for its turn in its batch.
+    pub(super) is_unordered: bool,
     /// The columns that it changes after a window has read them.
     pub(super) uncounted: Option<Arc<Vec<String>>>,
     /// The columns that keep their stored values, because the row's labels outdate or contradict the write.
@@ -164,6 +166,7 @@ impl Write {
             old,
             event: None,
             is_too_late: false,
+            is_unordered: false,
             uncounted: None,
             ignored: Vec::new(),
             outgoing: Outgoing::default(),

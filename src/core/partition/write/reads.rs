@@ -88,6 +88,8 @@ pub(super) struct Reads {
     pub(super) until_us: u64,
     /// When the write stops waiting for its turns; none once it has, and if it has no turns.
     overdue_us: Option<u64>,
+    /// Whether a turn was still open then.
+    pub(super) is_unordered: bool,
     /// The columns that an overwrite takes; none for a new row, which takes all.
     pub(super) refresh: Option<Box<Refresh>>,
 }
@@ -111,6 +113,7 @@ impl Reads {
                 open,
                 missed: SmallVec::new(),
                 refresh: None,
+                is_unordered: false,
                 began: (env.configuration.generation, env.configuration.epoch),
                 catalog: log.head.catalog,
                 at: at.unwrap_or(Timestamp(0)),
@@ -133,6 +136,7 @@ impl Reads {
         let (request, now_us) = (&*op.request, log.env.now.mono_us);
         if self.overdue_us.take_if(|overdue_us| *overdue_us <= now_us).is_some() && !request.turns.is_empty()
         {
+            self.is_unordered = true;
             effects.push(Effect::Incident(write.map.map.clone(), Incident::UnorderedWrite));
         }
         let announcement = |event: &SectionEvent| Announcement {

@@ -40,6 +40,7 @@ fn answered() -> impl Strategy<Value = Answered> {
                 record,
                 overwrote,
                 too_late: detail == 0,
+                unordered: detail == 13,
                 old_omitted: detail == 1,
                 uncounted: (detail == 2).then(|| Arc::new(vec!["tip".to_owned()])),
                 ignored: (detail == 7).then(|| Arc::new(vec!["loss".to_owned()])),

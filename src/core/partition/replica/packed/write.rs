@@ -171,6 +171,7 @@ fn flags_of(outcome: &Outcome, entry: &Entry) -> u8 {
         record,
         too_late,
         overwrote,
+        unordered,
         uncounted,
         ignored,
         old_omitted,
@@ -181,7 +182,12 @@ fn flags_of(outcome: &Outcome, entry: &Entry) -> u8 {
     flag_if(*applied, flag::APPLIED)
         | flag_if(*overwrote, flag::OVERWROTE)
         | flag_if(
-            *too_late || *old_omitted || uncounted.is_some() || ignored.is_some() || value.is_some(),
+            *too_late
+                || *unordered
+                || *old_omitted
+                || uncounted.is_some()
+                || ignored.is_some()
+                || value.is_some(),
             flag::DETAILS,
         )
         | version.map_or(0, |version| {

@@ -220,7 +220,8 @@ impl Payments {
                 None
             }
             Effect::Reply { answer: Ok(outcome), .. } => {
-                Some(outcome.record.and_then(|record| self.shown(&record)).unwrap_or("answered".into()))
+                let row = outcome.record.and_then(|record| self.shown(&record)).unwrap_or("answered".into());
+                Some(if outcome.unordered { row + " unordered" } else { row })
             }
             Effect::Reply { answer: Err(error), .. } | Effect::WorkReply(_, Err(error)) => {
                 Some(format!("{}: {}", error.class.name(), error.message))

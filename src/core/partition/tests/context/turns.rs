@@ -68,7 +68,7 @@ fn the_order_is_given_up_before_a_read_is_missed() {
         assert_eq!([map.wait_until(ms), map.settle()].concat(), NOTHING);
     }
     assert_eq!(map.wait_until(1_000), ["UnorderedWrite"]);
-    assert_eq!(map.settle(), ["b1 n=0 sales=0", "c1 n=0 sales=1"]);
+    assert_eq!(map.settle(), ["b1 n=0 sales=0", "c1 n=0 sales=1 unordered"]);
     assert_eq!(map.write(a), ["a1 n=0 sales=2"]);
 }
 
