@@ -173,12 +173,12 @@ impl Grid {
         };
         let map = Arc::clone(view.maps.get(&owner).ok_or_else(undefined)?);
         let work = if table == MapId::WATERMARKS {
-            JobWork::RestoreWatermarks(rows)
+            JobWork::RestoreRows(table, rows)
         } else if table == map.map.id {
             if let Some(schema) = map.map.schema() {
                 rows.iter().try_for_each(|row| RowRef::trusted(schema, row.value()).map(drop))?;
             }
-            JobWork::RestoreRows(rows)
+            JobWork::RestoreRows(table, rows)
         } else {
             let id = map.plans().map(|(id, _)| id).find(|id| id.window_states() == table);
             JobWork::RestoreWindowStates(id.ok_or_else(undefined)?, rows)

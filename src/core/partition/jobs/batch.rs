@@ -45,12 +45,10 @@ pub enum JobWork {
     Activate,
     /// A step of an erasure. It is taken at the memory limit too.
     Erase(Arc<Eraser>, EraseStep),
-    /// Rows of a backup, which keep their versions. Those that are there already are skipped.
-    RestoreRows(Vec<Record>),
+    /// Rows or watermarks of a backup, with their table. They keep their versions. Those that are there already are skipped.
+    RestoreRows(MapId, Vec<Record>),
     /// Window states of a backup, with the id of their map or [section](MapId::section).
     RestoreWindowStates(MapId, Vec<Record>),
-    /// The watermarks that this partition has in a backup.
-    RestoreWatermarks(Vec<Record>),
     /// Drops the window states of entities (protocol rule 33).
     Forget {
         /// The map or the [sections](MapId::section) that keep window states of these entities.

@@ -55,8 +55,7 @@ impl WritePath<'_> {
             JobWork::Swap { rebuild, states, allowance } => self.swap(&map, &rebuild, &states, allowance),
             JobWork::Activate => self.activate(&map),
             JobWork::Erase(eraser, step) => self.erase(&map, &eraser, step),
-            JobWork::RestoreRows(rows) => self.restored(&map, map.map.id, rows),
-            JobWork::RestoreWatermarks(rows) => self.restored(&map, MapId::WATERMARKS, rows),
+            JobWork::RestoreRows(table, rows) => self.restored(&map, table, rows),
             JobWork::RestoreWindowStates(id, states) => self.restored_window_states(&map, id, states),
             JobWork::Forget { ids, entities, idle_since } => forget(self, &ids, &entities, idle_since),
         };
