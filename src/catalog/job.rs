@@ -244,8 +244,10 @@ pub struct JobTally {
     pub refused: u64,
     /// Rows that do not meet the condition, or were removed meanwhile.
     pub passed: u64,
-    /// Rows that keep their scores, because a decision rests on them; or rows that erased entities have written since.
+    /// Rows that keep their scores, because a decision rests on them.
     pub kept: u64,
+    /// Rows that erased entities have written during their erasure.
+    pub later: u64,
     /// Updated rows in which a column has changed after a window read it. They are also `done`.
     pub uncounted: u64,
 }
@@ -412,6 +414,7 @@ impl std::ops::AddAssign for JobTally {
         self.refused = self.refused.saturating_add(other.refused);
         self.passed = self.passed.saturating_add(other.passed);
         self.kept = self.kept.saturating_add(other.kept);
+        self.later = self.later.saturating_add(other.later);
         self.uncounted = self.uncounted.saturating_add(other.uncounted);
     }
 }

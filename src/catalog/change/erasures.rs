@@ -52,7 +52,7 @@ pub(super) fn end_stage(catalog: &mut Catalog, id: JobId, stage: JobStage, tally
     let JobTask::Erase(erasure) = &mut job_mut(catalog, id)?.task else { return Ok(false) };
     erasure.count(stage, tally.done);
     if let Some(purge) = purge {
-        (erasure.counts.later_rows, erasure.purge) = (tally.kept, purge);
+        (erasure.counts.later_rows, erasure.purge) = (tally.later, purge);
     } else if stage == JobStage::EraseRows
         && let Some(map) = catalog.stored.maps.get_mut(&map).filter(|_| !Mutant::ReplaysErasedRows.is_on())
     {

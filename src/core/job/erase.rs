@@ -102,7 +102,7 @@ pub(super) async fn copies(target: &Target<'_>) -> Result<JobPart> {
     let (eraser, mut part) = (begin(target).await?, JobPart::new(target.partition));
     let mut rows = target.rows()?.into_iter();
     let mut select = |row: Record, _: &StepBudget| {
-        part.tally.kept += u64::from(target.map.is_erased(&eraser, &row)?);
+        part.tally.later += u64::from(target.map.is_erased(&eraser, &row)?);
         let erased = target.map.without_copies(&eraser, &row)?;
         part.tally.passed += u64::from(erased.is_none());
         Ok(erased.map(|after| (row.size(), Amendment::new(&row, after))))

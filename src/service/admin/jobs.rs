@@ -209,7 +209,7 @@ fn description(job: &catalog::Job, may_read: bool, now: Timestamp) -> Job {
         total: count(job.total()),
         done: count((job.tally.done + job.tally.refused).saturating_sub(job.refused())),
         refused: count(job.refused()),
-        kept_for_decisions: count(job.tally.kept).filter(|rows| *rows > 0 && job.erasure().is_none()),
+        kept_for_decisions: count(job.tally.kept).filter(|rows| *rows > 0),
         uncounted_rows: count(job.tally.uncounted).filter(|rows| *rows > 0),
         seconds: job.ran_ms(now) as f64 / 1e3,
         reason: job.reason.clone().or(paused.map(str::to_owned)),
