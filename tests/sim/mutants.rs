@@ -174,7 +174,10 @@ fn plans_for(mutant: Mutant) -> fn(u64) -> Plan {
     if breaks(92) || breaks(93) || breaks(94) {
         return context;
     }
-    if breaks(90) || breaks(91) {
+    if breaks(90) {
+        return processors;
+    }
+    if breaks(91) {
         return context;
     }
     match (27..=43).chain(45..=46).chain(48..=49).chain(59..=77).chain(80..=85).find(|rule| breaks(*rule)) {

@@ -57,6 +57,15 @@ pub(crate) fn start_job(map: &str, step: i64, is_sql: bool) -> Command {
     })
 }
 
+/// Starts a job that scores all rows of the map without decisions.
+pub(crate) fn start_scoring() -> Command {
+    let task = JobTask::Score {
+        binding: grid::binding(grid::LATER, "store_unscored").name,
+        includes_decided: false,
+    };
+    Command::StartJob(NewJob::new(grid::LATER, task, Default::default()))
+}
+
 /// Whether the job with this step is told to decide its rows again.
 pub(crate) fn decides_again(step: i64) -> bool {
     step % 2 == 0

@@ -2,10 +2,7 @@
 
 use std::{future::ready, sync::Arc, time::Duration};
 
-use embergrid_base::{
-    mutant::Mutant,
-    types::{Backoff, Class, Error, MapId, PartitionId, Result, Timestamp},
-};
+use embergrid_base::types::{Backoff, Class, Error, MapId, PartitionId, Result, Timestamp};
 
 use super::{Host, erase, rebuild::rebuild, replay::replay, score::score, seed::seed, update::update};
 use crate::{
@@ -174,11 +171,11 @@ impl Target<'_> {
     /// Submits work until no row of it is locked.
     pub(super) async fn store(&self, work: JobWork) -> Result<()> {
         let attempt = || async {
-            let is_locked =
-                matches!(self.submit(work.clone()).await?, WorkReply::Amended { locked: 1.., .. });
-            match is_locked && !Mutant::JobSkipsLockedRows.is_on() {
-                true => Err(Error::unavailable("a row is being written without a break")),
-                false => Ok(()),
+            match self.submit(work.clone()).await? {
+                WorkReply::Amended { locked: 1.., .. } => {
+                    Err(Error::unavailable("a row is being written without a break"))
+                }
+                _ => Ok(()),
             }
         };
         self.pass.retry(attempt).await

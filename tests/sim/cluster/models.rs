@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 
 use embergrid_base::row::RowRef;
-use embergrid_base::types::{Error, PartitionId};
-use embergrid_core::binding::{Features, Matrix, Score, ScoreValue, Scores};
+use embergrid_base::types::{Error, Key, PartitionId};
+use embergrid_core::binding::{Compiled, Features, Matrix, Score, ScoreValue, Scores};
 use embergrid_core::partition::{ReasonsTask, ScoreTask, Ticket, View};
 
 use crate::dice::Dice;
@@ -79,12 +79,21 @@ pub(crate) fn explain(dice: &mut Dice, reasons: String, is_calm: bool) -> (u64, 
 }
 
 fn scores(task: &ScoreTask, is_wrong: bool) -> Result<Scores, Error> {
-    let mut features = Features::new(&task.binding);
     let row = RowRef::new(task.map.map.schema().unwrap(), &task.row).unwrap();
-    task.binding.gather(&row, &task.key, &mut features)?;
+    predict(&task.binding, row, &task.key, is_wrong)
+}
+
+pub(crate) fn predict(
+    binding: &Compiled,
+    row: RowRef<'_>,
+    key: &Key,
+    is_wrong: bool,
+) -> Result<Scores, Error> {
+    let mut features = Features::new(binding);
+    binding.gather(&row, key, &mut features)?;
     let Matrix::I64 { data, .. } = &features.inputs[0] else { panic!("the model takes i64") };
-    let value = grid::risk(data[0], task.binding.model.version) + f32::from(u8::from(is_wrong));
-    let column = task.binding.outputs[0].column;
+    let value = grid::risk(data[0], binding.model.version) + f32::from(u8::from(is_wrong));
+    let column = binding.outputs[0].column;
     Ok([Score { column, value: ScoreValue::F32(value) }].into_iter().collect())
 }
 

@@ -39,6 +39,7 @@ pub(crate) struct Seen {
     pub(crate) erased_addresses: u64,
     pub(crate) erased_copies: u64,
     pub(crate) updated_rows: u64,
+    pub(crate) rescored_rows: u64,
     pub(crate) updates_cut: u64,
     pub(crate) canary_rows: u64,
     pub(crate) steps_passed: u64,
@@ -196,7 +197,7 @@ impl Seen {
     }
 
     /// All counts by name, without the trace.
-    pub(crate) fn each(&mut self) -> [(&'static str, &mut u64); 112] {
+    pub(crate) fn each(&mut self) -> [(&'static str, &mut u64); 113] {
         [
             ("steps", &mut self.steps),
             ("operations", &mut self.operations),
@@ -224,6 +225,7 @@ impl Seen {
             ("erased_addresses", &mut self.erased_addresses),
             ("erased_copies", &mut self.erased_copies),
             ("updated_rows", &mut self.updated_rows),
+            ("rescored_rows", &mut self.rescored_rows),
             ("updates_cut", &mut self.updates_cut),
             ("canary_rows", &mut self.canary_rows),
             ("steps_passed", &mut self.steps_passed),

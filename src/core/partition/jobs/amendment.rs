@@ -5,7 +5,10 @@
 
 use std::fmt::Debug;
 
-use embergrid_base::types::{Result, Timestamp};
+use embergrid_base::{
+    mutant::Mutant,
+    types::{Result, Timestamp},
+};
 
 use super::results::{Stored, outdated};
 use crate::{
@@ -84,7 +87,9 @@ impl WritePath<'_> {
             match current {
                 None => obsolete += 1,
                 // A write that holds the key was resolved over the row already, and would undo the amendment.
-                Some(_) if !self.table.locks.is_free(MapKeyHash::of(map, hash)) => locked += 1,
+                Some(_) if !self.table.locks.is_free(MapKeyHash::of(map, hash)) => {
+                    locked += usize::from(!Mutant::JobSkipsLockedRows.is_on())
+                }
                 Some(Amendment { before: old, after: new, events: sent, incidents }) => {
                     if kind.needs_memory() {
                         check_targets(log.env, &sent)?;

@@ -113,6 +113,7 @@ pub(super) fn spontaneous(of: &Timeline, entry: &Entry) -> Verdict {
             )
             || is_hidden(change)
             || of.is_backfill(change)
+            || super::scores::is_of_job(of, change)
             || super::erasures::is_of_job(&of.view, change)
     };
     let expected = match &entry.changes[..] {

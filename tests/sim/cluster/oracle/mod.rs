@@ -30,7 +30,7 @@ pub(crate) mod replicas;
 pub(crate) mod restarts;
 mod rolling;
 pub(crate) mod rollouts;
-mod scores;
+pub(crate) mod scores;
 pub(crate) mod silence;
 pub(crate) mod sinks;
 pub(crate) mod sources;

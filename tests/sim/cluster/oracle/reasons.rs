@@ -11,7 +11,7 @@ use crate::grid;
 
 /// Whether a change is the one that clears a row's mark.
 pub(super) fn is_explanation(change: &Change) -> bool {
-    matches!(change, Change::Scored { old, .. } if old.is_owed_reasons())
+    matches!(change, Change::Scored { old, new, .. } if old.is_owed_reasons() && !new.is_owed_reasons())
 }
 
 pub(super) fn check(of: &Timeline, change: &Change) -> Verdict {
@@ -39,7 +39,10 @@ pub(super) fn check(of: &Timeline, change: &Change) -> Verdict {
             // These reasons are nothing but a quoted input, which a job may have erased.
             let is_stale =
                 RowRef::new(view.map.schema().unwrap(), new.value()).unwrap().is_stale(plan.score.column);
-            (None, revision.filter(|_| !is_stale).map(|revision| grid::reasons(amount, revision)))
+            (
+                None,
+                mark_and_reasons(old).0.filter(|_| !is_stale).map(|revision| grid::reasons(amount, revision)),
+            )
         }
         Some(old) if is_scored(old) && read(old).0 == amount => mark_and_reasons(old),
         _ => (revision.filter(|_| is_scored(new) && amount < grid::EXPLAINED_BELOW), None),

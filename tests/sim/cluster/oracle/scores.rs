@@ -3,7 +3,8 @@
 //! keeps the score (protocol rule 57).
 
 use embergrid_base::row::RowRef;
-use embergrid_base::types::MapId;
+use embergrid_base::types::{MapId, RowVersion};
+use embergrid_core::catalog::Job;
 use embergrid_core::partition::Change;
 use embergrid_core::store::{Lineage, Record};
 
@@ -20,6 +21,22 @@ pub(super) fn check_kept(of: &Timeline, change: &Change) -> Option<Verdict> {
     (before.0 == after.0).then(|| {
         ensure(before.1 == after.1 && keeps_lineage(old, new), || format!("the score of {old:?} is not kept"))
     })
+}
+
+/// Whether a scoring job has made this change. It keeps the row's version, expiry and input (rule 25).
+pub(super) fn is_of_job(of: &Timeline, change: &Change) -> bool {
+    let Change::Scored { map, old, new } = change else { return false };
+    let job = |row: &Record| row.lineage().find_map(|from| from.job);
+    let kept =
+        |row: &Record| (row.row_version(), row.expires_at(), grid::read(&of.view, *map, row.value()).0);
+    job(new).is_some() && job(new) != job(old) && kept(old) == kept(new)
+}
+
+/// A scoring job that reports a partition has scored each row that nobody has written since its barrier (rule 90).
+pub(crate) fn check_finished(of: &Timeline, job: &Job, barrier: RowVersion) -> Verdict {
+    let mut rows = of.rows.iter().filter(|((map, _), row)| *map == job.map && row.row_version() <= barrier);
+    let left = rows.find(|(_, row)| row.lineage().all(|from| from.job != Some(job.id)));
+    ensure(left.is_none(), || format!("job {} leaves out {left:?}", job.id))
 }
 
 pub(super) fn check(of: &Timeline, map: MapId, record: &Record) -> Verdict {

@@ -123,8 +123,8 @@ impl World {
         if self.oracles.outbox_events() > 0 {
             return Some("events stay in outboxes".into());
         }
-        if let Some(job) = self.open_updates().first() {
-            return Some(format!("an update does not end: {job:?}"));
+        if let Some(job) = self.operated_jobs().first() {
+            return Some(format!("a job does not end: {job:?}"));
         }
         if self.is_rebuilding() {
             return Some("the rebuild does not end".into());

@@ -14,13 +14,13 @@ use embergrid_base::types::{
 use embergrid_core::binding::{Compiled, Scores};
 use embergrid_core::catalog::{Command, Job, JobPart, JobStage};
 use embergrid_core::job::{EventPage, EventQuery, Host, Pass, PassEnd, Pending};
-use embergrid_core::partition::{Barrier, JobBatch, JobWork, MapView, Origin, View, WorkReply};
+use embergrid_core::partition::{Barrier, JobBatch, JobWork, MapView, Mark, Origin, View, WorkReply};
 use embergrid_core::store::{Reader, Record, TableReader};
 use embergrid_core::worker::Input;
 use parking_lot::Mutex;
 
-use super::super::clock;
-use super::super::oracle::Verdict;
+use super::super::oracle::{Verdict, scores};
+use super::super::{clock, models};
 use super::{PARTITIONS, World};
 
 /// The connection under which jobs are answered.
@@ -54,6 +54,8 @@ struct Mail {
     last_tag: u64,
     /// The last request, if that is a plain barrier.
     last_barrier: Option<Barrier>,
+    /// The last barrier that was reached.
+    reached: Mark,
     submitted: Vec<Input>,
     /// The barriers for whichever nodes lead their partitions.
     remote: Vec<(PartitionId, Input)>,
@@ -98,7 +100,13 @@ impl Host for Mailbox {
         let origin = Origin { connection: JOBS, tag: mail.last_tag };
         mail.submitted.push(Input::Job(partition, JobBatch { origin, map, work }));
         mail.replies.insert(origin.tag, None);
-        self.wait(move |mail| mail.replies.get_mut(&origin.tag)?.take())
+        self.wait(move |mail| {
+            let reply = mail.replies.get_mut(&origin.tag)?.take()?;
+            if let Ok(WorkReply::Reached(mark)) = reply {
+                mail.reached = mark;
+            }
+            Some(reply)
+        })
     }
 
     /// The call times out, because the other node may crash.
@@ -134,8 +142,17 @@ impl Host for Mailbox {
         Ok(usize::MAX)
     }
 
-    fn score(&self, _: &MapView, _: &Arc<Compiled>, _: &[Record]) -> Result<Vec<(Record, Result<Scores>)>> {
-        unreachable!("the operator starts no scoring job")
+    fn score(
+        &self,
+        map: &MapView,
+        binding: &Arc<Compiled>,
+        rows: &[Record],
+    ) -> Result<Vec<(Record, Result<Scores>)>> {
+        let predict = |record: &Record| {
+            let (row, _) = record.unpack(map.map.schema().unwrap())?;
+            models::predict(binding, row, &Key::from_packed(record.key())?, false)
+        };
+        Ok(rows.iter().map(|row| (row.clone(), predict(row))).collect())
     }
 
     /// The oracle of purges judges the disks.
@@ -180,7 +197,7 @@ impl World {
             job: job.clone(),
             view: self.view.clone(),
             partition_count: PARTITIONS,
-            batch_rows: if job.is_update() {
+            batch_rows: if self.plan.processors {
                 self.dice.between(2, 16) as usize
             } else {
                 self.dice.one_of(&[32, 256])
@@ -287,6 +304,7 @@ impl World {
     }
 
     fn report_parts(&mut self, RunningPass { job, generation, host, .. }: &RunningPass) -> Verdict {
+        let barrier = host.0.lock().reached.version;
         for part in std::mem::take(&mut host.0.lock().reports) {
             // The position of an ended job is dropped, and its counts with it.
             if job.is_update() && self.is_current(job) {
@@ -295,6 +313,10 @@ impl World {
                     .updates
                     .check_finished(job, part.tally)?;
                 self.seen.updated_rows += part.tally.done;
+            }
+            if job.stage == JobStage::Score && self.is_current(job) {
+                scores::check_finished(self.oracles.timeline_mut(part.partition, *generation), job, barrier)?;
+                self.seen.rescored_rows += part.tally.done;
             }
             let at = clock::elapsed(self.now_us);
             self.order(Command::JobProgress { job: job.id, round: job.round, finished: vec![part], at });

@@ -1,25 +1,29 @@
-//! Update jobs: an operator starts, pauses and cancels them.
+//! Update jobs and scoring jobs: an operator starts, pauses and cancels them.
 
 use std::sync::Arc;
 
 use embergrid_base::types::PartitionId;
-use embergrid_core::catalog::{Command, Job, JobState};
+use embergrid_core::catalog::{Command, Job, JobStage, JobState};
 
 use super::super::events::Event;
 use super::super::oracle::Verdict;
 use super::{PARTITIONS, World};
 use crate::processors;
 
+fn is_operated(job: &Job) -> bool {
+    matches!(job.stage, JobStage::Update | JobStage::Score)
+}
+
 impl World {
-    pub(super) fn open_updates(&self) -> Vec<Arc<Job>> {
-        self.control.latest().jobs().filter(|job| job.is_update() && !job.state.is_over()).cloned().collect()
+    pub(super) fn operated_jobs(&self) -> Vec<Arc<Job>> {
+        self.control.latest().jobs().filter(|job| is_operated(job) && !job.state.is_over()).cloned().collect()
     }
 
     /// The operator and every pass take their next step.
     pub(super) fn run_updates(&mut self) -> Verdict {
         let pause_us = self.dice.between(1_000, 20_000);
         self.after(pause_us, Event::Update);
-        let jobs = self.open_updates();
+        let jobs = self.operated_jobs();
         if let Some(command) = self.next_command(&jobs) {
             self.order(command);
         }
@@ -29,7 +33,7 @@ impl World {
                 self.begin_job_pass(job, partition);
             }
         }
-        self.poll_passes(|job, _| job.is_update())
+        self.poll_passes(|job, _| is_operated(job))
     }
 
     fn next_command(&mut self, jobs: &[Arc<Job>]) -> Option<Command> {
@@ -45,6 +49,7 @@ impl World {
                     self.dice.percent(40),
                 )
             }
+            (None, 10..15) => processors::start_scoring(),
             (Some((job, _)), 0) => Command::CancelJob { job, tally: None, at },
             (Some((job, _)), 1..5) => Command::PauseJob { job, reason: None, at },
             _ => return None,
