@@ -18,7 +18,7 @@ use crate::types::{Error, Result, SchemaId, nearest, shown_name};
 pub struct Schema {
     id: SchemaId,
     columns: Vec<Column>,
-    /// Columns by name, sorted by name.
+    /// Columns in the [order of their names](name_order).
     by_name: Vec<u16>,
     /// The slot of each column.
     slots: Vec<Slot>,
@@ -125,7 +125,7 @@ impl Schema {
     pub fn column(&self, name: &str) -> Option<usize> {
         let found = self
             .by_name
-            .binary_search_by(|at| self.columns[usize::from(*at)].name.as_str().cmp(name))
+            .binary_search_by(|at| name_order(&self.columns[usize::from(*at)].name).cmp(&name_order(name)))
             .ok()?;
         Some(usize::from(self.by_name[found]))
     }
@@ -345,10 +345,15 @@ fn same(old: &Column, new: &Column) -> Result<()> {
         .hint("a schema evolves by adding nullable columns; existing ones keep type, null and range"))
 }
 
+/// The sort key of a name. With its length first, most steps of a search compare no bytes.
+fn name_order(name: &str) -> (usize, &str) {
+    (name.len(), name)
+}
+
 fn by_name(columns: &[Column]) -> Result<Vec<u16>> {
     // At most MAX_COLUMNS, so an index fits u16.
     let mut order: Vec<u16> = (0..columns.len() as u16).collect();
-    order.sort_by_key(|at| columns[usize::from(*at)].name.as_str());
+    order.sort_by_key(|at| name_order(&columns[usize::from(*at)].name));
     let name = |at: u16| columns[usize::from(at)].name.as_str();
     match order.windows(2).find(|pair| name(pair[0]) == name(pair[1])) {
         Some(pair) => Err(Error::invalid(format!("there are two columns `{}`", name(pair[0])))),
