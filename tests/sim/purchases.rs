@@ -16,11 +16,11 @@ pub(crate) const CUSTOMERS: &str = "customers";
 /// The most purchases of an entity: the digits in base 4 of a sum that is exact in `f64`.
 pub(crate) const DIGITS: u32 = 26;
 
-/// Three features over the same events, in a window that outlasts a run: `NAME_count`, `NAME_sum` of the weights, and
-/// `NAME_entity`, by which the values name their entity.
+/// Three features over the same events, in a window that outlasts a run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Series {
-    pub(crate) name: &'static str,
+    /// The count, the sum of the weights, and a feature by which the values name their entity.
+    pub(crate) columns: [&'static str; 3],
     pub(crate) entity: &'static str,
     /// Whether its events are labels.
     pub(crate) is_of_labels: bool,
@@ -29,21 +29,46 @@ pub(crate) struct Series {
 }
 
 pub(crate) const SERIES: [Series; 5] = [
-    Series { name: "sales", entity: "merchant", is_of_labels: false, is_added: false },
-    Series { name: "uses", entity: "device", is_of_labels: false, is_added: false },
-    Series { name: "frauds", entity: "merchant", is_of_labels: true, is_added: false },
-    Series { name: "added_sales", entity: "merchant", is_of_labels: false, is_added: true },
-    Series { name: "added_frauds", entity: "merchant", is_of_labels: true, is_added: true },
+    Series {
+        columns: ["sales_count", "sales_sum", "sales_entity"],
+        entity: "merchant",
+        is_of_labels: false,
+        is_added: false,
+    },
+    Series {
+        columns: ["uses_count", "uses_sum", "uses_entity"],
+        entity: "device",
+        is_of_labels: false,
+        is_added: false,
+    },
+    Series {
+        columns: ["frauds_count", "frauds_sum", "frauds_entity"],
+        entity: "merchant",
+        is_of_labels: true,
+        is_added: false,
+    },
+    Series {
+        columns: ["added_sales_count", "added_sales_sum", "added_sales_entity"],
+        entity: "merchant",
+        is_of_labels: false,
+        is_added: true,
+    },
+    Series {
+        columns: ["added_frauds_count", "added_frauds_sum", "added_frauds_entity"],
+        entity: "merchant",
+        is_of_labels: true,
+        is_added: true,
+    },
 ];
 
 impl Series {
-    /// The name of one of its columns.
-    pub(crate) fn column(&self, suffix: &str) -> String {
-        format!("{}_{suffix}", self.name)
+    /// The column of the sum, which also names the series in messages.
+    pub(crate) fn sum(&self) -> &'static str {
+        self.columns[1]
     }
 
     fn features(&self) -> String {
-        let Series { name, entity, is_added, .. } = self;
+        let Series { columns: [count, sum, named], entity, is_added, .. } = self;
         // A condition, though always true, keeps it from sharing the events of an older series.
         let window = match (self.is_of_labels, is_added) {
             // A reversal changes `loss`, so it has to use the value that was counted.
@@ -53,9 +78,9 @@ impl Series {
         };
         let any = if self.is_of_labels { "mean" } else { "max" };
         format!(
-            "{{ name = '{name}_count', agg = 'count', of = '{entity}_weight', {window} }},
-            {{ name = '{name}_sum', agg = 'sum', of = '{entity}_weight', {window} }},
-            {{ name = '{name}_entity', agg = '{any}', of = '{entity}', {window} }},"
+            "{{ name = '{count}', agg = 'count', of = '{entity}_weight', {window} }},
+            {{ name = '{sum}', agg = 'sum', of = '{entity}_weight', {window} }},
+            {{ name = '{named}', agg = '{any}', of = '{entity}', {window} }},"
         )
     }
 }
@@ -206,6 +231,15 @@ pub(crate) fn is_pending(row: RowRef<'_>) -> bool {
 /// The value of a column; null if it is yet to be added.
 pub(crate) fn value<'a>(row: RowRef<'a>, column: &str) -> Scalar<'a> {
     row.schema().column(column).map_or(Scalar::Null, |column| row.value(column))
+}
+
+/// The weight of a purchase for one of its entities; none for the card, and if the entity is null.
+pub(crate) fn weight(row: RowRef<'_>, entity: &str) -> Option<i64> {
+    match entity {
+        "merchant" => integer(row, "merchant_weight"),
+        "device" => integer(row, "device_weight"),
+        _ => None,
+    }
 }
 
 /// The times at which the label of a purchase has turned true and was taken back, in turn.

@@ -14,11 +14,13 @@ pub(crate) const COUNTERS: u64 = 6;
 pub(super) struct Counters {
     /// Counters that have no row yet, as far as it knows.
     missing: Vec<i64>,
+    /// The update, which is parsed once.
+    increment: Option<Arc<Update>>,
 }
 
 impl Counters {
     pub(super) fn new() -> Self {
-        Counters { missing: (0..COUNTERS as i64).collect() }
+        Counters { missing: (0..COUNTERS as i64).collect(), increment: None }
     }
 }
 
@@ -32,9 +34,11 @@ impl Work for Counters {
         }
         let key = Key::from(desk.dice.below(COUNTERS) as i64);
         let schema = grid::schema(desk.view, map).unwrap();
-        let update = Update::parse("SET amount = amount + 1", &Scope::feature(schema, None)).unwrap();
+        let update = self.increment.get_or_insert_with(|| {
+            Arc::new(Update::parse("SET amount = amount + 1", &Scope::feature(schema, None)).unwrap())
+        });
         desk.oracles.once.asked(&key);
-        Some(Deed::Write(map, key, Op::Update(Arc::new(update))))
+        Some(Deed::Write(map, key, Op::Update(update.clone())))
     }
 
     fn written(&mut self, desk: &mut Desk<'_>, key: &Key, op: &Op, answer: Option<&Result<Outcome, Error>>) {

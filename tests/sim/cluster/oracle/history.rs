@@ -163,7 +163,11 @@ impl Timeline {
     }
 
     pub(crate) fn upto(&self, seq: Seq) -> &[Arc<Entry>] {
-        &self.entries[..self.entries.partition_point(|entry| entry.position.seq <= seq)]
+        // Only a recovery skips seqs, so the search is rarely needed.
+        match self.entries.get(..seq.0 as usize) {
+            Some(entries @ [.., last]) if last.position.seq == seq => entries,
+            _ => &self.entries[..self.entries.partition_point(|entry| entry.position.seq <= seq)],
+        }
     }
 
     fn append(
@@ -293,7 +297,8 @@ impl Timeline {
 /// Applies a change; the row that was there.
 fn fold(rows: &mut Rows, change: &Change) -> Option<Record> {
     if let Change::Trim { outbox, upto, .. } = change {
-        rows.retain(|(table, _), event| table != outbox || event.row_version() > *upto);
+        let events = (*outbox, Vec::new())..(MapId(outbox.0 + 1), Vec::new());
+        rows.extract_if(events, |_, event| event.row_version() <= *upto).for_each(drop);
     }
     let (map, old, new) = change.row()?;
     let key = old.or(new)?.key().to_vec();

@@ -219,6 +219,11 @@ impl Process {
         reader.ok_or_else(|| Primaries::elsewhere(partition, self.primary(partition)))
     }
 
+    /// Whether the partition may be read on this node, at a time of its clock.
+    pub(crate) fn is_readable(&self, partition: PartitionId, mono_us: u64) -> bool {
+        self.readers[usize::from(partition.0)].as_ref().is_some_and(|reader| reader.check(mono_us).is_ok())
+    }
+
     pub(crate) fn primary(&self, partition: PartitionId) -> Option<NodeId> {
         self.primaries.node(partition)
     }

@@ -166,8 +166,8 @@ impl World {
             let is_read =
                 self.control.latest().configuration(partition)?.primary_node().is_some_and(|node| {
                     let machine = &self.machines[node.0 as usize - 1];
-                    let reader = machine.process.as_ref().and_then(|process| process.reader(partition).ok());
-                    reader.is_some_and(|reader| reader.check(machine.clock.mono_us(self.now_us)).is_ok())
+                    let mono_us = machine.clock.mono_us(self.now_us);
+                    machine.process.as_ref().is_some_and(|process| process.is_readable(partition, mono_us))
                 });
             if !is_read || !is_full || !cores.iter().all(is_told) || !cores.iter().all(is_even) {
                 return Some(self.state_of(partition));

@@ -239,11 +239,10 @@ impl World {
         self.check_watermarks(partition, entry)?;
         self.check_copies(partition)?;
         for machine in &self.machines {
-            let Some(process) = &machine.process else { continue };
-            let (Ok(reader), Some(core)) = (process.reader(partition), process.core(partition)) else {
-                continue;
-            };
-            if reader.check(machine.clock.mono_us(self.now_us)).is_ok() {
+            if let Some(process) = &machine.process
+                && process.is_readable(partition, machine.clock.mono_us(self.now_us))
+                && let Some(core) = process.core(partition)
+            {
                 leases::check(entry, machine.node, core)?;
             }
         }

@@ -12,7 +12,7 @@ use embergrid_core::partition::Core;
 use super::super::{History, Verdict, ensure, errors};
 use super::windows::key_of;
 use crate::cluster::Seen;
-use crate::purchases::{Purchase, SERIES, Series, integer};
+use crate::purchases::{Purchase, SERIES, Series, integer, weight};
 
 /// No pending event times out, and no turn is overdue, within so many microseconds, however the clocks drift.
 const PENDING_US: u64 = 4_000_000;
@@ -95,7 +95,7 @@ impl Bursts {
         for series in SERIES.iter().filter(|series| !series.is_added && !series.is_of_labels) {
             let Some((entity, digit)) = entity_and_digit(series, row) else { continue };
             let own = self.sent.get_mut(&(series.entity, entity, digit)).ok_or("no shop has sent it")?;
-            own.sum = integer(row, &series.column("sum"));
+            own.sum = integer(row, series.sum());
             let (own, target) = (*own, enricher.partition_of(&key_of(entity)));
             for (&(.., other_digit), other) in
                 self.sent.range((series.entity, entity, 0)..=(series.entity, entity, u32::MAX))
@@ -104,7 +104,7 @@ impl Bursts {
                 pair.sort_by_key(|(digit, _)| *digit);
                 if other_digit != digit {
                     self.check_pair(partitions, target, pair, now_us, seen)
-                        .map_err(|broken| format!("in `{}`, {broken}: {pair:?}", series.name))?;
+                        .map_err(|broken| format!("in `{}`, {broken}: {pair:?}", series.sum()))?;
                 }
             }
         }
@@ -150,8 +150,5 @@ impl Bursts {
 }
 
 fn entity_and_digit(series: &Series, row: RowRef<'_>) -> Option<(i64, u32)> {
-    Some((
-        integer(row, series.entity)?,
-        integer(row, &format!("{}_weight", series.entity))?.trailing_zeros() / 2,
-    ))
+    Some((integer(row, series.entity)?, weight(row, series.entity)?.trailing_zeros() / 2))
 }

@@ -9,7 +9,7 @@ use embergrid_core::partition::Core;
 
 use super::super::{Oracles, Verdict, ensure, replicas};
 use super::{Ledger, rows::since};
-use crate::purchases::{SERIES, integer, value};
+use crate::purchases::{SERIES, integer, value, weight};
 
 impl Oracles {
     /// Checks the replicas of one partition.
@@ -26,7 +26,7 @@ impl Oracles {
         let times = rows.iter().flat_map(|row| [integer(*row, "time"), integer(*row, "is_fraud_at")]);
         let at = Timestamp(times.flatten().max().unwrap_or(0));
         for series in &SERIES {
-            let Some(column) = enricher.schema.column(&series.column("sum")) else { continue };
+            let Some(column) = enricher.schema.column(series.sum()) else { continue };
             let section = enricher.active().find(|section| section.columns().any(|of| of == column)).unwrap();
             let mut expected = BTreeMap::<Key, i64>::new();
             for row in rows
@@ -37,8 +37,7 @@ impl Oracles {
                 let is_event = !series.is_of_labels || value(row, "is_fraud") == Scalar::Bool(true);
                 let Some(entity) = integer(row, series.entity).filter(|_| is_event) else { continue };
                 let key = Key::new(KeyRef::Bytes(entity.to_string().as_bytes()), None).unwrap();
-                *expected.entry(key).or_default() +=
-                    integer(row, &format!("{}_weight", series.entity)).unwrap();
+                *expected.entry(key).or_default() += weight(row, series.entity).unwrap();
             }
             expected.retain(|entity, _| enricher.partition_of(entity) == cores[0].partition());
             for core in cores {
@@ -50,7 +49,7 @@ impl Oracles {
                 });
                 let found = BTreeMap::from_iter(sums);
                 ensure(found == expected, || {
-                    format!("`{}` is rebuilt as {found:?}, not {expected:?}", series.name)
+                    format!("`{}` is rebuilt as {found:?}, not {expected:?}", series.sum())
                 })?;
             }
         }

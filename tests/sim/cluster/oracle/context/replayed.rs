@@ -54,10 +54,12 @@ impl Oracles {
     /// Whether a purchase is pending, or older than a series that it lacks.
     pub(crate) fn awaits_replay(&self) -> bool {
         let Some(enricher) = self.context.as_ref().map(|ledger| &ledger.enricher) else { return false };
+        let status = enricher.schema.require("__context").unwrap();
         let rows = self.partitions.iter().flat_map(|history| &history.timeline().rows);
         rows.filter(|((map, _), _)| *map == enricher.map).any(|(_, record)| {
             let row = RowRef::trusted(&enricher.schema, record.value()).unwrap();
-            purchases::is_pending(row) || enricher.progress_of(row).filled < enricher.progress.filled
+            row.variable_bytes(status) == Some(b"pending".as_slice())
+                || enricher.progress_of(row).filled < enricher.progress.filled
         })
     }
 }
@@ -74,13 +76,14 @@ impl Replays {
     ) {
         self.created_us.entry(key.clone()).or_insert(now_us);
         self.unserved.extend(purchases::is_pending(new).then(|| key.clone()));
-        let columns: BTreeSet<_> = SERIES.iter().map(columns_of).chain([("card", "time")]).collect();
-        for (entity, at) in columns {
+        // An added series has the events of an older one.
+        let columns = SERIES.iter().filter(|series| !series.is_added).map(columns_of);
+        for (entity, at) in columns.chain([("card", "time")]) {
             let times_of = |row: RowRef<'_>| {
                 if at == "time" { Vec::from_iter(integer(row, at)) } else { purchases::label_changes(row) }
             };
             let Some(id) = integer(new, entity) else { continue };
-            let (times, weight) = (times_of(new), integer(new, &format!("{entity}_weight")).unwrap_or(0));
+            let (times, weight) = (times_of(new), purchases::weight(new, entity).unwrap_or(0));
             let events = self.streams.entry((entity, at, id)).or_default();
             for (index, &time) in times.iter().enumerate().skip(old.map_or(0, |old| times_of(old).len())) {
                 if index % 2 == 0 {
@@ -106,8 +109,7 @@ impl Replays {
         seen: &mut Seen,
     ) -> Verdict {
         let differs = |column: &str| value(old, column) != value(new, column);
-        let is_changed =
-            |series: &Series| ["count", "sum", "entity"].iter().any(|suffix| differs(&series.column(suffix)));
+        let is_changed = |series: &Series| series.columns.into_iter().any(differs);
         let is_filled = |series: &Series, row| {
             let since = super::rows::since(series, row);
             !purchases::is_pending(row)
@@ -165,7 +167,7 @@ impl Read<'_> {
 
     /// Returns the number of events that the row had to count.
     fn check_series(&self, series: &Series) -> Result<u64, String> {
-        let values = ["count", "sum", "entity"].map(|suffix| integer(self.row, &series.column(suffix)));
+        let values = series.columns.map(|column| integer(self.row, column));
         let Some(id) = integer(self.row, series.entity) else {
             return ensure(values == [None; 3], || "replayed values without an entity".into()).map(|()| 0);
         };
@@ -177,7 +179,7 @@ impl Read<'_> {
         ensure(fits, || {
             format!(
                 "`{}` is replayed as {values:?}, with weights from {least} to {most}: {possible:?}",
-                series.name
+                series.sum()
             )
         })?;
         Ok(owed.len() as u64)
@@ -199,14 +201,14 @@ fn columns_of(series: &Series) -> (&'static str, &'static str) {
 
 /// A row of history reads nothing.
 pub(super) fn check_pending(row: RowRef<'_>) -> Verdict {
-    let is_blank = SERIES.iter().all(|series| value(row, &series.column("sum")).is_null());
+    let is_blank = SERIES.iter().all(|series| value(row, series.sum()).is_null());
     ensure(is_blank && value(row, "risk").is_null(), || "a pending row has windows or a score".into())
 }
 
 /// A write over a row that was not served as it is keeps its windows.
 pub(super) fn check_kept(old: RowRef<'_>, new: RowRef<'_>) -> Verdict {
-    let mut sums = SERIES.iter().map(|series| series.column("sum"));
-    let is_kept = sums.all(|sum| value(old, &sum) == value(new, &sum))
+    let mut sums = SERIES.iter().map(Series::sum);
+    let is_kept = sums.all(|sum| value(old, sum) == value(new, sum))
         && purchases::is_pending(old) == purchases::is_pending(new);
     ensure(is_kept, || format!("a later write changes the windows of {old:?}"))
 }

@@ -15,13 +15,13 @@ use crate::{
 
 /// The schema that added a series; none before it has.
 pub(super) fn since(series: &Series, row: RowRef<'_>) -> Option<SchemaId> {
-    Some(row.schema().columns()[row.schema().column(&series.column("sum"))?].since())
+    Some(row.schema().columns()[row.schema().column(series.sum())?].since())
 }
 
 /// A section with a key is null if and only if the row names it as missed. An added series is also null until it is ready. Returns
 /// the number of names.
 pub(super) fn check_missed(enricher: &Enricher, row: RowRef<'_>, is_new: bool) -> Result<u64, String> {
-    let is_null = |series: &Series| value(row, &series.column("sum")).is_null();
+    let is_null = |series: &Series| value(row, series.sum()).is_null();
     let mut null = BTreeSet::new();
     for series in SERIES.iter().filter(|series| !series.is_added) {
         null.extend((is_null(series) && integer(row, series.entity).is_some()).then_some(series.entity));
@@ -32,7 +32,7 @@ pub(super) fn check_missed(enricher: &Enricher, row: RowRef<'_>, is_new: bool) -
         for added in SERIES.iter().filter(is_beside).filter(|_| is_new) {
             let is_ready = since(added, row).is_some_and(|since| since <= enricher.progress_of(row).filled);
             ensure(is_null(added) == (is_null(series) || !is_ready), || {
-                format!("`{}` is not read with its section", added.name)
+                format!("`{}` is not read with its section", added.sum())
             })?;
         }
     }

@@ -17,15 +17,15 @@ use embergrid_core::store::Record;
 use super::super::{History, Verdict, ensure, errors, replicas};
 use super::rows::since;
 use crate::cluster::Seen;
-use crate::purchases::{DIGITS, SERIES, Series, integer, label_changes};
+use crate::purchases::{DIGITS, SERIES, Series, integer, label_changes, weight};
 
 /// The committed events of all series.
 #[derive(Default)]
 pub(super) struct Events {
     /// Whether a rebuild has swapped a window state. It drops the events of rows that were lost.
     pub(super) is_rebuilt: bool,
-    /// By series and entity.
-    lists: BTreeMap<(Series, i64), Vec<Event>>,
+    /// By entity and the sum of the series.
+    lists: BTreeMap<(i64, &'static str), Vec<Event>>,
     /// When the reply to an entry was first sent after its delivery.
     acknowledged: BTreeMap<(PartitionId, Generation, Seq), u64>,
     /// The entries that have folded events, by source and target.
@@ -64,10 +64,10 @@ struct Values {
 impl Values {
     /// None if they are null.
     fn of(series: &Series, column: impl Fn(&str) -> Option<i64>) -> Result<Option<Self>, String> {
-        match ["count", "sum", "entity"].map(|suffix| column(&series.column(suffix))) {
+        match series.columns.map(column) {
             [Some(count), Some(sum), entity] => Ok(Some(Values { count, sum, entity })),
             [None, None, None] => Ok(None),
-            other => Err(format!("`{}` is partly null: {other:?}", series.name)),
+            other => Err(format!("`{}` is partly null: {other:?}", series.sum())),
         }
     }
 
@@ -102,7 +102,7 @@ impl Events {
             let Some(entity) = integer(new, series.entity) else { continue };
             for (index, &time) in times.iter().enumerate().skip(known) {
                 let event = Event {
-                    digit: integer(new, &format!("{}_weight", series.entity)).unwrap().trailing_zeros() / 2,
+                    digit: weight(new, series.entity).unwrap().trailing_zeros() / 2,
                     time,
                     source,
                     target: enricher.partition_of(&key_of(entity)),
@@ -112,7 +112,7 @@ impl Events {
                 };
                 seen.seeded += u64::from(event.is_seeded);
                 seen.events_after_reset += u64::from(entry.position.generation > Generation(1));
-                let events = self.lists.entry((series, entity)).or_default();
+                let events = self.lists.entry((entity, series.sum())).or_default();
                 if index % 2 == 0 {
                     seen.labels += u64::from(series.is_of_labels && !series.is_added);
                     events.push(event);
@@ -216,15 +216,15 @@ impl Events {
                 || self.acknowledged_us(partitions, event).is_some()
         };
         for series in SERIES {
-            let Some(column) = enricher.schema.column(&series.column("sum")) else { continue };
+            let Some(column) = enricher.schema.column(series.sum()) else { continue };
             let section = enricher.active().find(|section| section.columns().any(|of| of == column)).unwrap();
             let stored = replicas::rows(&core.reader(), section.table())?;
             let mut window_states: BTreeMap<_, _> = stored
                 .iter()
                 .map(|window_state| (entity_of(window_state), Some(window_state.value())))
                 .collect();
-            for ((_, entity), events) in self.lists.range((series, 0)..=(series, i64::MAX)) {
-                if events[0].target == core.partition() {
+            for ((entity, sum), events) in &self.lists {
+                if *sum == series.sum() && events[0].target == core.partition() {
                     window_states.entry(*entity).or_default();
                 }
             }
@@ -257,7 +257,7 @@ impl Events {
 
     /// The values count nothing but events up to the time `until`, and all of them that are owed. A label may be absent once
     /// its reversal is committed, and must be once that is owed. Returns the number of owed events.
-    /// `most` says how often a digit may count, given its committed events.
+    /// `most` says how often a digit may count if that is more often than its committed events.
     fn check(
         &self,
         partitions: &[History],
@@ -267,13 +267,13 @@ impl Events {
         is_owed: impl Fn(&Event) -> bool,
         most: impl Fn(u32, usize) -> usize,
     ) -> Result<u64, String> {
-        let name = series.name;
+        let name = series.sum();
         let counted: usize = (0..DIGITS).map(|digit| values.times(digit)).sum();
         let is_whole = counted as i64 == values.count && values.entity == (counted > 0).then_some(entity);
         ensure(is_whole, || format!("`{name}` of {entity} is {values:?}"))?;
-        let events = self.lists.get(&(series, entity)).map_or(&[][..], Vec::as_slice);
-        let mut total = 0;
-        for digit in 0..DIGITS {
+        let events = self.lists.get(&(entity, name)).map_or(&[][..], Vec::as_slice);
+        let (mut total, present) = (0, events.iter().fold(0_u32, |digits, event| digits | 1 << event.digit));
+        for digit in (0..DIGITS).filter(|digit| present >> digit & 1 == 1 || values.times(*digit) > 0) {
             let (times, events) = (
                 values.times(digit),
                 events.iter().filter(|event| event.digit == digit && event.time <= until),
@@ -292,16 +292,18 @@ impl Events {
             };
             let owed = events.clone().filter(|event| is_owed(event) && !may_be_reversed(event));
             let all = || events.clone().collect::<Vec<_>>();
-            ensure(times <= most(digit, events.clone().filter(|event| !is_reversed(event)).count()), || {
+            let committed = events.clone().filter(|event| !is_reversed(event)).count();
+            ensure(times <= committed || times <= most(digit, committed), || {
                 format!(
                     "`{name}` of {entity} counts event {digit} {times} times, and committed are {:?}",
                     all()
                 )
             })?;
-            let lacks = times < owed.clone().count()
-                && times < owed.clone().filter(|event| !self.is_lost(partitions, event)).count();
+            let count = owed.clone().count();
+            let lacks =
+                times < count && times < owed.filter(|event| !self.is_lost(partitions, event)).count();
             ensure(!lacks, || format!("`{name}` of {entity} lacks an event of {:?}", all()))?;
-            total += owed.count().min(times) as u64;
+            total += count.min(times) as u64;
         }
         Ok(total)
     }
