@@ -29,7 +29,7 @@ pub(crate) struct Channel {
 }
 
 /// A message in its wire format, so that nodes share no memory.
-#[derive(Clone)]
+#[derive(Clone, Hash)]
 pub(crate) struct Packet(Vec<u8>);
 
 impl Packet {

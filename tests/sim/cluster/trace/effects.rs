@@ -57,7 +57,8 @@ impl Trace {
                 self.add_news(message);
             }
             Effect::Feed(partition, effect) => self.add_text((partition, effect)),
-            Effect::Committed(partition, entry) => self.add_encoded((partition, entry)),
+            // The content is hashed at its first commit, and an oracle compares all others with that.
+            Effect::Committed(partition, entry) => self.add((partition, entry.position)),
             Effect::Free(replica) => self.add(replica.committed()),
             Effect::ReadLog(read) => self.add_text(read),
             Effect::Differ(difference) => self.add_text(difference),
@@ -101,7 +102,9 @@ impl Trace {
         self.add(node);
         self.add_kind(out);
         match out {
-            Out::Peer(channel, _, message) => self.add_encoded((channel.to, message)),
+            Out::Peer(channel, _, message) if channel.to == node => self.add_encoded(message),
+            // The content is hashed as a packet.
+            Out::Peer(channel, ..) => self.add(channel.to),
             Out::Send { to, message } => self.add_encoded((to, message)),
             Out::Propose { by, command } => {
                 self.add_text(by);

@@ -64,7 +64,7 @@ impl Trace {
             Arrival::Post(message) => self.add_message(message),
             // Their content was hashed when it was sent.
             Arrival::Ordered(channel) | Arrival::Unordered(channel, _) => self.add(channel),
-            Arrival::Heard(message) => self.add_text(message),
+            Arrival::Heard(message) => self.add_encoded(message),
             Arrival::Passed(Batch { number, from, session, acknowledged_below, ops }) => {
                 self.add((number, from, session, acknowledged_below));
                 ops.iter().for_each(|op| self.add((op.tag, op.number)));

@@ -17,6 +17,7 @@ impl World {
             return self.within_after(id.to, delay_us, Inner::Post(Input::Peer(id.from, message).into()));
         }
         let (weather, packet) = (self.network.weather, Packet::encode(&message));
+        self.trace.add(&packet);
         if weather != Weather::default() || self.network.blocks(id) {
             self.oracles.links.disturb(id, self.now_us + weather.slow_us);
         }

@@ -230,9 +230,13 @@ impl World {
         let before = self.oracles.of(partition).last();
         let sent = entry.answered.as_ref().and_then(|answered| self.oracles.sent.get(&answered.id));
         time::check(entry, sent.copied(), self.machines[0].clock.right(self.now_us))?;
+        let is_new = before < Some(entry.position);
+        if is_new {
+            self.trace.add_encoded(entry);
+        }
         self.oracles.published(partition, entry)?;
         self.oracles.note_context(partition, entry, self.now_us)?;
-        if before.is_some_and(|before| before >= entry.position) {
+        if !is_new {
             return Ok(());
         }
         self.oracles.erasures.note(&self.view, entry)?;
