@@ -45,9 +45,11 @@ impl World {
     }
 
     /// After the loss of entries, a rebuild makes the live windows equal to the rows (protocol rule 91).
+    /// A run whose storm had no rebuild also gets one here, where it can hide no fault from the other oracles.
     fn repair_windows(&mut self) -> Verdict {
         let mut partitions = (0..PARTITIONS).map(PartitionId);
-        if !self.plan.context || !partitions.clone().any(|partition| self.oracles.of(partition).is_waived()) {
+        let has_loss = partitions.clone().any(|partition| self.oracles.of(partition).is_waived());
+        if !self.plan.context || (self.seen.rebuilt_states > 0 && !has_loss) {
             return Ok(());
         }
         let until_us = self.now_us + PATIENCE_US;
