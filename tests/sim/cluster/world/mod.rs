@@ -149,6 +149,9 @@ impl Plan {
         if self.context {
             text += " --context";
         }
+        if self.erasures {
+            text += " --erasures";
+        }
         if self.connectors {
             text += " --connectors";
         }
