@@ -35,6 +35,8 @@ pub(crate) struct Arguments {
     storm_ms: Option<u64>,
     /// What is left to chance beside the troubles falls out in another way for each number.
     chance: u64,
+    /// Further seeds are run until enough of them count to enforce the floors.
+    pub(crate) floors: bool,
     /// Each seed is run twice, and must come to the same trace.
     pub(crate) twice: bool,
     /// A seed that fails is cut down to few troubles.
@@ -82,6 +84,7 @@ impl Arguments {
                 }
                 "--storm-ms" => read.storm_ms = Some(number(value())),
                 "--chance" => read.chance = number(value()),
+                "--floors" => read.floors = true,
                 "--twice" => read.twice = true,
                 "--shrink" => {
                     read.shrink = true;

@@ -6,6 +6,7 @@
 //!
 //! - `--all-modes` divides the seeds among the combinations of the workloads below;
 //! - `--traces` prints the traces of a fixed set of seeds over all modes, for `.ci/same-traces`;
+//! - `--floors` runs further seeds until enough of them count to enforce the floors, and fails if four times as many do not suffice;
 //! - `--twice` runs each seed twice, which must come to the same trace;
 //! - `--shrink --from SEED` cuts a seed that fails down to few troubles, and says how to run it;
 //! - `--only 3,8`, `--storm-ms 2500` and `--chance 2` run it so: with these troubles alone, in a storm as short, and with

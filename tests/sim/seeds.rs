@@ -43,11 +43,17 @@ impl Report {
 }
 
 /// Runs these seeds; true if all passed, and reached what they should.
-pub(crate) fn run(arguments: &Arguments, plan: &Plan, from: u64, seeds: u64) -> bool {
+pub(crate) fn run(arguments: &Arguments, plan: &Plan, from: u64, asked: u64) -> bool {
     let run_one = if arguments.twice { twice } else { storm };
     let (mut report, begun) = (Report::default(), clock::now());
-    for (seed, result) in (from..).zip(each(from, seeds, plan, run_one)) {
-        report.add(seed, result);
+    let required = if arguments.floors { floors::FEWEST_SEEDS } else { 0 };
+    let (mut seeds, mut more) = (0, asked);
+    while more > 0 && report.failures.is_empty() {
+        for (seed, result) in (from + seeds..).zip(each(from + seeds, more, plan, run_one)) {
+            report.add(seed, result);
+        }
+        seeds += more;
+        more = required.saturating_sub(report.counted).min(4 * asked - seeds);
     }
     let seconds = begun.elapsed().as_secs_f64();
     let a_minute = (report.counted as f64 * 60.0 / seconds) as u64;
@@ -69,7 +75,10 @@ pub(crate) fn run(arguments: &Arguments, plan: &Plan, from: u64, seeds: u64) -> 
         println!("{counted} of {seeds} seeds count, {a_minute} a minute");
         println!("{passed} passed, {failed} failed");
     }
-    failed == 0 && !floors.iter().any(floors::Floor::is_missed)
+    if counted < required {
+        eprintln!("the floors need {required} seeds that count");
+    }
+    failed == 0 && counted >= required && !floors.iter().any(floors::Floor::is_missed)
 }
 
 /// Runs seeds on all cores; what came of each, in order.
