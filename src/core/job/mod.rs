@@ -18,6 +18,6 @@ mod update;
 
 pub use self::{
     host::{Host, Pending},
-    pass::{Pass, PassEnd},
+    pass::Pass,
     replay::events::{EventPage, EventQuery},
 };

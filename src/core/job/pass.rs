@@ -32,45 +32,30 @@ pub struct Pass {
     pub budget: usize,
 }
 
-/// The end of a pass.
-#[derive(Debug, PartialEq)]
-pub enum PassEnd {
-    /// The pass has reported the partitions that it has finished.
-    Done,
-    /// The pass has stalled, or what it has read is outdated: another pass must start over.
-    Interrupted(Error),
-    /// The job cannot go on without its user, and must be paused.
-    Stuck(Error),
-}
-
 impl Pass {
     /// Runs the stage in partitions that this node leads: one, unless the stage [spans the node](JobStage::spans_node).
-    pub async fn run(self, partitions: Vec<PartitionId>) -> PassEnd {
-        match self.run_stage(&partitions).await {
-            Ok(()) => PassEnd::Done,
-            Err(error) if error.is_transient() || error.class == Class::Conflict => {
-                PassEnd::Interrupted(error)
-            }
-            Err(error) => PassEnd::Stuck(error),
-        }
-    }
-
-    async fn run_stage(&self, partitions: &[PartitionId]) -> Result<()> {
+    /// Reports those that it finishes.
+    pub async fn run(self, partitions: Vec<PartitionId>) -> Result<()> {
         let target = || self.target(partitions[0]);
         let part = match self.job.stage {
             JobStage::Score => score(&target()?).await?,
-            JobStage::Backtest => self.host.backtest(self, partitions[0]).await?,
+            JobStage::Backtest => self.host.backtest(&self, partitions[0]).await?,
             JobStage::Update => update(&target()?).await?,
-            JobStage::RebuildContext | JobStage::RebuildRolling => return rebuild(self, partitions).await,
+            JobStage::RebuildContext | JobStage::RebuildRolling => return rebuild(&self, &partitions).await,
             JobStage::Seed => seed(&target()?).await?,
             JobStage::EraseRows => erase::rows(&target()?).await?,
             JobStage::EraseWindows => erase::windows(&target()?).await?,
             JobStage::EraseCopies => erase::copies(&target()?).await?,
-            JobStage::Purge => return erase::purge(self, partitions).await,
-            JobStage::Replay => return replay(self, partitions).await,
+            JobStage::Purge => return erase::purge(&self, &partitions).await,
+            JobStage::Replay => return replay(&self, &partitions).await,
         };
         self.host.report(part);
         Ok(())
+    }
+
+    /// Whether the error of a pass only calls for another: it has stalled, or what it has read is outdated. Any other pauses the job.
+    pub fn starts_over(error: &Error) -> bool {
+        error.is_transient() || error.class == Class::Conflict
     }
 
     pub(crate) fn map(&self) -> Result<&Arc<MapView>> {

@@ -158,7 +158,7 @@ fn stored() -> Bench {
     bench
 }
 
-fn run(bench: &Bench, stage: JobStage, errors: Vec<Error>) -> (PassEnd, Log) {
+fn run(bench: &Bench, stage: JobStage, errors: Vec<Error>) -> (Result<()>, Log) {
     let map = &bench.catalog.binding("risk").unwrap().spec.map;
     let (host, mut pass) = match stage {
         JobStage::Score => {
@@ -177,21 +177,22 @@ fn every_stage_treats_errors_alike() {
     let stages = [JobStage::Score, JobStage::Update, JobStage::Seed, JobStage::Replay];
     for stage in stages {
         let (end, log) = run(&bench, stage, [busy("a", 50), busy("b", 50)].concat());
-        assert_eq!((end, log.reports.len()), (PassEnd::Done, 1), "{stage:?}");
+        assert_eq!((end, log.reports.len()), (Ok(()), 1), "{stage:?}");
         for (errors, expected) in [
-            (busy("a", 70), PassEnd::Interrupted(Error::conflict("no progress for 60 s: a"))),
-            (vec![Error::invalid("a")], PassEnd::Stuck(Error::invalid("a"))),
-            (vec![Error::conflict("a")], PassEnd::Interrupted(Error::conflict("a"))),
+            (busy("a", 70), Err(Error::conflict("no progress for 60 s: a"))),
+            (vec![Error::invalid("a")], Err(Error::invalid("a"))),
+            (vec![Error::conflict("a")], Err(Error::conflict("a"))),
         ] {
             let stalls = usize::from(errors.len() > 1);
             let (end, log) = run(&bench, stage, errors);
+            assert_eq!(end.as_ref().is_err_and(Pass::starts_over), expected != Err(Error::invalid("a")));
             assert_eq!((end, log.reports.len(), log.stalls), (expected, 0, stalls), "{stage:?}");
         }
     }
     bench.input(Input::Lease { until_us: 0 });
     for stage in stages {
         assert!(
-            matches!(run(&bench, stage, Vec::new()).0, PassEnd::Interrupted(_)),
+            matches!(run(&bench, stage, Vec::new()).0, Err(error) if Pass::starts_over(&error)),
             "a former primary pauses nothing"
         );
     }

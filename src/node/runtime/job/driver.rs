@@ -20,7 +20,7 @@ use crate::runtime::Grid;
 use embergrid_base::types::{Error, JobId, PartitionId, Result};
 use embergrid_core::{
     catalog::{Catalog, Job, JobState},
-    job::{Host, Pass, PassEnd},
+    job::{Host, Pass},
 };
 
 /// The rows that are committed as one entry. Large enough for efficient scoring and replication, and small enough not to delay
@@ -143,9 +143,8 @@ async fn run_pass(host: &Arc<NodeHost>, partitions: Vec<PartitionId>, shares: &S
             / slots(grid),
     };
     let error = match on_pool(grid, AssertUnwindSafe(pass.run(partitions)).catch_unwind()).await? {
-        Ok(PassEnd::Done) => return Ok(()),
-        Ok(PassEnd::Interrupted(error)) => return Err(error),
-        Ok(PassEnd::Stuck(error)) => error,
+        Ok(Err(error)) if !Pass::starts_over(&error) => error,
+        Ok(end) => return end,
         Err(_) => Error::internal("its task has panicked: please report it, with the node's log"),
     };
     tracing::warn!(job = %job.id, "pausing a job that cannot go on; `embergrid job show` has the reason");

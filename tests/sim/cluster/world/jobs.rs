@@ -13,7 +13,7 @@ use embergrid_base::types::{
 };
 use embergrid_core::binding::{Compiled, Scores};
 use embergrid_core::catalog::{Command, Job, JobPart, JobStage};
-use embergrid_core::job::{EventPage, EventQuery, Host, Pass, PassEnd, Pending};
+use embergrid_core::job::{EventPage, EventQuery, Host, Pass, Pending};
 use embergrid_core::partition::{Barrier, JobBatch, JobWork, MapView, Mark, Origin, View, WorkReply};
 use embergrid_core::store::{Reader, Record, TableReader};
 use embergrid_core::worker::Input;
@@ -36,7 +36,7 @@ pub(super) struct RunningPass {
     generation: Generation,
     process: (NodeId, Incarnation),
     host: Arc<Mailbox>,
-    future: Pin<Box<dyn Future<Output = PassEnd>>>,
+    future: Pin<Box<dyn Future<Output = Result<()>>>>,
 }
 
 /// The host of one pass: the world fills it before a poll, and empties it afterwards.
@@ -223,8 +223,8 @@ impl World {
             self.report_parts(&pass)?;
             match end {
                 Some(Poll::Pending) => self.passes.push(pass),
-                Some(Poll::Ready(PassEnd::Done)) => {}
-                Some(Poll::Ready(PassEnd::Stuck(error))) => {
+                Some(Poll::Ready(Ok(()))) => {}
+                Some(Poll::Ready(Err(error))) if !Pass::starts_over(&error) => {
                     return Err(format!("{:?} is stuck: {error}", pass.job));
                 }
                 _ if pass.job.is_update() => {
@@ -237,7 +237,7 @@ impl World {
     }
 
     /// None if the pass is dropped: with its process, with its round, or as by a pause.
-    fn poll_pass(&mut self, pass: &mut RunningPass) -> Option<Poll<PassEnd>> {
+    fn poll_pass(&mut self, pass: &mut RunningPass) -> Option<Poll<Result<()>>> {
         let (node, incarnation) = pass.process;
         let is_dropped = !pass.job.is_update()
             && (!self.is_current(&pass.job)

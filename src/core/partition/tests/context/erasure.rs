@@ -14,7 +14,7 @@ use crate::{
     binding::{Compiled, Scores},
     catalog::{BindingFile, Job, JobPart, JobTask, NewJob, WhenFull},
     erasure::Subjects,
-    job::{EventPage, EventQuery, Host, Pass, PassEnd, Pending, tests::finish},
+    job::{EventPage, EventQuery, Host, Pass, Pending, tests::finish},
     partition::{Barrier, JobBatch, JobWork, MapView, Origin, Ticket, WorkReply},
     rolling::Tag,
     store::Reader,
@@ -114,7 +114,7 @@ impl Payments {
             let node = Arc::new(Node(Mutex::new(map)));
             let pass =
                 Pass { host: node.clone(), job, view, partition_count: 1, batch_rows: 2, budget: usize::MAX };
-            assert_eq!(finish(pass.run(vec![PartitionId(0)])), PassEnd::Done);
+            assert_eq!(finish(pass.run(vec![PartitionId(0)])), Ok(()));
             Arc::into_inner(node).unwrap().0.into_inner()
         })
     }

@@ -8,7 +8,7 @@ use crate::{
         JobStage::{self, Replay, Seed},
         JobTask,
     },
-    job::PassEnd,
+    job::Pass,
 };
 
 impl Payments {
@@ -171,7 +171,7 @@ fn steps_of_an_outdated_job_are_refused() {
         (0..steps).for_each(|_| map.step(&mut seed));
         map.apply(payments(&rolling(&[COUNT, SUM, &COUNT.replace("'n'", "'m'")])));
         map.step(&mut seed);
-        assert!(matches!(seed.end, Some(PassEnd::Interrupted(_))));
+        assert!(matches!(seed.end, Some(Err(error)) if Pass::starts_over(&error)));
     }
 }
 

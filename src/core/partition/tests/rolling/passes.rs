@@ -13,7 +13,7 @@ use super::*;
 use crate::{
     binding::{Compiled, Scores},
     catalog::{Job, JobPart, JobStage, JobTask},
-    job::{EventPage, EventQuery, Host, Pass, PassEnd, Pending, tests::Recorder},
+    job::{EventPage, EventQuery, Host, Pass, Pending, tests::Recorder},
     partition::{Barrier, JobBatch, JobWork, MapView, Origin, WorkReply},
     store::{Reader, TableReader},
 };
@@ -21,8 +21,8 @@ use crate::{
 /// A pass under way.
 pub(super) struct Running {
     host: Arc<Relay>,
-    future: Pin<Box<dyn Future<Output = PassEnd>>>,
-    pub(super) end: Option<PassEnd>,
+    future: Pin<Box<dyn Future<Output = Result<()>>>>,
+    pub(super) end: Option<Result<()>>,
 }
 
 struct Relay {
@@ -141,7 +141,7 @@ impl Payments {
 
     pub(super) fn finish(&mut self, mut pass: Running) -> JobPart {
         (0..1_000).for_each(|_| self.step(&mut pass));
-        assert_eq!(pass.end, Some(PassEnd::Done));
+        assert_eq!(pass.end, Some(Ok(())));
         pass.host.report.lock().take().unwrap()
     }
 }

@@ -3,7 +3,7 @@
 use super::{passes::Running, *};
 use crate::{
     catalog::{JobPart, JobStage, JobTask, RebuildScope},
-    job::PassEnd,
+    job::Pass,
     partition::{JobBatch, JobWork, Origin},
 };
 
@@ -45,7 +45,7 @@ fn a_hot_entity_does_not_outrun_the_job_and_reads_exact_counts_throughout() {
         }
         map.step(&mut pass);
     }
-    assert_eq!(pass.end, Some(PassEnd::Done));
+    assert_eq!(pass.end, Some(Ok(())));
 }
 
 #[test]
@@ -55,7 +55,7 @@ fn a_pass_starts_over_when_its_journal_is_full() {
     let mut pass = map.begin_rebuild(&[], true);
     (1..2_000).for_each(|id| drop(map.pay(&format!("a{id}"), 0)));
     map.step(&mut pass);
-    assert!(matches!(pass.end, Some(PassEnd::Interrupted(_))));
+    assert!(matches!(pass.end, Some(Err(error)) if Pass::starts_over(&error)));
 }
 
 #[test]
