@@ -7,18 +7,13 @@ use crate::{command_env::CommandEnv, failure::Result, figures::count, interrupt:
 use embergrid_base::types::Error;
 use embergrid_client::{
     Client,
-    report::{
-        job::{Job, JobState},
-        status::NodeStatus,
-    },
+    report::job::{Job, JobState},
 };
 
 /// The interval at which the job is polled.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// Consecutive failed polls after which the command fails. The job keeps running.
 const MAX_FAILED_POLLS: u32 = 150;
-/// Polls without progress after which the memory of the nodes is checked.
-const STALLED_POLLS: u32 = 25;
 
 /// Follows a job until it ends or the user interrupts. Without `interrupt`, prints it and returns at once.
 pub(crate) async fn watch(
@@ -76,20 +71,12 @@ pub(crate) async fn follow(
     mut interrupt: Interrupt,
 ) -> Result<Job> {
     let progress = env.output.progress(job.total, "rows");
-    let (mut failed_polls, mut stalled_polls, mut reported) = (0, 0, None::<String>);
+    let (mut failed_polls, mut reported) = (0, None);
     while is_active(&job) {
         let processed = job.done.unwrap_or(0) + job.refused.unwrap_or(0);
-        let is_stalled = job.state == JobState::Running && progress.position() == processed;
-        stalled_polls = if is_stalled { stalled_polls + 1 } else { 0 };
-        if stalled_polls == STALLED_POLLS {
-            stalled_polls = 0;
-            // The status only explains the wait, so a failure to get it is ignored.
-            let note = client.status(false).await.ok().and_then(|status| memory_note(&status.nodes));
-            let note = note.or_else(|| Some(format!("the job keeps retrying: {}", job.reason.as_ref()?)));
-            if let Some(note) = note.filter(|note| reported.as_ref() != Some(note)) {
-                progress.suspend(|| env.output.note(&note));
-                reported = Some(note);
-            }
+        if let Some(reason) = job.reason.as_ref().filter(|_| job.reason != reported) {
+            progress.suspend(|| env.output.note(format_args!("the job keeps retrying: {reason}")));
+            reported = Some(reason.clone());
         }
         progress.set_length(job.total.unwrap_or(0));
         progress.set_position(processed);
@@ -124,16 +111,6 @@ pub(crate) async fn follow(
     Ok(job)
 }
 
-/// Names the nodes that are at their memory limit; none if there are none.
-fn memory_note(nodes: &[NodeStatus]) -> Option<String> {
-    let full =
-        nodes.iter().filter(|node| node.memory.as_ref().is_some_and(|memory| memory.headroom == "nothing"));
-    let names = Vec::from_iter(full.map(|node| node.name.as_str())).join(", ");
-    (!names.is_empty()).then(|| {
-        format!("the job waits for nodes at their memory limit: {names}; remove rows, raise the limit or add a node")
-    })
-}
-
 fn is_active(job: &Job) -> bool {
     job.state == JobState::Running || (job.state == JobState::Paused && job.reason.is_none())
 }
@@ -145,22 +122,4 @@ fn note_detached(env: &CommandEnv, job: &Job) {
         "job {id} continues in the background; manage it with `embergrid job show {id}`, `embergrid job pause {id}`, \
          `embergrid job resume {id}` or `embergrid job cancel {id}`"
     ));
-}
-
-#[cfg(test)]
-mod tests {
-    use embergrid_client::report::status::NodeMemory;
-
-    use super::*;
-
-    #[test]
-    fn only_full_nodes_explain_a_wait() {
-        let nodes = [("a", "rows"), ("b", "nothing")].map(|(name, headroom)| NodeStatus {
-            name: name.to_owned(),
-            memory: Some(NodeMemory { headroom: headroom.to_owned(), ..Default::default() }),
-            ..Default::default()
-        });
-        assert_eq!(memory_note(&nodes[..1]), None);
-        assert!(memory_note(&nodes).unwrap().contains("memory limit: b;"));
-    }
 }

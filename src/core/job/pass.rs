@@ -2,7 +2,7 @@
 
 use std::{future::ready, sync::Arc, time::Duration};
 
-use embergrid_base::types::{Backoff, Class, Error, MapId, PartitionId, Result, Timestamp};
+use embergrid_base::types::{Backoff, Class, Error, ErrorDetail, MapId, PartitionId, Result, Timestamp};
 
 use super::{Host, erase, rebuild::rebuild, replay::replay, score::score, seed::seed, update::update};
 use crate::{
@@ -94,6 +94,13 @@ impl Pass {
                 Err(error) if error.is_transient() => error,
                 result => return result,
             };
+            // A full node needs an operator, so the job shows it at once. That would pause an update.
+            if stall.is_none()
+                && matches!(error.detail.as_deref(), Some(ErrorDetail::FullNode(_)))
+                && !self.job.is_update()
+            {
+                self.host.report_stall(&error).await?;
+            }
             // The message about a full node has figures that change, but its detail does not.
             stall.take_if(|(first, _)| {
                 *first != error && (error.detail.is_none() || first.detail != error.detail)

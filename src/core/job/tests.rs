@@ -8,7 +8,7 @@ use std::{
 };
 
 use embergrid_base::types::{
-    Backoff, CatalogVersion, Error, Key, MapId, Now, PartitionId, Result, Timestamp,
+    Backoff, CatalogVersion, Error, ErrorDetail, Key, MapId, NodeId, Now, PartitionId, Result, Timestamp,
 };
 use parking_lot::{Mutex, MutexGuard};
 
@@ -195,6 +195,15 @@ fn every_stage_treats_errors_alike() {
             matches!(run(&bench, stage, Vec::new()).0, Err(error) if Pass::starts_over(&error)),
             "a former primary pauses nothing"
         );
+    }
+}
+
+#[test]
+fn a_full_node_is_shown_at_once_but_pauses_no_update() {
+    let full = Error::overloaded("full").detail(ErrorDetail::FullNode(NodeId(1)));
+    for (stage, stalls) in [(JobStage::Score, 1), (JobStage::Update, 0)] {
+        let (end, log) = run(&stored(), stage, vec![full.clone(); 3]);
+        assert_eq!((end, log.stalls), (Ok(()), stalls));
     }
 }
 
