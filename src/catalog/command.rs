@@ -5,8 +5,8 @@ use std::collections::BTreeSet;
 use serde::{Deserialize, Serialize};
 
 use super::{
-    Authority, Blob, ChangeSet, ConfigurationChange, ConnectorCommand, Format, Founding, Inventory, JobPart,
-    JobState, JobTally, Keep, ModelVersion, NewJob, Node, Restart, RestoreStep, RolloutCommand, ShareCounts,
+    Authority, Blob, ChangeSet, ConfigurationChange, ConnectorCommand, Format, Founding, Inventory,
+    JobChange, JobState, Keep, ModelVersion, NewJob, Node, Restart, RestoreStep, RolloutCommand, ShareCounts,
     UserId, VersionReference,
 };
 use embergrid_api::resource::Outcome;
@@ -174,53 +174,8 @@ pub enum Command {
     },
     /// Starts a job. The answer may be an unfinished job that does the same.
     StartJob(NewJob),
-    /// Pauses a job.
-    PauseJob {
-        /// The job.
-        job: JobId,
-        /// The error that has stopped it; none if a user asks for the pause.
-        reason: Option<String>,
-        /// The present time.
-        at: Timestamp,
-    },
-    /// Reports a transient error that has stopped a job for long.
-    JobStalled {
-        /// The job.
-        job: JobId,
-        /// The error.
-        reason: String,
-        /// The present time.
-        at: Timestamp,
-    },
-    /// Resumes a paused job.
-    ResumeJob {
-        /// The job.
-        job: JobId,
-        /// The present time.
-        at: Timestamp,
-        /// The user who owns the job from now on; none in a cluster without users.
-        by: Option<UserId>,
-    },
-    /// Cancels a job. The scores that it has stored stay.
-    CancelJob {
-        /// The job.
-        job: JobId,
-        /// The final counts of a paused update, which include its unfinished partitions.
-        tally: Option<JobTally>,
-        /// The present time.
-        at: Timestamp,
-    },
-    /// Reports partitions that a job has finished.
-    JobProgress {
-        /// The job.
-        job: JobId,
-        /// The job's [round](super::Job::round) in which they were finished.
-        round: u32,
-        /// The partitions, with the results of their rows.
-        finished: Vec<JobPart>,
-        /// The present time.
-        at: Timestamp,
-    },
+    /// Changes a job, at the present time.
+    Job(JobId, JobChange, Timestamp),
     /// Changes the state of a source or a sink.
     Connector(ConnectorCommand),
     /// Replaces a user's access token. The present one stays valid for a while.

@@ -38,6 +38,22 @@ impl NewJob {
     }
 }
 
+/// A change of a job that was started.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum JobChange {
+    /// Pauses it at an error, or else for a user.
+    Pause(Option<String>),
+    /// Reports the transient error that stalls it.
+    Stall(String),
+    /// Resumes it for the user who owns it from now on; none in a cluster without users.
+    Resume(Option<UserId>),
+    /// Cancels it. The final counts of a paused update include its unfinished partitions.
+    Cancel(Option<JobTally>),
+    /// Reports the partitions that it has finished in a [round](Job::round).
+    Progress(u32, Vec<JobPart>),
+}
+
 /// Works through the stored rows of a map in stages, at the primaries (protocol rule 90).
 ///
 /// Progress is recorded by partition. A stage ends in all partitions before the next begins in any.

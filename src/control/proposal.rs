@@ -338,11 +338,7 @@ fn is_metadata(command: &Command) -> bool {
         | Command::StartJob(_)
         | Command::BeginPurge { .. }
         | Command::EnforcePurge(_)
-        | Command::PauseJob { .. }
-        | Command::JobStalled { .. }
-        | Command::ResumeJob { .. }
-        | Command::CancelJob { .. }
-        | Command::JobProgress { .. }
+        | Command::Job(..)
         | Command::RotateToken { .. }
         | Command::AddAuthority { .. }
         | Command::SwitchAuthority

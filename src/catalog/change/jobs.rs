@@ -3,7 +3,9 @@
 use std::sync::Arc;
 
 use super::Change;
-use crate::{Catalog, Job, JobPart, JobStage, JobState, JobTally, JobTask, Map, Response, RowUpdate, UserId};
+use crate::{
+    Catalog, Job, JobChange, JobPart, JobStage, JobState, JobTally, JobTask, Map, Response, RowUpdate, UserId,
+};
 use embergrid_base::types::{Error, JobId, MapId, Result, SchemaId, Timestamp};
 
 /// Restarts the jobs whose finished work a new generation of a partition may have undone. An update has lost its positions with the
@@ -39,8 +41,18 @@ pub(super) fn active(catalog: &Catalog) -> impl Iterator<Item = &Arc<Job>> {
     catalog.jobs.values().filter(|job| !job.state.is_over())
 }
 
+pub(super) fn change(catalog: &mut Catalog, id: JobId, change: &JobChange, at: Timestamp) -> Change {
+    match change {
+        JobChange::Pause(reason) => pause(catalog, id, reason.as_deref(), at),
+        JobChange::Stall(reason) => stall(catalog, id, reason, at),
+        JobChange::Resume(by) => resume(catalog, id, at, *by),
+        JobChange::Cancel(tally) => cancel(catalog, id, *tally, at),
+        JobChange::Progress(round, parts) => progress(catalog, id, *round, parts, at),
+    }
+}
+
 /// Pauses a job. Of several errors, it keeps the first.
-pub(super) fn pause(catalog: &mut Catalog, id: JobId, reason: Option<&str>, at: Timestamp) -> Change {
+fn pause(catalog: &mut Catalog, id: JobId, reason: Option<&str>, at: Timestamp) -> Change {
     let paused = set_state(catalog, id, JobState::Paused, at)?;
     if let Some(reason) = reason {
         job_mut(catalog, id)?.pause_reason.get_or_insert_with(|| JobPart::truncated(reason));
@@ -50,7 +62,7 @@ pub(super) fn pause(catalog: &mut Catalog, id: JobId, reason: Option<&str>, at: 
 
 /// Shows why a running job makes no progress, until it finishes a partition. An update is paused: it must not change rows at
 /// a time that nobody has chosen.
-pub(super) fn stall(catalog: &mut Catalog, id: JobId, reason: &str, at: Timestamp) -> Change {
+fn stall(catalog: &mut Catalog, id: JobId, reason: &str, at: Timestamp) -> Change {
     let job = catalog.job(id)?;
     let state = job.state;
     if state == JobState::Running {
@@ -73,7 +85,7 @@ pub(super) fn pause_all(catalog: &mut Catalog, is_affected: impl Fn(&Job) -> boo
 }
 
 /// Resumes a paused job, which from then on belongs to `by` and runs with that user's grants.
-pub(super) fn resume(catalog: &mut Catalog, id: JobId, at: Timestamp, by: Option<UserId>) -> Change {
+fn resume(catalog: &mut Catalog, id: JobId, at: Timestamp, by: Option<UserId>) -> Change {
     if catalog.job(id)?.state == JobState::Paused {
         let job = job_mut(catalog, id)?;
         job.owner = by;
@@ -84,7 +96,7 @@ pub(super) fn resume(catalog: &mut Catalog, id: JobId, at: Timestamp, by: Option
     set_state(catalog, id, JobState::Running, at)
 }
 
-pub(super) fn cancel(catalog: &mut Catalog, id: JobId, tally: Option<JobTally>, at: Timestamp) -> Change {
+fn cancel(catalog: &mut Catalog, id: JobId, tally: Option<JobTally>, at: Timestamp) -> Change {
     let job = catalog.job(id)?;
     if job.is_update() && !job.state.is_over() {
         let job = job_mut(catalog, id)?;
@@ -123,13 +135,7 @@ fn set_state(catalog: &mut Catalog, id: JobId, state: JobState, at: Timestamp) -
 
 /// Records finished partitions. Repeated reports count once, so the command is idempotent. Reports for a
 /// paused job count, reports for an ended job or an earlier round do not.
-pub(super) fn progress(
-    catalog: &mut Catalog,
-    id: JobId,
-    round: u32,
-    parts: &[JobPart],
-    at: Timestamp,
-) -> Change {
+fn progress(catalog: &mut Catalog, id: JobId, round: u32, parts: &[JobPart], at: Timestamp) -> Change {
     let partitions = usize::from(catalog.partition_count);
     if parts.len() > partitions {
         return Err(Error::invalid(format!("{} partitions are reported of {partitions}", parts.len())));

@@ -105,13 +105,7 @@ pub(super) fn apply(catalog: &mut Catalog, command: &Command) -> Result<Response
             Ok((Response::Done, revision_log::forget(catalog, *map, revisions)))
         }
         Command::StartJob(new) => job_start::start(catalog, new.clone()),
-        Command::PauseJob { job, reason, at } => jobs::pause(catalog, *job, reason.as_deref(), *at),
-        Command::JobStalled { job, reason, at } => jobs::stall(catalog, *job, reason, *at),
-        Command::ResumeJob { job, at, by } => jobs::resume(catalog, *job, *at, *by),
-        Command::CancelJob { job, tally, at } => jobs::cancel(catalog, *job, *tally, *at),
-        Command::JobProgress { job, round, finished, at } => {
-            jobs::progress(catalog, *job, *round, finished, *at)
-        }
+        Command::Job(job, change, at) => jobs::change(catalog, *job, change, *at),
         Command::Connector(command) => connectors::apply(catalog, command),
         Command::RotateToken { name, token, at, overlap_ms } => {
             users::rotate(catalog, name, *token, *at, *overlap_ms)

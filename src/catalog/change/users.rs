@@ -4,8 +4,8 @@ use std::{collections::BTreeSet, sync::Arc};
 
 use super::{Change, check_limit, jobs, take};
 use crate::{
-    Catalog, ChangeSet, Command, ConnectorCommand, Grant, Job, MAX_GRANTS, MAX_TOKEN_OVERLAP_MS, MAX_USERS,
-    NewJob, PreviousToken, Response, User, UserId, name::missing,
+    Catalog, ChangeSet, Command, ConnectorCommand, Grant, Job, JobChange, MAX_GRANTS, MAX_TOKEN_OVERLAP_MS,
+    MAX_USERS, NewJob, PreviousToken, Response, User, UserId, name::missing,
 };
 use embergrid_base::types::{Class, Digest, Error, Result, Timestamp};
 
@@ -93,7 +93,7 @@ pub(super) fn check_author(catalog: &Catalog, command: &Command) -> Result<()> {
         Command::Apply(ChangeSet { by, .. })
         | Command::AddModel { by, .. }
         | Command::StartJob(NewJob { by, .. })
-        | Command::ResumeJob { by, .. } => *by,
+        | Command::Job(_, JobChange::Resume(by), _) => *by,
         Command::Connector(
             ConnectorCommand::Resume { adopter, .. } | ConnectorCommand::Reset { adopter, .. },
         ) => *adopter,

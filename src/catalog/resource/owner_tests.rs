@@ -7,7 +7,7 @@ use super::{
     scope_tests::founded,
 };
 use crate::{
-    Catalog, Command, ConnectorCommand,
+    Catalog, Command, ConnectorCommand, JobChange,
     JobState::{self, Paused, Running},
     JobTask, NewJob, Response, RowUpdate, UserId,
 };
@@ -64,7 +64,7 @@ fn a_removal_pauses_jobs_and_lists_connectors_and_a_namesake_inherits_neither() 
     assert_eq!(leftovers(&catalog, "ann"), [""; 0]);
     assert_eq!(catalog.apply(&start(3, Some(ann))).unwrap_err().class, Class::Unauthenticated);
 
-    catalog.apply(&Command::ResumeJob { job: JobId(1), at: Timestamp(0), by: namesake }).unwrap();
+    catalog.apply(&Command::Job(JobId(1), JobChange::Resume(namesake), Timestamp(0))).unwrap();
     assert_eq!(states(&catalog), [Running, Running]);
     catalog.apply(&Command::delete("user", "ann")).unwrap();
     assert_eq!(states(&catalog), [Paused, Running]);
@@ -82,7 +82,7 @@ fn a_job_names_who_has_started_it_after_that_user_is_gone() {
         .unwrap();
     catalog.apply(&Command::delete("user", "ann")).unwrap();
     for job in [JobId(1), JobId(3)] {
-        catalog.apply(&Command::ResumeJob { job, at: Timestamp(0), by: bob }).unwrap();
+        catalog.apply(&Command::Job(job, JobChange::Resume(bob), Timestamp(0))).unwrap();
         let job = catalog.job(job).unwrap();
         assert_eq!((job.started_by.as_deref(), job.owner), (Some("ann"), bob));
     }

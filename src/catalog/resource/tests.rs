@@ -1,5 +1,7 @@
 use super::{ChangeSet, MAX_APPLIED_RESOURCES, kinds, resource_events};
-use crate::{Catalog, Command, Founding, JobTask, Node, Response, change::tests::metadata::version};
+use crate::{
+    Catalog, Command, Founding, JobChange, JobTask, Node, Response, change::tests::metadata::version,
+};
 use embergrid_api::resource::{Json, Outcome, Resource, Source, Target, toml_file};
 use embergrid_base::types::{BindingId, Class, Digest, JobId, NodeId, Result, Timestamp};
 
@@ -106,8 +108,8 @@ fn a_set_with_one_error_changes_nothing() {
 fn the_hint_for_an_ended_backfill_names_its_command() {
     let (mut catalog, job, at) = (defined(), JobId(1), embergrid_base::types::Timestamp(0));
     apply(&mut catalog, &ALL.replace("['1h', '7d']", "['7d', '2w']")).unwrap();
-    catalog.apply(&Command::CancelJob { job, tally: None, at }).unwrap();
-    let error = catalog.apply(&Command::ResumeJob { job, at, by: None }).unwrap_err();
+    catalog.apply(&Command::Job(job, JobChange::Cancel(None), at)).unwrap();
+    let error = catalog.apply(&Command::Job(job, JobChange::Resume(None), at)).unwrap_err();
     assert!(error.to_string().contains("`embergrid job backfill MAP`"), "{error}");
 }
 

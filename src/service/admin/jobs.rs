@@ -17,7 +17,7 @@ use embergrid_api::{
 use embergrid_base::types::{Error, JobId, MapId, Result, Timestamp, shown_name};
 use embergrid_client::wire::v1;
 use embergrid_core::{
-    catalog::{self, Action, Command, Invocation, JobTask, Need, NewJob, Response, RowUpdate},
+    catalog::{self, Action, Command, Invocation, JobChange, JobTask, Need, NewJob, Response, RowUpdate},
     filter::RowFilter,
     partition::UpdatePlan,
 };
@@ -94,7 +94,7 @@ impl Handle<GetJob> for Service {
 impl Handle<PauseJob> for Service {
     async fn handle(&self, cx: &mut Context, PauseJob { job }: PauseJob) -> Result<Job> {
         let job = cx.job(job)?;
-        self.grid.pause_job(job.id, None).await?;
+        self.grid.change_job(job.id, JobChange::Pause(None)).await?;
         self.conclude(job.id, cx).await
     }
 }
@@ -103,8 +103,7 @@ impl Handle<ResumeJob> for Service {
     async fn handle(&self, cx: &mut Context, ResumeJob { job }: ResumeJob) -> Result<Job> {
         let job = cx.job(job)?;
         job.actions().try_for_each(|action| cx.check(Need::Indirect(action)))?;
-        let (at, by) = (self.grid.time_of_day(), cx.caller.id());
-        self.grid.propose(Command::ResumeJob { job: job.id, at, by }).await?;
+        self.grid.change_job(job.id, JobChange::Resume(cx.caller.id())).await?;
         self.conclude(job.id, cx).await
     }
 }
@@ -114,10 +113,10 @@ impl Handle<CancelJob> for Service {
         let job = cx.job(job)?;
         // An update is paused and counted first, because the partitions drop its positions when it ends.
         if job.is_update() && !job.state.is_over() {
-            self.grid.pause_job(job.id, None).await?;
+            self.grid.change_job(job.id, JobChange::Pause(None)).await?;
         }
         let tally = job_tally::of_paused_update(&self.grid, self.grid.catalog().job(job.id)?).await;
-        self.grid.propose(Command::CancelJob { job: job.id, tally, at: self.grid.time_of_day() }).await?;
+        self.grid.change_job(job.id, JobChange::Cancel(tally)).await?;
         self.conclude(job.id, cx).await
     }
 }

@@ -4,7 +4,9 @@ use super::{
     metadata::{screening, toured},
     placement,
 };
-use crate::{Catalog, Command, JobPart, JobStage, JobState, JobTally, JobTask, NewJob, Response, RowUpdate};
+use crate::{
+    Catalog, Command, JobChange, JobPart, JobStage, JobState, JobTally, JobTask, NewJob, Response, RowUpdate,
+};
 use embergrid_base::types::{JobId, PartitionId, Timestamp};
 use embergrid_definitions::{erasure::Subjects, rolling::Tag};
 
@@ -24,7 +26,7 @@ fn report(catalog: &mut Catalog, job: JobId, partitions: u16, refusal: Option<&s
     let (round, tally) = (catalog.job(job).unwrap().round, JobTally { done: 1, ..JobTally::default() });
     let part = |at| JobPart { tally, refusal: refusal.map(str::to_owned), ..JobPart::new(PartitionId(at)) };
     let finished = (0..partitions.min(catalog.partition_count)).map(part).collect();
-    catalog.apply(&Command::JobProgress { job, round, finished, at: Timestamp(0) }).unwrap();
+    catalog.apply(&Command::Job(job, JobChange::Progress(round, finished), Timestamp(0))).unwrap();
 }
 
 fn run_until_purge(catalog: &mut Catalog, job: JobId) {

@@ -6,7 +6,7 @@ use super::{
     users,
 };
 use crate::{
-    Catalog, Command, Job, JobPart, JobState, JobTally, JobTask, MAX_BACKTESTS_OF_A_USER,
+    Catalog, Command, Job, JobChange, JobPart, JobState, JobTally, JobTask, MAX_BACKTESTS_OF_A_USER,
     MAX_CONDITION_BYTES, MAX_JOBS, MAX_RUNNING_JOBS, MapFile, NewJob, Response, RowUpdate,
 };
 use embergrid_base::types::{JobId, PartitionId, Timestamp};
@@ -36,19 +36,19 @@ fn part(partition: u16, done: u64, refused: u64, passed: u64) -> JobPart {
 }
 
 fn report(job: JobId, finished: Vec<JobPart>, at: i64) -> Command {
-    Command::JobProgress { job, round: 0, finished, at: Timestamp(at) }
+    Command::Job(job, JobChange::Progress(0, finished), Timestamp(at))
 }
 
 fn pause(job: JobId, at: i64) -> Command {
-    Command::PauseJob { job, reason: None, at: Timestamp(at) }
+    Command::Job(job, JobChange::Pause(None), Timestamp(at))
 }
 
 fn resume(job: JobId, at: i64) -> Command {
-    Command::ResumeJob { job, at: Timestamp(at), by: None }
+    Command::Job(job, JobChange::Resume(None), Timestamp(at))
 }
 
 fn cancel(job: JobId, at: i64) -> Command {
-    Command::CancelJob { job, tally: None, at: Timestamp(at) }
+    Command::Job(job, JobChange::Cancel(None), Timestamp(at))
 }
 
 /// Applies a command about a job, which never lets a partition cut over: the state of the job after it, and whether it
@@ -300,12 +300,8 @@ fn with_update() -> Catalog {
 #[test]
 fn an_update_visits_finished_partitions_again_in_a_new_generation() {
     let (mut catalog, at) = (with_update(), Timestamp(0));
-    let report = Command::JobProgress {
-        job: FIRST,
-        round: job(&catalog, FIRST).round,
-        finished: vec![part(0, 4, 0, 0)],
-        at,
-    };
+    let report =
+        Command::Job(FIRST, JobChange::Progress(job(&catalog, FIRST).round, vec![part(0, 4, 0, 0)]), at);
     assert_eq!(step(&mut catalog, &report), (JobState::Running, true));
     // The only node has lost its rows, and its report arrives once more.
     catalog.apply(&start(1)).unwrap();
@@ -315,7 +311,7 @@ fn an_update_visits_finished_partitions_again_in_a_new_generation() {
 
 #[test]
 fn a_stalled_job_says_why_until_it_goes_on_and_only_an_update_is_paused() {
-    let stall = Command::JobStalled { job: FIRST, reason: "full".into(), at: Timestamp(0) };
+    let stall = Command::Job(FIRST, JobChange::Stall("full".into()), Timestamp(0));
     let mut catalog = toured();
     step(&mut catalog, &score("screen", 0));
     assert_eq!(step(&mut catalog, &stall), (JobState::Running, true));
@@ -330,7 +326,7 @@ fn a_cancelled_update_says_if_its_counts_are_incomplete() {
     for tally in [Some(JobTally { done: 4, ..JobTally::default() }), None] {
         let (mut catalog, at) = (with_update(), Timestamp(0));
         catalog.apply(&pause(FIRST, 1)).unwrap();
-        catalog.apply(&Command::CancelJob { job: FIRST, tally, at }).unwrap();
+        catalog.apply(&Command::Job(FIRST, JobChange::Cancel(tally), at)).unwrap();
         let job = job(&catalog, FIRST);
         assert_eq!((job.tally, job.reason.is_some()), (tally.unwrap_or_default(), tally.is_none()));
     }

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use super::bench::*;
 use crate::{
-    catalog::{Blob, Command, Invocation, JobTask, NewJob, RowUpdate},
+    catalog::{Blob, Command, Invocation, JobChange, JobTask, NewJob, RowUpdate},
     partition::{Input, JobBatch, JobWork, Op, Origin, ProcessorOutput, Request, RowEdit, Ticket},
 };
 use embergrid_base::types::{Digest, Epoch, Error, JobId, MapId, SchemaId, Timestamp};
@@ -119,11 +119,11 @@ fn a_paused_job_keeps_its_position_and_an_ended_one_takes_no_batch() {
     let mut bench = Bench::with_job();
     bench.update();
     bench.output(1, Ok("new"));
-    bench.change(Command::PauseJob { job: JOB, reason: None, at: AT });
+    bench.change(Command::Job(JOB, JobChange::Pause(None), AT));
     assert!(bench.output(2, Ok("new"))[0].starts_with("reply 0 unavailable"));
-    bench.change(Command::ResumeJob { job: JOB, at: AT, by: None });
+    bench.change(Command::Job(JOB, JobChange::Resume(None), AT));
     assert_eq!(bench.update(), ["invoke 3 b"]);
-    bench.change(Command::CancelJob { job: JOB, tally: None, at: AT });
+    bench.change(Command::Job(JOB, JobChange::Cancel(None), AT));
     bench.output(3, Ok("new"));
     assert_eq!((bench.core.reader().len(MapId::JOB_POSITIONS), &*bench.row(PLAIN, "b")), (Ok(0), "b=old@4"));
     assert!(bench.update()[0].starts_with("reply 0 unavailable"));

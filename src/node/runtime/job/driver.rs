@@ -19,7 +19,7 @@ use super::{backtest_sums::BacktestSums, host::NodeHost};
 use crate::runtime::Grid;
 use embergrid_base::types::{Error, JobId, PartitionId, Result};
 use embergrid_core::{
-    catalog::{Catalog, Job, JobState},
+    catalog::{Catalog, Job, JobChange, JobState},
     job::{Host, Pass},
 };
 
@@ -148,7 +148,7 @@ async fn run_pass(host: &Arc<NodeHost>, partitions: Vec<PartitionId>, shares: &S
         Err(_) => Error::internal("its task has panicked: please report it, with the node's log"),
     };
     tracing::warn!(job = %job.id, "pausing a job that cannot go on; `embergrid job show` has the reason");
-    grid.pause_job(job.id, Some(error.to_string())).await
+    grid.change_job(job.id, JobChange::Pause(Some(error.to_string()))).await
 }
 
 /// Runs a future with each poll as a background task of the score pool.

@@ -13,7 +13,7 @@ use crate::{
 use embergrid_base::types::{Backoff, CatalogVersion, Error, Key, MapId, Now, PartitionId, Result};
 use embergrid_core::{
     binding::{Compiled, Scores},
-    catalog::{Command, Job, JobPart},
+    catalog::{Command, Job, JobChange, JobPart},
     job::{EventPage, EventQuery, Host, Pass, Pending},
     partition::{Barrier, JobWork, MapView, WorkReply},
     store::{Reader, Record},
@@ -36,7 +36,7 @@ impl NodeHost {
     pub(super) async fn send_reports(&self) -> bool {
         let (job, round, finished) = (self.job.id, self.job.round, self.finished.lock().clone());
         let count = finished.len();
-        let command = Command::JobProgress { job, round, finished, at: self.grid.time_of_day() };
+        let command = Command::Job(job, JobChange::Progress(round, finished), self.grid.time_of_day());
         if count > 0
             && let Err(error) = self.grid.inner.control.propose(command).await
         {
@@ -122,8 +122,7 @@ impl Host for NodeHost {
 
     fn report_stall(&self, error: &Error) -> Pending<'_, ()> {
         self.warn("a job makes no progress; `embergrid job show` has the reason");
-        let (job, reason, at) = (self.job.id, error.to_string(), self.grid.time_of_day());
-        self.grid.propose(Command::JobStalled { job, reason, at }).map(|result| result.map(drop)).boxed()
+        self.grid.change_job(self.job.id, JobChange::Stall(error.to_string())).boxed()
     }
 
     fn warn(&self, message: &str) {

@@ -12,15 +12,15 @@ pub(super) use remote::{JobCall, answer};
 use super::{Grid, shared::Shared};
 use embergrid_base::types::{Error, JobId, MapId, PartitionId, Result};
 use embergrid_core::{
-    catalog::{Command, JobTally},
+    catalog::{Command, JobChange, JobTally},
     partition::{Barrier, JobPosition, JobWork, WorkReply},
     store::Reader,
 };
 
 impl Grid {
-    /// Pauses a job, for a user or because of an error.
-    pub async fn pause_job(&self, job: JobId, reason: Option<String>) -> Result<()> {
-        self.propose(Command::PauseJob { job, reason, at: self.time_of_day() }).await.map(drop)
+    /// Changes a job in the catalog.
+    pub async fn change_job(&self, job: JobId, change: JobChange) -> Result<()> {
+        self.propose(Command::Job(job, change, self.time_of_day())).await.map(drop)
     }
 
     /// Hands work on a map to a partition that this node leads, once.

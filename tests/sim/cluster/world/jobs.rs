@@ -12,7 +12,7 @@ use embergrid_base::types::{
     Seq,
 };
 use embergrid_core::binding::{Compiled, Scores};
-use embergrid_core::catalog::{Command, Job, JobPart, JobStage};
+use embergrid_core::catalog::{Command, Job, JobChange, JobPart, JobStage};
 use embergrid_core::job::{EventPage, EventQuery, Host, Pass, Pending};
 use embergrid_core::partition::{Barrier, JobBatch, JobWork, MapView, Mark, Origin, View, WorkReply};
 use embergrid_core::store::{Reader, Record, TableReader};
@@ -319,7 +319,7 @@ impl World {
                 self.seen.rescored_rows += part.tally.done;
             }
             let at = clock::elapsed(self.now_us);
-            self.order(Command::JobProgress { job: job.id, round: job.round, finished: vec![part], at });
+            self.order(Command::Job(job.id, JobChange::Progress(job.round, vec![part]), at));
         }
         Ok(())
     }

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use embergrid_base::types::PartitionId;
-use embergrid_core::catalog::{Command, Job, JobStage, JobState};
+use embergrid_core::catalog::{Command, Job, JobChange, JobStage, JobState};
 
 use super::super::events::Event;
 use super::super::oracle::Verdict;
@@ -39,7 +39,7 @@ impl World {
     fn next_command(&mut self, jobs: &[Arc<Job>]) -> Option<Command> {
         let (at, chosen) = (Default::default(), jobs.get(self.dice.below(jobs.len().max(2) as u64) as usize));
         Some(match (chosen.map(|job| (job.id, job.state)), self.dice.below(200)) {
-            (Some((job, JobState::Paused)), ..20) => Command::ResumeJob { job, at, by: None },
+            (Some((job, JobState::Paused)), ..20) => Command::Job(job, JobChange::Resume(None), at),
             _ if self.is_calm => return None,
             (None, ..10) => {
                 self.last_update_step += 1;
@@ -50,8 +50,8 @@ impl World {
                 )
             }
             (None, 10..15) => processors::start_scoring(),
-            (Some((job, _)), 0) => Command::CancelJob { job, tally: None, at },
-            (Some((job, _)), 1..5) => Command::PauseJob { job, reason: None, at },
+            (Some((job, _)), 0) => Command::Job(job, JobChange::Cancel(None), at),
+            (Some((job, _)), 1..5) => Command::Job(job, JobChange::Pause(None), at),
             _ => return None,
         })
     }

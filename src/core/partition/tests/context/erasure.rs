@@ -12,7 +12,7 @@ use super::{
 };
 use crate::{
     binding::{Compiled, Scores},
-    catalog::{BindingFile, Job, JobPart, JobTask, NewJob, WhenFull},
+    catalog::{BindingFile, Job, JobChange, JobPart, JobTask, NewJob, WhenFull},
     erasure::Subjects,
     job::{EventPage, EventQuery, Host, Pass, Pending, tests::finish},
     partition::{Barrier, JobBatch, JobWork, MapView, Origin, Ticket, WorkReply},
@@ -72,7 +72,7 @@ impl Host for Node {
     fn report(&self, part: JobPart) {
         let mut map = self.0.lock();
         let Job { id: job, round, .. } = *map.last_job();
-        map.apply(Command::JobProgress { job, round, finished: vec![part], at: Timestamp(0) });
+        map.apply(Command::Job(job, JobChange::Progress(round, vec![part]), Timestamp(0)));
     }
 
     fn barrier(&self, _: PartitionId, _: MapId, _: Barrier) -> Pending<'_, WorkReply> {

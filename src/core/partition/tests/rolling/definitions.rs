@@ -5,7 +5,9 @@ use embergrid_base::types::{Class, JobId, PartitionId, Timestamp};
 
 use crate::{
     binding::admit,
-    catalog::{Catalog, ChangeSet, Command, JobPart, JobState, JobTally, JobTask, NewJob, Response},
+    catalog::{
+        Catalog, ChangeSet, Command, JobChange, JobPart, JobState, JobTally, JobTask, NewJob, Response,
+    },
     partition::tests::{
         bench::Bench,
         rolling::{COUNT, Payments, SUM, binding, payments, rolling},
@@ -112,7 +114,7 @@ fn a_backfill_fails_if_it_refuses_every_row_or_its_features_are_retired() {
         let part = |partition| JobPart { tally, ..JobPart::new(PartitionId(partition)) };
         for round in 0..2 {
             let finished = (0..bench.catalog.partition_count).map(part).collect();
-            bench.apply(Command::JobProgress { job: JobId(id), round, finished, at: Timestamp(0) });
+            bench.apply(Command::Job(JobId(id), JobChange::Progress(round, finished), Timestamp(0)));
         }
         assert_eq!(bench.catalog.job(JobId(id)).unwrap().state, expected);
     }

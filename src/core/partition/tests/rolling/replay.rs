@@ -7,7 +7,7 @@ use embergrid_base::{
 
 use super::*;
 use crate::{
-    catalog::{JobPart, JobStage, JobState, JobTally, JobTask, NewJob},
+    catalog::{JobChange, JobPart, JobStage, JobState, JobTally, JobTask, NewJob},
     job::{
         replay::{results, windows::WindowReplay},
         seed::send_events,
@@ -37,7 +37,7 @@ fn start(recompute: bool) -> Command {
 fn report(round: u32, failure: Option<&str>) -> Command {
     let (tally, failure) = (JobTally::default(), failure.map(str::to_owned));
     let finished = vec![JobPart { partition: PartitionId(0), tally, refusal: None, failure, result: None }];
-    Command::JobProgress { job: JobId(1), round, finished, at: Timestamp(0) }
+    Command::Job(JobId(1), JobChange::Progress(round, finished), Timestamp(0))
 }
 
 impl Payments {
@@ -227,7 +227,7 @@ fn a_backfill_that_is_asked_for_again_repeats_its_replay_and_ignores_earlier_rep
 fn the_refusals_of_the_seed_still_count_after_the_replay() {
     let mut map = Payments::of(1, &with_peers());
     let mut seeded = report(0, None);
-    let Command::JobProgress { finished, .. } = &mut seeded else { unreachable!() };
+    let Command::Job(_, JobChange::Progress(_, finished), _) = &mut seeded else { unreachable!() };
     finished[0].tally = JobTally { done: 3, refused: 2, ..JobTally::default() };
     for command in [start(false), seeded, report(1, None)] {
         map.apply(command);
@@ -268,7 +268,7 @@ fn a_recompute_leaves_the_rows_that_were_created_after_its_barrier() {
 fn no_later_backfill_resumes_a_paused_recompute() {
     let mut map = Payments::new();
     map.apply(start(true));
-    map.apply(Command::PauseJob { job: JobId(1), reason: None, at: Timestamp(0) });
+    map.apply(Command::Job(JobId(1), JobChange::Pause(None), Timestamp(0)));
     map.apply(payments(&with_peers()));
     assert_eq!(map.bench.catalog.apply(&start(false)).unwrap_err().class, Class::Conflict);
     assert_eq!(map.bench.catalog.job(JobId(1)).unwrap().state, JobState::Paused);
