@@ -17,7 +17,6 @@ use embergrid_core::{
     query::ScanCursor,
     store::{Record, TableReader},
 };
-use embergrid_net::{Call, Lane};
 
 /// The CPU time that a batch should take, because the pool cannot preempt it.
 const BATCH_TIME: Duration = Duration::from_millis(1);
@@ -29,17 +28,10 @@ const PAGE_ROWS: u64 = 1 << 15;
 #[derive(Serialize, Deserialize)]
 pub(crate) struct TestPage {
     pub(crate) job: JobId,
-    pub(crate) partition: PartitionId,
     /// The position of the page before (protocol rule 84).
     pub(crate) after: Option<Key>,
     /// Tests only the row of this version.
     pub(crate) only: Option<RowVersion>,
-}
-
-impl Call for TestPage {
-    const NAME: &'static str = "job.test_page";
-    const LANE: Lane = Lane::Bulk;
-    type Answer = Page;
 }
 
 /// The source of a row's error.
@@ -75,9 +67,12 @@ pub(crate) fn compile_backtest(catalog: &Catalog, job: &Job) -> Result<Backtest>
 }
 
 impl JobCall for TestPage {
-    async fn run(self, grid: &Grid) -> Result<Page> {
+    const NAME: &'static str = "job.test_page";
+    type Answer = Page;
+
+    async fn run(self, grid: &Grid, at: PartitionId) -> Result<Page> {
         let (shared, node) = (&grid.inner.shared, grid.clone());
-        let (backtest, mut cursor) = shared.in_background(move || self.open(&node)).await??;
+        let (backtest, mut cursor) = shared.in_background(move || self.open(&node, at)).await??;
         let (mut page, mut size, until_us) =
             (Page::default(), BatchSize::default(), grid.mono_us() + PAGE_US);
         loop {
@@ -98,11 +93,11 @@ impl JobCall for TestPage {
 }
 
 impl TestPage {
-    fn open(&self, grid: &Grid) -> Result<(Arc<Backtest>, ScanCursor)> {
+    fn open(&self, grid: &Grid, at: PartitionId) -> Result<(Arc<Backtest>, ScanCursor)> {
         let catalog = grid.catalog();
         let job =
             catalog.job(self.job).map_err(|_| Error::unavailable("a node does not know the job yet"))?;
-        let mut rows = grid.read_table(job.map, self.partition, TableReader::rows)?;
+        let mut rows = grid.read_table(job.map, at, TableReader::rows)?;
         rows.retain(|row| self.only.is_none_or(|version| row.row_version() == version));
         Ok((Arc::new(compile_backtest(&catalog, job)?), ScanCursor::new(rows, self.after.as_ref())))
     }

@@ -78,9 +78,7 @@ async fn test(
             return Ok(());
         }
         let page = pass
-            .retry(|| {
-                ask(grid, partition, TestPage { job, partition, after: from.after.clone(), only: None })
-            })
+            .retry(|| ask(grid, partition, TestPage { job, after: from.after.clone(), only: None }))
             .await?;
         sum.lock().add(partition, &from, page);
     }
@@ -112,7 +110,7 @@ impl Grid {
     pub async fn backtest_report(&self, job: JobId, result: &str) -> Result<Comparison> {
         let Stored { mut report, failed_rows } = Json::parse_str(result)?;
         for (source, (partition, row)) in failed_rows {
-            let page = ask(self, partition, TestPage { job, partition, after: None, only: Some(row) }).await;
+            let page = ask(self, partition, TestPage { job, after: None, only: Some(row) }).await;
             let Some((_, error)) = page.ok().and_then(|mut page| page.errors.remove(&source)) else {
                 continue;
             };

@@ -66,11 +66,11 @@ impl Host for NodeHost {
     }
 
     fn barrier(&self, partition: PartitionId, map: MapId, barrier: Barrier) -> Pending<'_, WorkReply> {
-        remote::ask(&self.grid, partition, remote::AwaitBarrier { partition, map, barrier }).boxed()
+        remote::ask(&self.grid, partition, (map, barrier)).boxed()
     }
 
     fn pull_events(&self, partition: PartitionId, query: EventQuery) -> Pending<'_, EventPage> {
-        remote::ask(&self.grid, partition, remote::PullEvents { partition, query }).boxed()
+        remote::ask(&self.grid, partition, query).boxed()
     }
 
     fn read_rows<'a>(&'a self, keys: &'a [(MapId, Key)]) -> Pending<'a, Vec<Option<Record>>> {

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
 use super::unknown_map;
 use crate::runtime::{Grid, comparison::TestPage};
@@ -21,91 +21,80 @@ const CALL_TIMEOUT: Duration = Duration::from_secs(30);
 const ANSWER_BYTES: usize = 1 << 20;
 
 /// A call of a job, which its own node answers without the network.
-pub(in crate::runtime) trait JobCall: Call {
+pub(in crate::runtime) trait JobCall:
+    Serialize + DeserializeOwned + Send + Sync + 'static
+{
+    const NAME: &'static str;
+    type Answer: Serialize + DeserializeOwned + Send + 'static;
+
     /// Answers at the node that leads the partition.
-    fn run(self, grid: &Grid) -> impl Future<Output = Result<Self::Answer>> + Send;
+    fn run(self, grid: &Grid, at: PartitionId) -> impl Future<Output = Result<Self::Answer>> + Send;
 }
 
 /// Asks whichever node leads the partition.
 pub(super) async fn ask<C: JobCall>(grid: &Grid, partition: PartitionId, call: C) -> Result<C::Answer> {
     match grid.primary_of(partition).ok_or_else(|| Primaries::elsewhere(partition, None))? {
-        node if node == grid.me() => call.run(grid).await,
-        node => grid.call_node(node, &call, CALL_TIMEOUT).await,
+        node if node == grid.me() => call.run(grid, partition).await,
+        node => grid.call_node(node, &Addressed(partition, call), CALL_TIMEOUT).await,
     }
 }
 
-/// Asks for one page of a partition's events.
+/// A call on its way to the primary of a partition.
 #[derive(Serialize, Deserialize)]
-pub(super) struct PullEvents {
-    pub(super) partition: PartitionId,
-    pub(super) query: EventQuery,
-}
+struct Addressed<C>(PartitionId, C);
 
-impl Call for PullEvents {
-    const NAME: &'static str = "job.pull_events";
+impl<C: JobCall> Call for Addressed<C> {
+    const NAME: &'static str = C::NAME;
     const LANE: Lane = Lane::Bulk;
-    type Answer = EventPage;
-}
-
-/// Waits for a barrier of a partition.
-#[derive(Serialize, Deserialize)]
-pub(super) struct AwaitBarrier {
-    pub(super) partition: PartitionId,
-    pub(super) map: MapId,
-    pub(super) barrier: Barrier,
-}
-
-impl Call for AwaitBarrier {
-    const NAME: &'static str = "job.await_barrier";
-    const LANE: Lane = Lane::Bulk;
-    type Answer = WorkReply;
+    type Answer = C::Answer;
 }
 
 /// Asks for rows of partitions that the node leads.
 #[derive(Serialize, Deserialize)]
 struct ReadRows(Vec<(MapId, Key)>);
 
-impl Call for ReadRows {
-    const NAME: &'static str = "job.read_rows";
-    const LANE: Lane = Lane::Bulk;
-    /// The first rows, in order; at least one.
-    type Answer = Vec<Option<Record>>;
-}
-
 /// Registers the handlers of the calls. They do not keep the node alive.
 pub(in crate::runtime) fn answer(grid: &Grid, net: &Net) {
     serve::<TestPage>(grid, net);
-    serve::<PullEvents>(grid, net);
-    serve::<AwaitBarrier>(grid, net);
+    serve::<EventQuery>(grid, net);
+    serve::<(MapId, Barrier)>(grid, net);
     serve::<ReadRows>(grid, net);
 }
 
 fn serve<C: JobCall>(grid: &Grid, net: &Net) {
     let weak = grid.downgrade();
-    net.answer(move |_, call: C| {
+    net.answer(move |_, Addressed(at, call): Addressed<C>| {
         let grid = weak.upgrade();
-        async move { call.run(&grid?).await }
+        async move { call.run(&grid?, at).await }
     });
 }
 
-impl JobCall for PullEvents {
-    async fn run(self, grid: &Grid) -> Result<EventPage> {
-        let (map, node) =
-            (grid.view().maps.get(&self.query.map).cloned().ok_or_else(unknown_map)?, grid.clone());
-        let page =
-            move || self.query.page(&map, node.read_table(map.map.id, self.partition, TableReader::rows)?);
+impl JobCall for EventQuery {
+    const NAME: &'static str = "job.pull_events";
+    type Answer = EventPage;
+
+    async fn run(self, grid: &Grid, at: PartitionId) -> Result<EventPage> {
+        let (map, node) = (grid.view().maps.get(&self.map).cloned().ok_or_else(unknown_map)?, grid.clone());
+        let page = move || self.page(&map, node.read_table(map.map.id, at, TableReader::rows)?);
         grid.inner.shared.in_background(page).await?
     }
 }
 
-impl JobCall for AwaitBarrier {
-    async fn run(self, grid: &Grid) -> Result<WorkReply> {
-        grid.submit_work(self.map, self.partition, JobWork::Barrier(self.barrier)).await
+impl JobCall for (MapId, Barrier) {
+    const NAME: &'static str = "job.await_barrier";
+    type Answer = WorkReply;
+
+    async fn run(self, grid: &Grid, at: PartitionId) -> Result<WorkReply> {
+        grid.submit_work(self.0, at, JobWork::Barrier(self.1)).await
     }
 }
 
 impl JobCall for ReadRows {
-    async fn run(self, grid: &Grid) -> Result<Vec<Option<Record>>> {
+    const NAME: &'static str = "job.read_rows";
+    /// The first rows, in order; at least one.
+    type Answer = Vec<Option<Record>>;
+
+    async fn run(self, grid: &Grid, _: PartitionId) -> Result<Vec<Option<Record>>> {
         let (mut rows, mut bytes) = (Vec::new(), 0);
         for (map, key) in &self.0 {
             let row = grid.read(grid.partition_of(key), *map, key)?;
