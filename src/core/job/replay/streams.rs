@@ -93,7 +93,10 @@ impl Streams {
     }
 
     fn open(&mut self, id: &StreamId, last_read: i64) -> Option<&mut Stream> {
-        if !self.by_id.contains_key(id) && self.hashes.contains(&id.stable_hash()) {
+        if !self.hashes.contains(&id.stable_hash()) {
+            return None;
+        }
+        if !self.by_id.contains_key(id) {
             let stream = Stream { items: Vec::new(), arena: Vec::new(), last_read };
             self.bytes += id.1.packed().len() + stream.size();
             self.by_id.insert(id.clone(), stream);
