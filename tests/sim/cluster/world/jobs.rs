@@ -27,6 +27,8 @@ use super::{PARTITIONS, World};
 pub(super) const JOBS: u32 = 1;
 /// The budgets of replays, in bytes. The small ones force several passes.
 const BUDGETS: [usize; 3] = [16 << 10, 64 << 10, usize::MAX];
+/// The least budget for purchases after the storm. Each pass reads all rows, and without writes or faults a few show as much as dozens.
+const CALM_BUDGET: usize = 128 << 10;
 
 /// A pass under way.
 pub(super) struct RunningPass {
@@ -192,6 +194,7 @@ impl World {
         self.scheduled += 1;
         let host =
             Arc::new(Mailbox(Mutex::new(Mail { own, last_tag: self.scheduled << 32, ..Mail::default() })));
+        let least_budget = if self.is_calm && self.plan.context { CALM_BUDGET } else { 0 };
         let pass = Pass {
             host: host.clone(),
             job: job.clone(),
@@ -202,7 +205,7 @@ impl World {
             } else {
                 self.dice.one_of(&[32, 256])
             },
-            budget: self.dice.one_of(&BUDGETS),
+            budget: self.dice.one_of(&BUDGETS).max(least_budget),
         };
         let future = Box::pin(pass.run(partitions.clone()));
         self.passes.push(RunningPass { job, partitions, generation, process, host, future });
