@@ -101,6 +101,12 @@ fn a_backtest_of_rules_prints_tables() {
     let text = String::from_utf8(backtest.output().unwrap().stdout).unwrap();
     assert_eq!(node.run(&["job", "list"]).json()["jobs"][0]["backtest"], true);
     assert_eq!(node.run(&["job", "report", "1"]).json()["changed"], 2);
+    let file = tempfile::NamedTempFile::new().unwrap();
+    fs::write(&file, ORDERS).unwrap();
+    let detached =
+        node.run(&["binding", "backtest", "policy", "--file", file.path().to_str().unwrap(), "--detach"]);
+    assert_eq!(detached.json()["job"], 2);
+    assert_eq!(node.run(&["job", "report", "2"]).json()["changed"], 0);
     for line in [
         "policy: 2 rows, 0 skipped, 2 compared, 2 with another outcome",
         "decision review approve 2",

@@ -80,7 +80,7 @@ async fn shadows_and_backtests_add_up_over_the_nodes() {
     let stable = bind(&client).await;
     let shadow = |file| Shadow { binding: BINDING.into(), model: None, file: Some(file) };
     let backtest = || Backtest { binding: BINDING.into(), ..Default::default() };
-    let with_map = shadow(format!("[map.m]\n[binding.{BINDING}]"));
+    let with_map = shadow("[map.m]\n[binding.other]".into());
     let refused = client.call(with_map).await.unwrap_err();
     assert!(refused.message.contains("expected only a binding, got `map`"), "{refused}");
     let fails_on_tenths = stable.replace("coalesce(mean_texture, 19.3)", "20 + 1 / (__key % 10)");

@@ -10,14 +10,16 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::{
-    Named, Spec, SpecError,
+    Named, Spec, SpecError, Syntax,
     decision::DecisionSpec,
+    declarations,
     file::parse_one,
+    map::MapSpec,
     model::check_alias,
     reasons::ReasonsSpec,
     rollout::{CandidateStatus, RolloutSpec},
 };
-use embergrid_base::types::{Error, Result, check_name, shown_name};
+use embergrid_base::types::{Document, Error, Result, check_name, shown_name};
 
 /// The longest scoring deadline, in milliseconds.
 pub const MAX_DEADLINE_MS: u64 = 60_000;
@@ -94,9 +96,21 @@ pub type BindingFile = Named<BindingSpec>;
 impl BindingFile {
     /// Parses and checks a binding file. `place` names it in errors.
     pub fn parse(place: &str, text: &str) -> Result<Self> {
-        parse_one(place, text, |name, spec: BindingSpec| {
-            spec.check().map(|()| Named { name: name.to_owned(), spec })
-        })
+        parse_one(place, text, Self::checked)
+    }
+
+    /// As [`parse`](Self::parse), but a file with the binding `name` may also have maps and other bindings, which are not read.
+    pub fn pick(place: &str, text: &str, name: &str) -> Result<Self> {
+        let document = Document::new(place, text)?;
+        let declared = declarations(&document, &[Syntax::of::<MapSpec>(), Syntax::of::<BindingSpec>()], None);
+        match declared.iter().flatten().find(|one| one.kind == BindingSpec::KIND && one.name == name) {
+            Some(binding) => binding.read(Self::checked),
+            None => Self::parse(place, text),
+        }
+    }
+
+    fn checked(name: &str, spec: BindingSpec) -> std::result::Result<Self, SpecError> {
+        spec.check().map(|()| Named { name: name.to_owned(), spec })
     }
 }
 

@@ -133,7 +133,8 @@ impl Binding {
             CandidateSource::Model(model) => {
                 Ok(BindingSpec { model: Some(model.clone()), ..self.spec.clone() })
             }
-            CandidateSource::File(text) => match BindingFile::parse("candidate", text)? {
+            CandidateSource::File(text) => match BindingFile::pick("the candidate's file", text, &self.name)?
+            {
                 file if file.name == self.name => Ok(file.spec),
                 file => {
                     Err(Error::invalid(format!("the file defines the binding `{}`", shown_name(&file.name)))

@@ -9,7 +9,7 @@ use crate::{
     command_env::{CommandEnv, read_text},
     failure::Result,
     interrupt::Interrupt,
-    job::{check_outcome, follow},
+    job::{check_outcome, follow, watch},
 };
 use embergrid_api::{
     admin,
@@ -42,7 +42,7 @@ pub(super) struct Backtest {
     /// Test the stable revision with this model, as NAME@VERSION or NAME@ALIAS.
     #[arg(long, conflicts_with = "file")]
     model: Option<String>,
-    /// Test a binding file with the same name, map, mode and columns.
+    /// Test a binding file with the same name, map, mode and columns. Maps and other bindings in it are ignored.
     #[arg(long)]
     file: Option<PathBuf>,
     /// Compare with what was `served`, or with the `stable` revision, run on the rows again.
@@ -60,6 +60,9 @@ pub(super) struct Backtest {
     /// A score of at least this value predicts the positive class; 0.5 by default.
     #[arg(long, requires = "label", allow_negative_numbers = true)]
     threshold: Option<f64>,
+    /// Start the job and return without waiting for it.
+    #[arg(long)]
+    detach: bool,
 }
 
 impl Compare {
@@ -73,12 +76,16 @@ impl Compare {
 
 impl Backtest {
     pub(super) async fn run(self, env: &CommandEnv) -> Result {
-        let Backtest { name, model, file, baseline, condition, label, score, threshold } = self;
+        let Backtest { name, model, file, baseline, condition, label, score, threshold, detach } = self;
         let file = file.as_deref().map(read_text).transpose()?;
         let request =
             admin::Backtest { binding: name, model, file, baseline, condition, label, score, threshold };
         let (interrupt, client) = (Interrupt::listen()?, env.connect().await?);
-        let job = follow(env, client.clone(), client.call(request).await?, interrupt).await?;
+        let job = client.call(request).await?;
+        if detach {
+            return watch(env, client, job, None).await;
+        }
+        let job = follow(env, client, job, interrupt).await?;
         if job.state.is_over() { Report { job: job.job }.run(env).await } else { check_outcome(&job) }
     }
 }
