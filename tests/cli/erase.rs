@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 
 use crate::{
     ports::free_address,
-    process::{Node, Running, eventually},
+    process::{Node, Running, eventually, run},
 };
 
 const CARD: &str = "card-of-ida";
@@ -138,9 +138,40 @@ fn an_erasure_says_which_other_names_of_the_person_it_needs() {
         &MAPS.replace(r#"entity = "device","#, r#"entity = "device", read_by = "email","#),
     );
     let erased = node.run(&["map", "erase", "payments", "--entity", "email", ADDRESS, "--detach", "--yes"]);
-    assert!(erased.stderr.contains("add `--also card=VALUE`"), "{erased:?}");
+    let asked = node.run(&["map", "erase", "payments", "--entity", "email", ADDRESS]);
+    assert!(asked.stderr.contains("add `--also card=VALUE`"), "{asked:?}");
+    let refused = node.run(&["map", "erase", "payments", "--entity", "time", "noon", "--yes"]).stderr;
+    assert!(refused.contains("`embergrid sql`") && !refused.contains("--also"), "{refused}");
     let unreached = erased.json()["erasure"]["unreached"].to_string();
     for note in ["rows that name the person as `device` stay", "erase by `card` too"] {
         assert!(unreached.contains(note), "{unreached}");
     }
+}
+
+#[test]
+fn a_job_that_was_stopped_or_has_matched_nothing_says_so() {
+    let node = Node::start_with(&[], &[("EMBERGRID_STORAGE__PURGE_GRACE_S", "1")]);
+    node.request("POST", "/v1/apply", MAPS);
+    pay(&node, 1, "", [CARD, ADDRESS, "d-1"]);
+    let text = |words: &[&str]| run(&[&["--addr", node.address.as_str()][..], words].concat()).stdout;
+    let missed = text(&["map", "erase", "payments", "typo", "--yes"]);
+    assert!(missed.contains("nothing has matched") && !missed.contains("has left"), "{missed}");
+
+    // A job may end before the second request, and is then started again.
+    let post = |path: String, body: &str| node.request("POST", &path, body).parse::<Value>().unwrap();
+    let stop = |kind: &str, body: Value, verb: &str| {
+        let stopped = (0..100).find_map(|_| {
+            let started = post(format!("/v1/maps/payments/jobs/{kind}"), &body.to_string());
+            post(format!("/v1/jobs/{}/{verb}", started["job"]), "")["job"].as_u64()
+        });
+        stopped.unwrap().to_string()
+    };
+    let id = stop("backfill", json!({ "recompute": true }), "pause");
+    let refusal = node.run(&["job", "backfill", "payments"]).refusal(1).to_string();
+    assert!(refusal.contains(&format!("job resume {id}")), "{refusal}");
+    node.run(&["job", "cancel", &id]).json();
+
+    node.run(&["job", "update", "payments", "SET email = 'new@example.org'", "--all"]).json();
+    let cancelled = text(&["job", "show", &stop("erase", json!({ "values": [CARD] }), "cancel")]);
+    assert!(cancelled.contains("removed at least") && !cancelled.contains("before the purge"), "{cancelled}");
 }

@@ -111,7 +111,7 @@ impl PastEvents {
         match found {
             Ok(false) => None,
             Ok(true) if !self.has_new_history => Some(format!(
-                "labels are dated back to {earliest}, and rows that were served or replayed since then have not counted them; \
+                "labels are dated back to {earliest}, and rows that were served or replayed since then have not counted those that are new; \
                  to count them there, run `embergrid job backfill {map} --recompute`"
             )),
             Ok(true) => Some(format!(

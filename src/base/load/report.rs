@@ -8,8 +8,8 @@ use crate::{row::enrichment::LABEL_WITHOUT_ROW, types::counted};
 
 const MISSED: &str = "missed a read of their context: `__context` names the sections that are null";
 const FALLBACKS: &str = "got the fallback decision: a rule failed, or read a missing value";
-const EXISTED: &str = "existed: they keep the features of their first write, or its nulls if it was too late, and the \
-                       times of their labels; after a correction, run `job rebuild` and `job backfill --recompute`";
+const EXISTED: &str = "existed: such a row keeps the features of its first write, or nulls if it was too late, and the \
+                       times of its labels; after a correction, run `job rebuild` and `job backfill --recompute`";
 const LEFT_OUT: &str = "rows that were stored after one that was left out lack it in their rolling features, also once \
                         it is loaded; for exact features, load it and run `job backfill --recompute`";
 

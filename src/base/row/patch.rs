@@ -102,8 +102,10 @@ pub fn ignored_warning(column: &str) -> String {
 pub fn uncounted_warning(column: &str) -> String {
     format!(
         "windows read the column `{column}`, and do not count a change after their event, but a backfill or a load of an export may, \
-         and then knows the future; keep what becomes known later in a column of its own with `label = true`, and write it no later \
-         than the label in a window's `on`; if the change corrects a mistake, run `embergrid job rebuild`"
+         and then knows the future, except for a window with `on`, where a label keeps counting the former value; \
+         keep what becomes known later in a column of its own with `label = true`, and write it no later \
+         than the label in a window's `on`; if the change corrects a mistake, run `embergrid job rebuild`, \
+         and before that load a labelled row again with `embergrid map load --history`"
     )
 }
 

@@ -35,7 +35,7 @@ pub(super) fn repeat(catalog: &mut Catalog, id: JobId, request_id: Option<u64>) 
 }
 
 impl Erasure {
-    fn count(&mut self, stage: JobStage, done: u64) {
+    pub(super) fn count(&mut self, stage: JobStage, done: u64) {
         match stage {
             JobStage::EraseRows => self.counts.rows += done,
             JobStage::EraseWindows => self.counts.window_states += done,

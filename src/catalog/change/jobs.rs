@@ -119,6 +119,7 @@ fn set_state(catalog: &mut Catalog, id: JobId, state: JobState, at: Timestamp) -
     }
     if job.state.is_over() {
         return Err(Error::conflict(format!("job {id} is {}", job.state)).hint(match job.task {
+            _ if state != JobState::Running => "it has ended, so there is nothing to stop",
             JobTask::Score { .. } => "start another: `embergrid job score MAP --binding NAME`",
             JobTask::Backtest { .. } => "start another: `embergrid binding backtest NAME`",
             JobTask::Rebuild { .. } => "start another: `embergrid job rebuild MAP`",
@@ -217,6 +218,7 @@ fn enter(job: &mut Job, state: JobState, at: Timestamp) {
     if state.is_over() {
         job.finished.clear();
         if let JobTask::Erase(erasure) = &mut job.task {
+            erasure.count(job.stage, job.tally.done);
             erasure.subjects.tags.clear();
         }
     }

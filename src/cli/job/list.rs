@@ -30,6 +30,7 @@ impl List {
                     Some(update) => update,
                     None if !job.rebuilds.is_empty() => "(rebuild)".to_owned(),
                     None if job.erasure.is_some() => "(erasure)".to_owned(),
+                    None if job.recompute => "(recompute)".to_owned(),
                     None if job.binding.is_empty() => "(backfill)".to_owned(),
                     None if job.backtest => format!("(backtest) {}", job.binding),
                     None => job.binding,

@@ -31,7 +31,7 @@ pub(crate) async fn watch(
     check_outcome(&job)
 }
 
-/// Fails if the job has failed, was cancelled or has paused at an error, or is an update that has refused rows.
+/// Fails if the job has failed, was cancelled or is paused, or is an update that has refused rows.
 pub(crate) fn check_outcome(job: &Job) -> Result {
     let reason = job.reason.as_deref().unwrap_or("unknown reason");
     let [refused, total] = [job.refused, job.total].map(Option::unwrap_or_default);
@@ -46,6 +46,9 @@ pub(crate) fn check_outcome(job: &Job) -> Result {
                 .hint(format!("remove the cause, then run `embergrid job resume {}`", job.job))
                 .into())
         }
+        JobState::Paused => Err(Error::conflict(format!("job {} is paused", job.job))
+            .hint(format!("run `embergrid job resume {}`", job.job))
+            .into()),
         JobState::Done if let rows @ 1.. = super::erasure::later_rows(job) => {
             Err(Error::conflict(format!("rows that the erased entities have written meanwhile: {}", count(rows)))
                 .hint("stop their writes, and erase them again")
@@ -63,7 +66,7 @@ pub(crate) fn check_outcome(job: &Job) -> Result {
     }
 }
 
-/// Shows a progress bar until the job ends or the user interrupts.
+/// Shows a progress bar until the job ends or the user interrupts. It does not wait for a job that is paused already.
 pub(crate) async fn follow(
     env: &CommandEnv,
     mut client: Client,
@@ -72,7 +75,8 @@ pub(crate) async fn follow(
 ) -> Result<Job> {
     let progress = env.output.progress(job.total, "rows");
     let (mut failed_polls, mut reported) = (0, None);
-    while is_active(&job) {
+    let was_running = job.state == JobState::Running;
+    while was_running && is_active(&job) {
         let processed = job.done.unwrap_or(0) + job.refused.unwrap_or(0);
         if let Some(reason) = job.reason.as_ref().filter(|_| job.reason != reported) {
             progress.suspend(|| env.output.note(format_args!("the job keeps retrying: {reason}")));

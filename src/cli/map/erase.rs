@@ -45,7 +45,7 @@ impl Erase {
         let client = env.connect().await?;
         let map = client.map(&self.map).await?.description();
         let values = counted((self.values.len() + self.also.len()) as u64, "value");
-        let loss = format!(
+        let mut loss = format!(
             "this erases all rows and windows of {values} in the map {}, and purges the log of all maps, so paused sinks overrun",
             self.map
         );
@@ -54,7 +54,9 @@ impl Erase {
             && entity != own
             && self.also.iter().all(|(other, _)| other != own)
         {
-            env.output.note(format_args!("some values can be traced only by `{own}`: look it up while the rows exist, and add `--also {own}=VALUE`"));
+            loss += &format!(
+                " (some values can be traced only by `{own}`: look it up while the rows exist, and add `--also {own}=VALUE`)"
+            );
         }
         confirm(env.output, self.yes, &loss)?;
         let mut also = BTreeMap::<_, Vec<_>>::new();

@@ -27,7 +27,13 @@ pub(super) struct Features {
 impl Features {
     pub(super) async fn run(self, env: &CommandEnv) -> Result {
         let map = env.map(&self.map).await?;
-        let row = match &self.entity {
+        let description = map.description();
+        let own =
+            description.schema.as_ref().and_then(|schema| Some(&schema.columns()[schema.affinity()?].name));
+        let is_context = |name: &&String| {
+            Some(*name) != own || description.context_entities().any(|known| known == name.as_str())
+        };
+        let row = match self.entity.as_ref().filter(is_context) {
             Some(entity) => map.get_features_of(entity, &self.value, self.at).await?,
             None => map.get_features_at(&self.value, self.at).await?,
         };

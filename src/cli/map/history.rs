@@ -40,7 +40,10 @@ impl HistoryArgs {
 pub(super) async fn replay(env: &CommandEnv, map: &Map, interrupt: Interrupt) -> Result<Job> {
     let client = env.connect().await?;
     let started = map.start_backfill().await?;
-    env.output.note(format_args!("the rows are stored; job {} replays and scores them", started.job));
+    env.output.note(format_args!(
+        "the rows are stored; job {} replays and scores them, but makes no decisions",
+        started.job
+    ));
     job::follow(env, client, started, interrupt).await
 }
 

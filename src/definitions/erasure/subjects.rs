@@ -78,7 +78,10 @@ impl Selector {
     pub(super) fn of(map: MapShape<'_>, kind: &str) -> Result<Self> {
         let known = kinds_of(map);
         if !known.contains(kind) {
-            let hint = format!("name one of `{}`", Vec::from_iter(known).join("`, `"));
+            let hint = format!(
+                "name one of `{}`; `embergrid sql` finds its values in the person's rows",
+                Vec::from_iter(known).join("`, `")
+            );
             // A user who has swapped the arguments would find the address in the logs.
             let shown = map
                 .schema

@@ -44,10 +44,14 @@ pub(super) enum FeatureRows {}
 
 /// The value to store: an object of columns, or a base64 string for a plain map.
 pub(super) fn value(map: &Map, unit: Option<TimeUnit>, text: &[u8]) -> Result<Bytes> {
-    match map.schema() {
-        Some(schema) => Ok(read_json(schema, unit, text, |_, _| false)?.into()),
-        None => Ok(plain_value(&parse(text)?)?.into()),
-    }
+    let Some(schema) = map.schema() else { return Ok(plain_value(&parse(text)?)?.into()) };
+    let mut has_key = false;
+    let row = read_json(schema, unit, text, |name, _| {
+        has_key |= map.key_name.as_deref() == Some(name) && schema.named(name).is_none();
+        false
+    });
+    row.map(Bytes::from)
+        .map_err(|error| if has_key { error.hint("the key goes only in the path") } else { error })
 }
 
 /// A row of a batch, which holds its key among its columns. It may bring the derived columns `writable`.

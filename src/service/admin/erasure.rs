@@ -200,9 +200,10 @@ impl Places<'_> {
             );
             self.add(UnreachedKind::DriftReference, Some(&binding.name), note);
         }
-        let will_be_redacted = |job: &catalog::Job| erasure.is_erasing() && job.state.is_over();
+        let ended_in_time =
+            |job: &catalog::Job| erasure.stage != catalog::JobStage::Purge && job.state.is_over();
         for job in
-            catalog.jobs().filter(|job| job.map == map.id && job.may_quote_rows() && !will_be_redacted(job))
+            catalog.jobs().filter(|job| job.map == map.id && job.may_quote_rows() && !ended_in_time(job))
         {
             let note = format!(
                 "job {} has not ended before the purge, and its SQL, its errors or its position may quote a value: erase again after its end",

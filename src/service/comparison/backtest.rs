@@ -61,9 +61,10 @@ impl Handle<BacktestReport> for Service {
         let job = tokio::time::timeout(limit, stopped).await.map_err(running)??;
         // The grant may have been revoked during the wait.
         cx.check(Need::Indirect(Action::Read(&job.map_name)))?;
+        let verb = if job.state == JobState::Paused { "resume" } else { "show" };
         let missing = || {
             Error::conflict(format!("job {id} is {}", job.state))
-                .hint(format!("see `embergrid job show {id}`"))
+                .hint(format!("run `embergrid job {verb} {id}`"))
         };
         self.grid.backtest_report(id, job.result.as_deref().ok_or_else(missing)?).await
     }
