@@ -17,7 +17,7 @@ use redb::{
     backends::{FileBackend, InMemoryBackend},
 };
 use serde::{Serialize, de::DeserializeOwned};
-use tokio::task::JoinError;
+use tokio::{sync::watch, task::JoinError};
 
 use super::{
     checksum::{verified, with_checksum},
@@ -43,6 +43,8 @@ pub(super) enum Fault {
     Damaged(String),
     #[error("the control database is damaged: {0}")]
     Unreadable(String),
+    #[error("the control database lacks the snapshot that replaces its log")]
+    NoSnapshot,
     #[error("the node is shutting down")]
     Ending,
 }
@@ -113,6 +115,8 @@ pub(super) struct Disk {
     database: RwLock<Option<Database>>,
     /// Serialises access to the snapshot and its metadata.
     pub(super) snapshot_lock: Mutex<()>,
+    /// The index of the first entry that the saved snapshot lacks; `None` after a failure to install one.
+    pub(super) snapshot_end: watch::Sender<Option<u64>>,
     pub(super) space: Arc<DiskSpace>,
     /// Keeps the directory locked until the last user of the database is gone.
     dir: Option<Arc<DataDir>>,
@@ -141,8 +145,13 @@ impl Disk {
     fn of(backend: impl StorageBackend, space: DiskSpace, dir: Option<Arc<DataDir>>) -> Result<Self, Fault> {
         let space = Arc::new(space);
         let database = database_on(backend, &space).map_err(Fault::Database)?;
-        let disk =
-            Disk { database: RwLock::new(Some(database)), snapshot_lock: Mutex::default(), space, dir };
+        let disk = Disk {
+            database: RwLock::new(Some(database)),
+            snapshot_lock: Mutex::default(),
+            snapshot_end: watch::Sender::new(Some(0)),
+            space,
+            dir,
+        };
         disk.create_tables().map_err(Fault::Database)?;
         Ok(disk)
     }
@@ -173,6 +182,8 @@ impl Disk {
     pub(super) fn rewrite(&self) -> Result<(), redb::Error> {
         let Some((dir, path)) = self.dir().zip(self.file()) else { return Ok(()) };
         let temporary = dir.join(format!("control{}", data_dir::TEMPORARY));
+        // After the rename, a lack of file descriptors would close the database for good.
+        let directory = File::open(dir)?;
         let mut database = self.database.write();
         let replace = || -> Result<_, redb::Error> {
             let file = private().read(true).write(true).create(true).truncate(true).open(&temporary)?;
@@ -184,7 +195,7 @@ impl Disk {
         // The copy may occupy the last free bytes of the disk.
         let (new, file) = replace().inspect_err(|_| drop(fs::remove_file(&temporary)))?;
         *database = None;
-        data_dir::sync(dir)?;
+        directory.sync_all()?;
         *database = Some(new);
         self.space.move_to(file);
         Ok(())

@@ -3,7 +3,8 @@
 use std::{io::Cursor, sync::Arc};
 
 use openraft::{
-    EntryPayload, ErrorSubject, ErrorVerb, OptionalSend, RaftSnapshotBuilder, storage::RaftStateMachine,
+    EntryPayload, ErrorSubject, ErrorVerb, LogIdOptionExt, OptionalSend, RaftSnapshotBuilder,
+    storage::RaftStateMachine,
 };
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
@@ -41,6 +42,7 @@ impl Machine {
     /// Restores the last snapshot. openraft then applies the entries after it.
     pub(super) fn open(disk: Arc<Disk>) -> Result<Self, Fault> {
         let state: State = disk.fact(Fact::Snapshot)?.unwrap_or_default();
+        disk.snapshot_end.send_replace(Some(state.applied.next_index()));
         let published = watch::Sender::new(Arc::new(state.catalog.clone()));
         Ok(Machine { disk, state, published })
     }
@@ -124,12 +126,13 @@ impl RaftStateMachine<Types> for Machine {
         snapshot: Box<Cursor<Vec<u8>>>,
     ) -> Result<(), StorageError> {
         let bytes = snapshot.into_inner();
-        let subject = || ErrorSubject::Snapshot(Some(meta.signature()));
-        let state: State = serde_json::from_slice(&bytes)
-            .map_err(|error| storage_error(subject(), ErrorVerb::Read, &Fault::Content(error)))?;
-        save(&self.disk, meta.clone(), bytes)
-            .await
-            .map_err(|fault| storage_error(subject(), ErrorVerb::Write, &fault))?;
+        let failed = |verb: ErrorVerb, fault: Fault| {
+            self.disk.snapshot_end.send_replace(None);
+            storage_error(ErrorSubject::Snapshot(Some(meta.signature())), verb, &fault)
+        };
+        let state: State =
+            serde_json::from_slice(&bytes).map_err(|error| failed(ErrorVerb::Read, Fault::Content(error)))?;
+        save(&self.disk, meta.clone(), bytes).await.map_err(|fault| failed(ErrorVerb::Write, fault))?;
         self.state = State { applied: meta.last_log_id, membership: meta.last_membership.clone(), ..state };
         self.publish();
         Ok(())
@@ -173,7 +176,9 @@ async fn save(disk: &Arc<Disk>, meta: SnapshotMeta, bytes: Vec<u8>) -> Result<()
         }
         let mut batch = Batch::default().fact(Fact::SnapshotMeta, &meta)?;
         batch.facts.push((Fact::Snapshot, bytes));
-        disk.write(&batch)
+        disk.write(&batch)?;
+        disk.snapshot_end.send_modify(|end| *end = end.map(|end| end.max(meta.last_log_id.next_index())));
+        Ok(())
     })
     .await
 }

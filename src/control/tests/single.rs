@@ -1,15 +1,18 @@
-use std::{path::Path, sync::Arc};
+use std::{fs, io::Cursor, os::unix::fs::PermissionsExt, path::Path, sync::Arc, time::Duration};
 
 use bytes::Bytes;
-use openraft::testing::{StoreBuilder, Suite};
+use openraft::{
+    storage::{RaftLogStorage, RaftStateMachine},
+    testing::{StoreBuilder, Suite, log_id},
+};
 
 use super::{
     super::{
         Control, FirstAdministrator, Options, Started,
-        disk::open_at,
+        disk::{Batch, Disk, open_at},
         log::Log,
-        machine::Machine,
-        raft::{StorageError, Types},
+        machine::{Machine, State},
+        raft::{SnapshotMeta, StorageError, Types},
     },
     options,
 };
@@ -23,7 +26,10 @@ impl StoreBuilder<Types, Log, Machine, tempfile::TempDir> for OnDisk {
     async fn build(&self) -> std::result::Result<(tempfile::TempDir, Log, Machine), StorageError> {
         let dir = tempfile::tempdir().unwrap();
         let disk = Arc::new(open_at(dir.path()));
-        Ok((dir, Log::new(disk.clone()), Machine::open(disk).unwrap()))
+        let machine = Machine::open(disk.clone()).unwrap();
+        // Unlike openraft itself, its suite purges entries that are in no snapshot.
+        disk.snapshot_end.send_replace(Some(u64::MAX));
+        Ok((dir, Log::new(disk), machine))
     }
 }
 
@@ -31,6 +37,33 @@ impl StoreBuilder<Types, Log, Machine, tempfile::TempDir> for OnDisk {
 #[test]
 fn openraft_is_content_with_the_storage_on_disk() {
     Suite::test_all(OnDisk).unwrap();
+}
+
+#[tokio::test]
+async fn the_log_is_purged_only_after_its_snapshot_is_saved() {
+    for (bytes, is_valid) in [(serde_json::to_vec(&State::default()).unwrap(), true), (Vec::new(), false)] {
+        let disk = Arc::new(Disk::open(None).unwrap());
+        let (mut log, mut machine) = (Log::new(disk.clone()), Machine::open(disk).unwrap());
+        let last = log_id(1, 1, 5);
+        assert!(tokio::time::timeout(Duration::from_millis(50), log.purge(last)).await.is_err());
+        let meta = SnapshotMeta { last_log_id: Some(last), ..SnapshotMeta::default() };
+        let install = machine.install_snapshot(&meta, Box::new(Cursor::new(bytes)));
+        let (purged, installed) = tokio::join!(log.purge(last), install);
+        assert_eq!([purged.is_ok(), installed.is_ok()], [is_valid; 2]);
+        assert_eq!(log.get_log_state().await.unwrap().last_purged_log_id, is_valid.then_some(last));
+    }
+}
+
+#[test]
+fn a_rewrite_that_cannot_open_the_directory_leaves_the_database_usable() {
+    let dir = tempfile::tempdir().unwrap();
+    let disk = open_at(dir.path());
+    let set_mode = |mode| fs::set_permissions(dir.path(), fs::Permissions::from_mode(mode)).unwrap();
+    set_mode(0o300);
+    // Root may open any directory.
+    assert_eq!(disk.rewrite().is_ok(), fs::File::open(dir.path()).is_ok());
+    set_mode(0o700);
+    disk.write(&Batch::default()).unwrap();
 }
 
 async fn start(data_dir: Option<&Path>) -> Result<Control> {
