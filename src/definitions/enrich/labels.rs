@@ -58,7 +58,7 @@ impl Labels {
     ///
     /// # Errors
     /// `invalid` if a time is not after the row's own, is in the future, or is missing in a row of history or a pending one. Unless
-    /// the write is a put over a stored row, also if a time belongs to a label that was not true or contradicts the stored ones, and
+    /// the write is a client's put over a stored row, also if a time belongs to a label that was not true or contradicts the stored ones, and
     /// if a label changes too often.
     pub fn apply(&self, write: &Rewrite<'_>, editor: &mut Editor<'_>) -> Result<Vec<usize>> {
         self.check_times(write)?;
@@ -67,7 +67,9 @@ impl Labels {
             let stored = write.old.map_or(Ok(Changes::default()), |old| label.stored(old))?;
             let (source, changes) = match (write.report(label, &stored), write.old) {
                 (Ok(Report::Current(changes)), _) => (write.source_of(label, &changes), changes),
-                (Err(error), _) if !write.is_blind() || error.is_transient() => return Err(error),
+                (Err(error), _) if write.refuses_contradictions() || error.is_transient() => {
+                    return Err(error);
+                }
                 (report, old) => {
                     let old = old.unwrap_or(write.new);
                     ignored.extend((report.is_err() || write.alters(label.value)).then_some(label.value));

@@ -23,6 +23,8 @@ pub struct Rewrite<'a> {
     pub is_pending: bool,
     /// Whether an update job writes the row.
     pub is_job: bool,
+    /// Whether a source writes the row.
+    pub is_source: bool,
     /// The event time of the row; none in a map without rolling features.
     pub time: Option<Timestamp>,
     /// Partition time.
@@ -39,9 +41,14 @@ pub(super) enum Report {
 
 impl<'a> Rewrite<'a> {
     /// Whether it is a blind write: a put over a stored row, which needs no grant `read`. A refusal that depends on the stored labels
-    /// would reveal them, so a report that contradicts them is ignored instead.
+    /// would reveal them, so a client's report that contradicts them is ignored instead.
     pub(super) fn is_blind(&self) -> bool {
         self.is_put && self.old.is_some()
+    }
+
+    /// Whether a report that contradicts the stored label is refused. A source has no reply, so only a dead letter can show it.
+    pub(super) fn refuses_contradictions(&self) -> bool {
+        !self.is_blind() || self.is_source
     }
 
     /// Whether it is a put that leaves a stored label as it is, by a null.
@@ -83,11 +90,16 @@ impl<'a> Rewrite<'a> {
         if self.is_put && label.is_true(self.new) && stated.is_none() && listed.is_none() {
             return self.check_live(label);
         }
-        let listed = listed.unwrap_or_default().0.into_iter().map(|time| (label.changes, time));
-        let times = stated.map(|time| (label.time, time)).into_iter().chain(listed);
+        let changes = listed.iter().flat_map(|listed| &listed.0).map(|time| (label.changes, *time));
+        let times = stated.map(|time| (label.time, time)).into_iter().chain(changes);
         times
             .filter(|(at, _)| self.is_put || self.old.is_none() || self.alters(*at))
-            .try_for_each(|(at, time)| check_stated(self.name(at), time, self.time, self.now.known()?))
+            .try_for_each(|(at, time)| check_stated(self.name(at), time, self.time, self.now.known()?))?;
+        let Some(listed) = listed.filter(|_| self.is_put) else { return Ok(()) };
+        // A row that was read keeps its list when the client omits its label, or changes that at the last time or later.
+        let may_be_written_back =
+            stated.map_or(self.new.is_null(label.value), |time| Some(time) >= listed.last());
+        if may_be_written_back { Ok(()) } else { label.check_listed(self.new, &listed, stated) }
     }
 
     /// Compares the written label with its stored changes. A time that equals the stored one is not stated: an update leaves it in
@@ -116,7 +128,7 @@ impl<'a> Rewrite<'a> {
                 return Err(self.early_reversal(label, stated));
             }
             (Some(_), _) if stated < changes.last() && changes.0.len() > 1 => return Ok(Report::Outdated),
-            (None, Some(_)) if may_be_redelivered => return Ok(Report::Outdated),
+            (None, Some(_)) if may_be_redelivered && changes.is_true() => return Ok(Report::Outdated),
             _ if is_true == changes.is_true() => None,
             (Some(_), _) => stated,
             // The column became a label after it was set, so nobody knows when that was.

@@ -264,3 +264,23 @@ fn a_put_that_contradicts_the_label_leaves_it_counted() {
     assert!(map.stored("a1", "time", |time| time == at(0)));
     assert_eq!(map.frauds("s", 10), 1.0);
 }
+
+#[test]
+fn a_put_that_contradicts_itself_is_refused_over_a_stored_row() {
+    let mut map = Payments::new(&[ROLLING, FRAUDS]);
+    map.pay("a1", &[]);
+    let times = changes(&[10, 20]);
+    let listed = ("is_fraud_changes", Scalar::Str(&times));
+    assert_refused(&map.pay("a1", &[FRAUD, listed]), "does not agree");
+    assert_refused(&map.pay("a1", &[NO_FRAUD, listed, ("is_fraud_at", at(10))]), "is not the last time");
+}
+
+#[test]
+fn a_put_that_agrees_with_a_reversal_writes_the_labels_without_times() {
+    let mut map = losses();
+    map.pay("a1", &[FRAUD, ("loss", Scalar::I64(5))]);
+    map.update("a1", "SET is_fraud = false");
+    map.report(PutMode::Always, &[NO_FRAUD, ("loss", Scalar::I64(0))]);
+    assert!(map.stored("a1", "loss", |loss| loss == Scalar::I64(0)));
+    assert_eq!([1, 2].map(|ms| map.frauds("s", ms)), [5.0, 0.0]);
+}

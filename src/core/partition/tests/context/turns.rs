@@ -184,3 +184,13 @@ fn a_source_batch_skips_the_turns_of_repeats_and_of_the_records_from_a_refusal_o
     assert_eq!(map.ingest(1, [repeat, refused, behind]), ["UnorderedWrite"; 2]);
     assert_eq!(map.write(last), ["d1 n=0 sales=1"]);
 }
+
+#[test]
+fn a_source_batch_stops_at_a_record_that_contradicts_a_label() {
+    let mut map = Payments::with_splits();
+    let report = |is_fraud, ms| [("is_fraud", Scalar::Bool(is_fraud)), ("is_fraud_at", at(ms))];
+    map.pay("a1", &report(true, 10));
+    let early = map.payment("a1", PutMode::Always, &report(false, 9));
+    map.ingest(1, [early, map.payment("b1", PutMode::Always, &[])]);
+    assert_eq!(["a1", "b1"].map(|row| map.record(row).is_some()), [true, false]);
+}
