@@ -99,7 +99,7 @@ impl Default for Options {
             durability: Durability::Async,
             retain: Duration::from_secs(3_600),
             retain_bytes: 1 << 30,
-            purge_grace: Duration::from_secs(180),
+            purge_grace: Duration::from_secs(90),
             wait_for_copies: Duration::from_secs(10),
             name: None,
             zone: None,
