@@ -8,30 +8,18 @@ use embergrid_base::{
 };
 use embergrid_definitions::erasure::Subjects;
 
-use super::{
-    Change,
-    jobs::{self, job_mut},
-};
+use super::jobs::job_mut;
 use crate::{Catalog, Erasure, JobStage, JobState, JobTally, JobTask};
 
 pub(super) const STAGES: [JobStage; 4] =
     [JobStage::EraseRows, JobStage::EraseWindows, JobStage::EraseCopies, JobStage::Purge];
 
-/// The running erasure of exactly these entities.
+/// The erasure of exactly these entities that is still removing rows. A repeat joins it unchanged, so that retries cannot delay it.
 pub(super) fn twin(catalog: &Catalog, map: MapId, subjects: &Subjects) -> Option<JobId> {
-    let mut running = catalog.jobs().filter(|job| job.map == map && job.state == JobState::Running);
+    let mut running = catalog
+        .jobs()
+        .filter(|job| job.map == map && job.state == JobState::Running && job.stage == STAGES[0]);
     running.find(|job| job.erasure().is_some_and(|erasure| erasure.subjects == *subjects)).map(|job| job.id)
-}
-
-/// Answers a repeated request with its first job. That keeps its counts and starts over, because the entities may have written since.
-pub(super) fn repeat(catalog: &mut Catalog, id: JobId, request_id: Option<u64>) -> Change {
-    let job = job_mut(catalog, id)?;
-    if let JobTask::Erase(erasure) = &mut job.task {
-        erasure.count(job.stage, job.tally.done);
-    }
-    jobs::next_round(job);
-    (job.stage, job.request_id) = (STAGES[0], request_id);
-    jobs::answer(id, job.state)
 }
 
 impl Erasure {

@@ -38,7 +38,7 @@ pub(crate) fn start(catalog: &mut Catalog, mut new: NewJob) -> Change {
             add(catalog, new, &[JobStage::Update], None)
         }
         JobTask::Erase(erasure) => match erasures::twin(catalog, map.id, &erasure.subjects) {
-            Some(first) => erasures::repeat(catalog, first, new.request_id),
+            Some(first) => jobs::answer(first, JobState::Running),
             None => add(catalog, new, &erasures::STAGES, None),
         },
         JobTask::Backfill { features, recompute } => {

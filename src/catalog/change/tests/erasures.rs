@@ -68,15 +68,14 @@ fn a_loss_restarts_an_erasure_until_its_purge_has_taken_its_hashes() {
 }
 
 #[test]
-fn a_repeated_erasure_is_the_first_job_with_its_counts_and_visits_all_rows_again() {
+fn a_repeated_erasure_joins_the_first_job_only_in_its_first_stage_and_never_resets_it() {
     let mut catalog = toured();
     let first = erase(&mut catalog, 1);
     report(&mut catalog, first, 1, None);
     assert_eq!(erase(&mut catalog, 1), first);
-    run_until_purge(&mut catalog, first);
-    assert_eq!(erase(&mut catalog, 1), first);
-    let job = catalog.job(first).unwrap();
-    assert!(job.stage == JobStage::EraseRows && job.is_open(PartitionId(0)));
-    assert_eq!(job.erasure().unwrap().counts.rows, 1 + u64::from(catalog.partition_count));
+    assert!(!catalog.job(first).unwrap().is_open(PartitionId(0)));
     assert_ne!(erase(&mut catalog, 2), first);
+    report(&mut catalog, first, u16::MAX, None);
+    assert_ne!(erase(&mut catalog, 1), first);
+    assert_eq!(catalog.job(first).unwrap().stage, JobStage::EraseWindows);
 }
