@@ -283,10 +283,12 @@ impl SourceReader {
             is_open
         });
         let (lane, mut bytes) = (&mut self.lanes[at], 0);
+        // A round has limited the size before it sorted the records, and all of them hold turns.
+        let is_round = lane.released > 0;
         let fits = |queued: &&mut Queued| {
             let was_full = bytes >= BATCH_BYTES;
             bytes += queued.size();
-            !was_full
+            is_round || !was_full
         };
         // Turns hold for one attempt.
         let send = |one: &mut Queued| SourceRecord {

@@ -170,3 +170,13 @@ fn new_records_wait_for_a_failing_partition_until_it_is_stalled() {
     fail(&mut reader);
     assert_eq!(ranks(&mut reader, SECOND), "2 3 5 | 4:0 6:1");
 }
+
+#[test]
+fn a_large_record_that_is_sorted_forward_cuts_none_from_its_round() {
+    let mut reader = reader([0, 0]);
+    reader.open(SplitId(2), [Offset::ZERO; 2].into());
+    push_burst(&mut reader, SPLIT, &[(0, 1, 20)]);
+    let event = RecordEvent { time: Timestamp(10), windows: vec![WindowKey { section: 0, entity: 7 }] };
+    reader.push(PartitionId(0), record(SplitId(2), 11), event, Bytes::from(vec![0; BATCH_BYTES]));
+    assert_eq!(ranks(&mut reader, 0), "11:0 1:1");
+}
