@@ -136,7 +136,7 @@ pub const MAX_NODES: usize = 256;
 pub const MAX_BACKUPS: u8 = 6;
 /// The most configuration changes in one command.
 pub const MAX_CONFIGURATION_CHANGES: usize = MAX_PARTITIONS as usize;
-/// The maximum number of jobs kept, including finished ones.
+/// The number of ended jobs that are kept, and the most unfinished erasures of a map.
 pub const MAX_JOBS: usize = 64;
 /// The most jobs that are running or paused.
 pub const MAX_RUNNING_JOBS: usize = 16;

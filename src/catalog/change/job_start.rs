@@ -47,19 +47,33 @@ pub(crate) fn start(catalog: &mut Catalog, mut new: NewJob) -> Change {
     }
 }
 
-fn add(catalog: &mut Catalog, new: NewJob, stages: &[JobStage], binding: Option<BindingId>) -> Change {
-    // Backtests have limits of their own: any reader may start them, and must not displace the jobs of administrators.
-    // So have erasures, which must not wait for the jobs of other maps.
+/// Each class of jobs has limits of its own. Any reader may start backtests, and must not displace the jobs of administrators.
+fn is_same_class(one: &JobTask, other: &JobTask) -> bool {
     let class =
         |task: &JobTask| (matches!(task, JobTask::Backtest { .. }), matches!(task, JobTask::Erase(_)));
-    let own_class @ (is_backtest, _) = class(&new.task);
-    let is_alike = |job: &&Arc<Job>| class(&job.task) == own_class;
-    check_limit("unfinished jobs", active(catalog).filter(is_alike).count(), MAX_RUNNING_JOBS)?;
-    if is_backtest && new.by.is_some() {
-        let own = active(catalog).filter(is_alike).filter(|job| job.owner == new.by).count();
-        check_limit("unfinished backtests of this user", own, MAX_BACKTESTS_OF_A_USER)
-            .map_err(|error| error.hint("wait for one, or cancel it: see `embergrid job list`"))?;
+    class(one) == class(other)
+}
+
+fn check_limits(catalog: &Catalog, new: &NewJob) -> Result<()> {
+    let alike = || active(catalog).filter(|job| is_same_class(&job.task, &new.task));
+    match new.task {
+        // An erasure must not wait for the users of other maps, and spends most of its time waiting for a purge.
+        JobTask::Erase(_) => {
+            let own = alike().filter(|job| job.map_name == new.map).count();
+            return check_limit("unfinished erasures of this map", own, MAX_JOBS);
+        }
+        JobTask::Backtest { .. } if new.by.is_some() => {
+            let own = alike().filter(|job| job.owner == new.by).count();
+            check_limit("unfinished backtests of this user", own, MAX_BACKTESTS_OF_A_USER)?;
+        }
+        _ => {}
     }
+    check_limit("unfinished jobs", alike().count(), MAX_RUNNING_JOBS)
+}
+
+fn add(catalog: &mut Catalog, new: NewJob, stages: &[JobStage], binding: Option<BindingId>) -> Change {
+    check_limits(catalog, &new)
+        .map_err(|error| error.hint("wait for one, or cancel it: see `embergrid job list`"))?;
     let (id, map) = (JobId(take(&mut catalog.next.job, "job")?), catalog.map(&new.map)?);
     let job = Job {
         id,
@@ -90,12 +104,12 @@ fn add(catalog: &mut Catalog, new: NewJob, stages: &[JobStage], binding: Option<
         ran_ms: 0,
         since: Some(new.at),
     };
-    catalog.jobs.insert(id, Arc::new(job));
-    // Beyond the limit there is always an ended job to forget, because the limit for active jobs is lower.
-    let oldest = catalog.jobs.values().filter(is_alike).find(|job| job.state.is_over()).map(|job| job.id);
-    if let Some(oldest) = oldest.filter(|_| catalog.jobs().filter(is_alike).count() > MAX_JOBS) {
-        catalog.jobs.remove(&oldest);
+    let is_ended = |old: &&Arc<Job>| old.state.is_over() && is_same_class(&old.task, &job.task);
+    let ended = Vec::from_iter(catalog.jobs.values().filter(is_ended).map(|old| old.id));
+    for old in ended.iter().rev().skip(MAX_JOBS - 1) {
+        catalog.jobs.remove(old);
     }
+    catalog.jobs.insert(id, Arc::new(job));
     jobs::entered(catalog, id)
 }
 

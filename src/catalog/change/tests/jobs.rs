@@ -267,12 +267,16 @@ fn only_so_many_jobs_are_under_way() {
         ))
     };
     columns[..MAX_RUNNING_JOBS].iter().for_each(|map| drop(catalog.apply(&start(map)).unwrap()));
-    assert_eq!(
-        refused(&mut catalog, &start(&columns[MAX_RUNNING_JOBS])),
-        "conflict: there are 16 unfinished jobs already, the limit"
-    );
-    let erasure = NewJob::new("m0", JobTask::Erase(Default::default()), Timestamp(0));
-    catalog.apply(&Command::StartJob(erasure)).expect("erasures have a limit of their own");
+    let error = refused(&mut catalog, &start(&columns[MAX_RUNNING_JOBS]));
+    assert!(error.contains("there are 16 unfinished jobs already"), "{error}");
+    let erase = |map, number: usize| {
+        let mut erasure = crate::Erasure::default();
+        erasure.subjects.kinds.insert(number.to_string());
+        Command::StartJob(NewJob::new(map, JobTask::Erase(erasure), Timestamp(0)))
+    };
+    (0..MAX_JOBS).for_each(|number| drop(catalog.apply(&erase("m0", number)).unwrap()));
+    assert!(refused(&mut catalog, &erase("m0", MAX_JOBS)).contains("64 unfinished erasures of this map"));
+    catalog.apply(&erase("m1", 0)).expect("each map has a limit of its own");
 }
 
 #[test]
