@@ -51,10 +51,9 @@ async fn former_values(target: &Target<'_>, eraser: &Arc<Eraser>) -> Result<()> 
     let now = target.pass.time().await?;
     let mut rows = target.rows()?.into_iter();
     let select = |row: Record, _: &StepBudget| {
-        Ok(target
-            .map
-            .without_former_values(eraser, &row, now)?
-            .map(|amendment| (amendment.size(), amendment)))
+        // A row that fails here was written after the removals. The stage `copies` reports it.
+        let amendment = target.map.without_former_values(eraser, &row, now).ok().flatten();
+        Ok(amendment.map(|amendment| (amendment.size(), amendment)))
     };
     while let Some(batch) = next_batch(&mut rows, target.pass.batch_rows, &select).await? {
         target.amend(Traces::FormerValues(eraser.clone()), batch).await?;

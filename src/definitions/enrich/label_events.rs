@@ -156,7 +156,8 @@ impl Enricher {
     }
 
     /// The packed row without the former values that may name an erased entity, and the events by which its labels count with the
-    /// present ones instead (protocol rule 95). `is_erased` selects the columns of that entity. Other entities and numbers stay.
+    /// present ones instead (protocol rule 95). `is_erased` selects the columns of that entity. Numbers stay, and so do
+    /// other entities that no feature over labels reads.
     pub fn forget_former_values(
         &self,
         (key, old): (&Key, RowRef<'_>),
@@ -164,8 +165,13 @@ impl Enricher {
         now: Timestamp,
     ) -> Result<(Vec<u8>, Vec<SectionEvent>)> {
         let (schema, mut former) = (&*self.schema, AsLabelled::of(old)?);
-        let erased = (0..schema.data_columns())
-            .filter(|at| is_erased(*at) || (self.is_plain_text(*at) && !self.is_entity(*at)));
+        let plans = self.labelled(old).map(|(_, windows, _)| &windows.plan);
+        let sampled = self.computed.roots(plans.flat_map(|plan| {
+            plan.columns_of(0..plan.series_upto(self.progress.sent)).flat_map(move |at| plan.sources(at))
+        }));
+        let erased = (0..schema.data_columns()).filter(|at| {
+            is_erased(*at) || (self.is_plain_text(*at) && (!self.is_entity(*at) || sampled.contains(at)))
+        });
         erased.for_each(|at| former.forget(name(schema, at)));
         let former = former.into_text();
         let former = (schema.require(AS_LABELLED)?, former.as_deref().map_or(Scalar::Null, Scalar::Str));
@@ -225,6 +231,13 @@ impl Enricher {
             let mut brought = AsLabelled::of(write.new)?;
             let changes = |name: &str| BoolLabel::of(&self.schema, name)?.stored(row).ok();
             brought.truncate(|name| changes(name).map_or(0, |changes| changes.intervals().len()));
+            // An erasure also restores the values of labels that no section counts.
+            let (schema, mut scratch) = (&*self.schema, Editor::blank(&self.schema));
+            for label in self.labels.bools() {
+                for interval in 0..label.stored(row)?.intervals().len() {
+                    brought.restore(name(schema, label.value), interval, schema, &mut scratch)?;
+                }
+            }
             return Ok(brought);
         };
         let mut former = AsLabelled::of(old)?;
@@ -285,6 +298,8 @@ impl Enricher {
                 changes.intervals().enumerate().filter(|(_, (from, _))| *from > created)
             {
                 let mut editor = Editor::new(schema, row.bytes())?;
+                // A row that held its former values twice could exceed the size limit.
+                editor.set(schema.require(AS_LABELLED)?, Scalar::Null)?;
                 former.restore(name(schema, label.value), index, schema, &mut editor)?;
                 self.labels.rewind(row, from, &mut editor)?;
                 // A write finds its events before it computes its columns, and counts their errors then.

@@ -80,19 +80,21 @@ impl Eraser {
     }
 
     /// Whether a row belonged to an erased entity at a time when one of its labels turned true.
-    pub fn owned_row_when_labelled(&self, key: &Key, row: RowRef<'_>) -> Result<bool> {
-        let (schema, former) = (row.schema(), AsLabelled::of(row)?);
-        for (name, label) in self.labels.iter().filter_map(|name| Some((name, BoolLabel::of(schema, name)?)))
-        {
-            for interval in 0..label.stored(row)?.intervals().len() {
-                let mut then = Editor::new(schema, row.bytes())?;
-                former.restore(name, interval, schema, &mut then)?;
-                if self.owns_row(key, Some(RowRef::trusted(schema, &then.finish()?)?)) {
-                    return Ok(true);
-                }
-            }
-        }
-        Ok(false)
+    /// Former values that cannot be restored name no entity.
+    pub fn owned_row_when_labelled(&self, key: &Key, row: RowRef<'_>) -> bool {
+        let (schema, former) = (row.schema(), AsLabelled::of(row).unwrap_or_default());
+        let owned = |label: &str, interval: usize| -> Result<bool> {
+            // The other columns are left out, because they may fill the row to its size limit.
+            let mut then = Editor::blank(schema);
+            then.copy(row, (0..schema.columns().len()).filter(|at| self.reads(*at)))?;
+            former.restore(label, interval, schema, &mut then)?;
+            Ok(self.owns_row(key, Some(RowRef::trusted(schema, &then.finish()?)?)))
+        };
+        self.labels.iter().any(|name| {
+            let changes = BoolLabel::of(schema, name).and_then(|label| label.stored(row).ok());
+            let intervals = changes.map_or(0, |changes| changes.intervals().len());
+            (0..intervals).any(|interval| owned(name, interval).unwrap_or(false))
+        })
     }
 
     /// Whether the window state under a key belongs to an erased entity. `id` is that of the map or of a section.

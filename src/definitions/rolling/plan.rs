@@ -193,7 +193,7 @@ impl Plan {
                 }
                 false => None,
             };
-            series.sample(row, origin, &mut event, failed).map_err(|error| {
+            series.sample(row, origin, packing.is_of_labels, &mut event, failed).map_err(|error| {
                 let of_values = series.features.iter().find(|feature| feature.aggregate.is_some());
                 let column = of_values.unwrap_or(&series.features[0]).column;
                 error.within(format_args!("rolling feature `{}`", self.schema.columns()[column].name))
@@ -362,6 +362,7 @@ impl SeriesPlan {
         &self,
         row: &Source<'_>,
         origin: Option<&[u8]>,
+        is_label: bool,
         event: &mut Vec<u8>,
         failed: &mut dyn FnMut(usize),
     ) -> Result<()> {
@@ -396,6 +397,11 @@ impl SeriesPlan {
             ),
         })?;
         let Some(bytes) = too_long else { return Ok(()) };
+        if is_label && origin.is_some() {
+            // The value is missing, like an erased one. A refusal would let a payer prevent the chargeback.
+            push_sample(event, Some(&[]));
+            return Ok(());
+        }
         Err(Error::invalid(format!("in `{}` a value has {bytes} bytes", of.text()))
             .hint(format!("`first` and `last` keep values of up to {MAX_SAMPLE_BYTES} bytes")))
     }

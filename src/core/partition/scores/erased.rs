@@ -18,10 +18,12 @@ use crate::{
 const ERASED: &str = "the reason was erased";
 
 impl MapView {
-    /// Whether a row belongs to an erased entity.
+    /// Whether a row belongs to an erased entity. One that has left the entity still does if it cannot do
+    /// [without its former values](Self::without_former_values), which does not depend on the time.
     pub(crate) fn is_erased(&self, eraser: &Eraser, record: &Record) -> Result<bool> {
         let row = self.map.schema().map(|schema| read_scanned(schema, record)).transpose()?;
-        Ok(eraser.owns_row(&Key::from_packed(record.key())?, row))
+        Ok(eraser.owns_row(&Key::from_packed(record.key())?, row)
+            || self.without_former_values(eraser, record, Timestamp(0)).is_err())
     }
 
     /// The amendment of a row whose labels were counted while it belonged to an erased entity; none for any other row.
@@ -34,7 +36,7 @@ impl MapView {
         let Some(enricher) = &self.enricher else { return Ok(None) };
         let (key, row) = (Key::from_packed(record.key())?, read_scanned(&enricher.schema, record)?);
         let has_former = enricher.schema.column(AS_LABELLED).is_some_and(|at| !row.is_null(at));
-        if !has_former || !eraser.owned_row_when_labelled(&key, row)? {
+        if !has_former || !eraser.owned_row_when_labelled(&key, row) {
             return Ok(None);
         }
         let (value, events) = enricher.forget_former_values((&key, row), |at| eraser.reads(at), now)?;

@@ -23,7 +23,7 @@ use std::sync::Arc;
 
 use embergrid_api::resource::map::MapSpec;
 use embergrid_base::{
-    row::{Builder, RowRef, Scalar, Schema},
+    row::{Builder, RowRef, Scalar, Schema, Writer},
     types::{Key, KeyRef, MapId, PartitionId, Timestamp},
 };
 
@@ -139,7 +139,7 @@ impl Payments {
             ("shop", Scalar::Str("s")),
         ];
         let is_open = |(name, _): &&(&str, Scalar<'_>)| values.iter().all(|(other, _)| other != name);
-        let mut packed = Builder::new(self.schema());
+        let mut packed = Builder::of(self.schema(), Writer::Grid);
         for (name, value) in usual.iter().filter(is_open).chain(values) {
             packed.set_named(name, *value).unwrap();
         }
