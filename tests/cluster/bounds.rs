@@ -121,6 +121,32 @@ async fn an_operation_of_no_use_is_refused_alone() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_row_of_a_schema_that_has_not_arrived_can_be_retried() {
+    let node = node::start().await;
+    let schema = "key = { name = 'id', type = 'i64' }\ncolumns = [{ name = 'n', type = 'i64' }]";
+    let client = node.client().await;
+    client.create_map("m", Some(schema)).await.unwrap();
+    let map = client.map("m").await.unwrap();
+    let (sender, mut replies) = session(&node.address).await;
+    for (number, byte, class) in [(1, 0, Class::Unavailable), (2, 3, Class::Invalid)] {
+        // A row begins with the id of its schema.
+        let mut row = map.pack(&serde_json::json!({ "n": 1 })).unwrap().to_vec();
+        row[byte] += 1;
+        let ops = packed([put(map.description().id.0, number, row.into())]);
+        sender.send(ClientFrame { ops, ..Default::default() }).await.unwrap();
+        let mut answers = Vec::new();
+        while answers.is_empty() {
+            answers.extend(unpacked(replies.message().await.unwrap().unwrap()));
+        }
+        let Some(v1::reply::Answer::Error(error)) = answers.remove(0).answer else {
+            panic!("the row was taken")
+        };
+        assert_eq!(embergrid_client::Error::from(error).class, class);
+    }
+    node.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_condition_that_takes_too_long_on_a_row_ends_its_query_and_skips_the_row_in_a_subscription() {
     let node = node::start().await;
     let map = node.blobs().await;

@@ -187,14 +187,21 @@ impl<'a> BatchEnv<'a> {
             }
             Verb::Put(put) => {
                 let mode = put_mode(put.mode, put.expected_version)?;
-                check_value(map, &key, &put.value, mode)?;
+                check_value(map, &key, &put.value, mode)
+                    .map_err(|error| self.unless_behind(map, &put.value, error))?;
                 Op::Put { value: put.value, mode, want_old: put.want_old, ttl: ttl(put.ttl_ms) }
             }
             Verb::Remove(op) => remove(op)?,
             Verb::SetTtl(op) => Op::SetTtl { ttl: ttl(op.ttl_ms) },
             Verb::Features(op) => Op::Features { at: op.at_ms.map(Timestamp), entity: op.entity },
             Verb::Execute(op) => Op::Update(last_update.parse(map, &op.update, self.grid.cluster_time())?),
-            Verb::Patch(op) => patch(map, op.into())?,
+            Verb::Patch(op) => {
+                let patch = Patch::from(op);
+                patch
+                    .check(map.map.schema_to_update()?)
+                    .map_err(|error| self.unless_behind(map, &patch.values, error))?;
+                Op::Patch(patch)
+            }
             Verb::Invoke(op) => invoke(self.grid, op)?,
         };
         let numbered = (number > 0 && !op.is_read()).then_some(RequestId { session: self.session, number });
@@ -211,6 +218,21 @@ impl<'a> BatchEnv<'a> {
             turns,
         });
         Ok(Checked::Write { map, request })
+    }
+
+    /// The refusal of a packed row, or `unavailable` if its client may have a new schema from another node. Ids ascend over all maps.
+    #[cold]
+    fn unless_behind(&self, map: &MapView, row: &[u8], refusal: Error) -> Error {
+        // Dropped maps leave gaps between ids. Bytes that are no row are mostly much further ahead.
+        const MAX_AHEAD: u32 = 1 << 16;
+        let newest = self.view.maps.values().filter_map(|map| Some(map.map.schema()?.id().0)).max();
+        match map.map.schema().and(row::written_under(row)).zip(newest) {
+            Some((id, newest)) if (1..=MAX_AHEAD).contains(&id.0.saturating_sub(newest)) => {
+                Error::unavailable(format!("there is no schema with the id {id} here yet"))
+                    .hint("retry in a moment, or open the map by its name again")
+            }
+            _ => refusal,
+        }
     }
 }
 
@@ -301,12 +323,6 @@ impl LastUpdate {
         self.0 = Some((map.map.id, now, Arc::downgrade(&update)));
         Ok(update)
     }
-}
-
-/// Checks a patch against the map's schema.
-fn patch(map: &MapView, patch: Patch) -> Result<Op> {
-    patch.check(map.map.schema_to_update()?)?;
-    Ok(Op::Patch(patch))
 }
 
 /// Decodes the mode of a put. An unknown mode is refused, because it may be a newer client's condition that
