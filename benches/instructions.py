@@ -4,7 +4,8 @@
 
 A write is counted in the whole process of one node with one worker, 31 partitions and no busy polling. It creates a row, after
 a warm-up that gives most cards a history. A model is counted while it computes its golden samples on the default backend. Ratios
-are to the last binary. It needs valgrind, which has AVX2 but not AVX-512.
+are to the last binary. It needs valgrind, which has AVX2 but not AVX-512. Compare only counts from one machine: on a slower one,
+timers fire more often for each row, and scores are computed in smaller batches.
 """
 
 import argparse
