@@ -129,7 +129,9 @@ impl Bursts {
             self.began_us.get(&partition).is_some_and(|began_us| *began_us < since_us)
                 && !errors::may_be_stale(&partitions[usize::from(partition.0)], since_us)
         };
-        if !is_stable(target) || since_us + PENDING_US < now_us {
+        // A rebuild drops the event of a row that its partition has lost.
+        let may_be_lost = |sent: Sent| partitions[usize::from(sent.source.0)].lost_us() >= Some(since_us);
+        if !is_stable(target) || may_be_lost(first) || may_be_lost(second) || since_us + PENDING_US < now_us {
             return Ok(());
         }
         if first.time == second.time {
