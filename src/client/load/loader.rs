@@ -3,13 +3,11 @@
 use std::mem;
 
 use bytes::Bytes;
-use tokio::time::Instant;
 
 use super::{
     Packed,
     queue::{Entry, Queue, Step},
     repacker::Repacker,
-    turns::next_batch_rows,
 };
 use crate::{
     Map, Put,
@@ -19,7 +17,7 @@ use crate::{
 use embergrid_base::{
     load::{
         Attempt, BATCH_BYTES, BATCH_ROWS, Fault, Load, LoadInput, LoadMode, LoadPlan, LoadReport,
-        ORDERED_ROWS, PastEventsCheck, Receipt, RowOutcome,
+        PastEventsCheck, Receipt, RowOutcome,
     },
     row::{Found, Patch, RowRef, with_affinity},
     types::{Class, Error, Key, Result, Turn},
@@ -82,8 +80,6 @@ pub struct Loader {
     repacker: Repacker,
     /// Whether a row of the last batch has found no primary within the timeout.
     has_outage: bool,
-    /// The most rows of the next batch, if it is ordered.
-    ordered_rows: usize,
 }
 
 impl Loader {
@@ -97,7 +93,6 @@ impl Loader {
             load,
             queue: Queue::default(),
             has_outage: false,
-            ordered_rows: ORDERED_ROWS,
             occurrences: Occurrences::default(),
         }
     }
@@ -252,11 +247,9 @@ impl Loader {
                 }
             }
             let permit = self.map.client().ordered_rows().admit(&turns).await;
-            let began = Instant::now();
             let mut puts = self.attempt(&batch, part).await;
             drop(permit);
             self.load.check_order(&turns, &puts);
-            self.ordered_rows = next_batch_rows(self.ordered_rows, batch.len(), began.elapsed());
             self.has_outage =
                 puts.iter().any(|put| put.as_ref().is_err_and(|error| error.class == Class::Unavailable));
             let is_outdated =
@@ -286,7 +279,8 @@ impl Loader {
     /// The next rows to send together, with their turns if they are ordered.
     async fn next_batch(&mut self, part: &[Entry]) -> Option<(Vec<Attempt>, Vec<Vec<Turn>>)> {
         let is_ordered = self.takes_turns();
-        let mut batch = self.load.next_batch(if is_ordered { self.ordered_rows } else { BATCH_ROWS })?;
+        let most = if is_ordered { self.map.client().ordered_rows().per_batch } else { BATCH_ROWS };
+        let batch = self.load.next_batch(most)?;
         if !is_ordered || batch.len() == 1 {
             return Some((batch, Vec::new()));
         }
@@ -294,10 +288,6 @@ impl Loader {
             batch.iter().map(|attempt| (self.load.key(attempt), part[attempt.row].verb.row())),
         );
         let turns = self.map.turns(&rows).await;
-        if turns.len() < batch.len() {
-            // The prefix is chained again, so that no primary keeps a token for a successor that is not sent (rule 58).
-            batch = self.load.next_batch(turns.len())?;
-        }
         Some((batch, turns))
     }
 

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use embergrid_base::{
-    load::{BATCH_ROWS, ORDERED_ROWS, admissible_row, assign_turns},
+    load::{ORDERED_ROWS, admissible_row, assign_turns},
     row::entity_key,
     types::{Key, Turn, WindowKey},
 };
@@ -18,34 +18,24 @@ use crate::{
     },
 };
 
-/// Batches grow while they take less than this. A row waits only a second for its turn, and beyond this a round trip matters little.
-const QUICK_BATCH: Duration = Duration::from_millis(100);
-
-/// Slow start: the most rows of the next ordered batch, after one of `rows` that took `elapsed`, under the limit `most`.
-pub(super) fn next_batch_rows(most: usize, rows: usize, elapsed: Duration) -> usize {
-    let next = match elapsed < QUICK_BATCH {
-        true if rows == most => most * 2,
-        // A hot entity may have cut the batch short, and the rows beyond the cut were located in vain.
-        true => rows.midpoint(most + 1),
-        false => most / 2,
-    };
-    next.clamp(ORDERED_ROWS, BATCH_ROWS)
-}
-
 /// Limits the rows in flight of batches with turns to half of a session's request numbers. Otherwise the rows for one node could
 /// take all numbers, and wait there for rows that cannot be sent.
 #[derive(Debug)]
 pub(crate) struct OrderedRows {
     permits: Semaphore,
-    /// The maximum number of rows in one such batch.
-    per_batch: usize,
+    /// The maximum number of rows in one such batch. Longer ones are hardly faster, and their reads queue up beyond their deadline.
+    pub(super) per_batch: usize,
     timeout: Duration,
 }
 
 impl OrderedRows {
     pub(crate) fn new(options: &Options) -> Self {
         let permits = options.outstanding.clamp(2, MAX_OUTSTANDING) as usize / 2;
-        OrderedRows { permits: Semaphore::new(permits), per_batch: permits, timeout: options.timeout }
+        OrderedRows {
+            permits: Semaphore::new(permits),
+            per_batch: permits.min(ORDERED_ROWS),
+            timeout: options.timeout,
+        }
     }
 
     /// Waits until a batch with these turns may be sent. The wait has a timeout, so that calls do not queue up in an outage.
@@ -58,19 +48,14 @@ impl OrderedRows {
 }
 
 impl Map {
-    /// The turns of the first rows of a batch; the others are left to the next. A row whose entities cannot be found gets none: its
-    /// put reports the error.
+    /// The turns of each packed row of a batch. A row whose entities cannot be found gets none: its put reports the error.
     pub(super) async fn turns(&self, rows: &[(&Key, &[u8])]) -> Vec<Vec<Turn>> {
         let map = self.description();
         let windows: Vec<_> = match map.window_columns.iter().all(|entity| entity.column.is_some()) {
             true => rows.iter().map(|(key, row)| map.window_keys(key, row).unwrap_or_default()).collect(),
             false => self.locate(rows).await,
         };
-        let mut turns = assign_turns(crate::unique::unique_id(), &windows);
-        if !turns.iter().all(Vec::is_empty) {
-            turns.truncate(self.client().ordered_rows().per_batch);
-        }
-        turns
+        assign_turns(crate::unique::unique_id(), &windows)
     }
 
     /// Has the nodes evaluate the entities of the rows: the SDK has no interpreter for expressions.
