@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use embergrid_base::row::RowRef;
 use embergrid_base::types::{Epoch, Generation, PartitionId};
 use embergrid_core::enrich::Enricher;
-use embergrid_core::partition::Core;
+use embergrid_core::partition::{Core, RoleKind};
 
 use super::super::{History, Verdict, ensure, errors};
 use super::windows::key_of;
@@ -23,8 +23,9 @@ const TURN_US: u64 = 900_000;
 pub(crate) struct Bursts {
     /// By the name of the entity, its value, and the digit.
     sent: BTreeMap<(&'static str, i64, u32), Sent>,
-    served: BTreeSet<(PartitionId, Generation, Epoch)>,
-    /// When each partition last began to serve in an epoch.
+    /// The epochs in which primaries were seen, and whether they served. One that hands over at once is never seen serving.
+    primaries: BTreeSet<(PartitionId, Generation, Epoch, bool)>,
+    /// When a primary of each partition last entered an epoch, or began to serve in one.
     began_us: BTreeMap<PartitionId, u64>,
     /// When a write was last refused as overloaded. It has then skipped its turns, and is sent again.
     pub(crate) overloaded_us: u64,
@@ -58,8 +59,8 @@ impl Bursts {
     /// Notes a replica after a step of its node.
     pub(crate) fn note_replica(&mut self, core: &Core, now_us: u64) {
         let (partition, configuration) = (core.partition(), core.configuration());
-        if core.is_serving() && self.served.insert((partition, configuration.generation, configuration.epoch))
-        {
+        let state = (partition, configuration.generation, configuration.epoch, core.is_serving());
+        if core.role_kind() == RoleKind::Primary && self.primaries.insert(state) {
             self.began_us.insert(partition, now_us);
         }
     }
