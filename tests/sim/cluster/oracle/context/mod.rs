@@ -229,7 +229,11 @@ impl Ledger {
 
     /// The own entity stays exact, though its events wait for reads.
     fn check_card(&mut self, partitions: &[History], key: &Key, entry: &Entry, new: RowRef<'_>) -> Verdict {
-        let timeline = partitions[usize::from(self.enricher.partition_of(key).0)].timeline();
+        let history = &partitions[usize::from(self.enricher.partition_of(key).0)];
+        // A node that was paused may still commit an entry of a generation that was given up.
+        let given_up =
+            history.of(entry.position.generation).filter(|_| !history.timeline().is_here(entry.position));
+        let timeline = given_up.unwrap_or(history.timeline());
         let (card, time) =
             (self.cards.entry(integer(new, "card").unwrap()).or_default(), integer(new, "time").unwrap());
         let earlier = card.iter().filter(|(position, at)| *at <= time && timeline.is_here(*position)).count();
