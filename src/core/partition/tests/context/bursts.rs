@@ -96,6 +96,17 @@ fn a_retry_at_a_new_primary_replaces_its_first_attempt() {
 }
 
 #[test]
+fn a_first_attempt_that_commits_after_all_replaces_its_retry() {
+    let mut map = Payments::new(&[ROLLING, SALES]);
+    let (delivery, mut retry) = (map.append("a1"), Payments::void_read("a1", &[]));
+    let event = retry.announcement.as_mut().unwrap();
+    (event.tenure, event.earliest.epoch) = (Epoch(9), Epoch(9));
+    assert_eq!(map.answer_to(*retry), Some(0));
+    map.receive(delivery);
+    assert_eq!(map.counted(), Some(1));
+}
+
+#[test]
 fn an_unannounced_delivery_replaces_a_void_event_of_its_row() {
     let mut map = Payments::new(&[ROLLING, SALES]);
     map.answer_to(*Payments::void_read("a1", &[("time", at(-5))]));
