@@ -177,7 +177,7 @@ async fn a_resumed_backtest_keeps_the_rows_that_it_has_tested() {
     let backtest = Backtest { binding: BINDING.into(), baseline: Baseline::Stable, ..Default::default() };
     run(&client, backtest).await.unwrap();
 
-    // The same job again. Lost partitions keep it from ending.
+    // The backtest is started again. Lost partitions keep it from ending.
     cluster.kill(2);
     cluster.restart(2).await;
     let has_lost = |grid: &Grid| grid.catalog().configurations().iter().any(|held| held.is_lost());

@@ -106,7 +106,7 @@ struct Queued {
     record: SourceRecord,
     payload: Bytes,
     event: RecordEvent,
-    /// Its place in the order in which the reader got its records.
+    /// The record's place in the order of arrival at the reader.
     number: u64,
 }
 
@@ -154,7 +154,7 @@ impl SourceReader {
     pub const CATCH_UP_US: u64 = 10_000_000;
     /// The most records that are sent together. A worker takes its share in one tick.
     pub const ROUND_RECORDS: usize = 1024;
-    /// The same in bytes.
+    /// The bytes at which a round is full.
     pub const ROUND_BYTES: usize = 1 << 20;
 
     /// A reader without splits, for one resource version of a source. `seed` must be random: it keeps the turns of readers apart.

@@ -33,7 +33,7 @@ const MAX_BATCHES: usize = 256;
 /// The batches of a primary.
 #[derive(Debug, Default)]
 pub(crate) struct Ingestion {
-    /// They have different splits and origins.
+    /// The batches that run. No two share a split or an origin.
     running: Vec<Run>,
     queued: VecDeque<(Origin, SourceBatch)>,
     /// Whether a record or a batch has ended, which may unblock another batch.

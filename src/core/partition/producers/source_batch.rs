@@ -51,7 +51,7 @@ pub struct SourceRecord {
     pub key: Key,
     /// Its effect.
     pub op: RecordOp,
-    /// Its turns in its round, which the reader fills in (rule 93).
+    /// The record's turns in its round, which the reader fills in (rule 93).
     pub turns: Vec<Turn>,
 }
 

@@ -1,6 +1,6 @@
 //! The partial results of the backtests that this node adds up. They outlive a pass, so a paused backtest keeps its position.
 //!
-//! They are soft state, because a sample of scores is too large for the catalog. Without its sum, a backtest starts over.
+//! The sums are soft state, because a sample of scores is too large for the catalog. Without its sum, a backtest starts over.
 
 use std::{collections::BTreeMap, sync::Arc};
 
