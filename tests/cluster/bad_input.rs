@@ -2,8 +2,8 @@
 
 use bytes::Bytes;
 use embergrid_base::{
-    row::{Builder, Column, Kind, Scalar, Schema, Writer},
-    types::{Class, SchemaId},
+    row::{Builder, Scalar, Writer},
+    types::Class,
 };
 use serde_json::{Value, json};
 
@@ -51,14 +51,17 @@ async fn the_server_believes_no_packed_row() {
     let mut negative = good.to_vec();
     negative[at + 7] ^= 0x80;
 
-    let other = Schema::new(SchemaId(77), vec![Column::new("amount", Kind::F64)]).unwrap();
-    let mut other = Builder::new(&other);
-    other.set(0, Scalar::F64(1.0)).unwrap();
+    let refunds = node::PAYMENTS.replace("payments", "refunds");
+    let client = node.client().await;
+    client.create_map("refunds", Some(&refunds)).await.unwrap();
+    let refunds = client.map("refunds").await.unwrap();
+    let other = refunds.pack(&json!({"amount": 1.0, "country": "DE"})).unwrap();
+    let other_schema = format!("schema {}", refunds.description().schema.as_ref().unwrap().id());
 
     let cases = [
         ("a score", scored, "`fraud`"),
         ("out of range", negative, "`amount`"),
-        ("another schema", other.finish().unwrap(), "schema 77"),
+        ("another schema", other.to_vec(), other_schema.as_str()),
         ("cut off", good[..good.len() - 1].to_vec(), "row"),
         ("empty", Vec::new(), "row"),
         ("random", vec![0xa5; 64], "schema"),
