@@ -10,26 +10,15 @@ from ._results import Erasure, Job
 from ._session import Session
 from .errors import Error, JobError
 
-#: The first of these fields that a reply has tells its kind.
-_KINDS = {
-    "erasure": "erasure",
-    "rebuilds": "rebuild",
-    "backtest": "backtest",
-    "update": "update",
-    "processor": "update",
-}
-
 
 def to_job(reply: dict[str, Any]) -> Job:
-    kinds = (kind for field, kind in _KINDS.items() if field in reply)
     erasure = reply.get("erasure", {})
     return Job(
         id=reply["job"],
-        kind=next(kinds, "score" if reply["binding"] else "backfill"),
         uncounted_rows=None if reply["total"] is None else reply.get("uncounted_rows", 0),
         started_by=reply.get("started_by"),
         erasure=Erasure(erasure["counts"], erasure["unreached"]) if erasure.get("counts") else None,
-        **{name: reply[name] for name in ["map", "state", "total", "done", "refused", "reason", "refusal"]},
+        **{name: reply[name] for name in ["kind", "map", "state", "total", "done", "refused", "reason", "refusal"]},
     )
 
 

@@ -99,7 +99,7 @@ fn a_backtest_of_rules_prints_tables() {
     let mut backtest =
         embergrid(&["--addr", &node.address, "binding", "backtest", "policy", "--label", "is_fraud"]);
     let text = String::from_utf8(backtest.output().unwrap().stdout).unwrap();
-    assert_eq!(node.run(&["job", "list"]).json()["jobs"][0]["backtest"], true);
+    assert_eq!(node.run(&["job", "list"]).json()["jobs"][0]["kind"], "backtest");
     assert_eq!(node.run(&["job", "report", "1"]).json()["changed"], 2);
     let file = tempfile::NamedTempFile::new().unwrap();
     fs::write(&file, ORDERS).unwrap();

@@ -36,7 +36,7 @@ fn a_job_scores_what_a_binding_found_unscored() {
     let some = ["--where", "diagnosis = 'malignant'"];
     let scored = node.run(&[&["job", "score", "screening", "--binding", BINDING][..], &some].concat()).json();
     let expected = json!({
-        "job": 1, "map": "screening", "binding": BINDING, "where": "diagnosis = 'malignant'", "state": "done",
+        "job": 1, "kind": "score", "map": "screening", "binding": BINDING, "where": "diagnosis = 'malignant'", "state": "done",
         "total": 212, "done": 212, "refused": 0, "reason": null, "refusal": null,
     });
     assert_eq!(figures(scored), expected);

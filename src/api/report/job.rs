@@ -8,12 +8,14 @@ use serde::{Deserialize, Serialize};
 use super::erasure::Erasure;
 use crate::resource::Json;
 
-/// A job that scores, backfills or updates the stored rows of a map. `where`, `total`, `done`, `refused` and `refusal` are null for a
+/// A job over the stored rows of a map. `where`, `total`, `done`, `refused` and `refusal` are null for a
 /// caller without the grant `read` on the map.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct Job {
     /// The job's id.
     pub job: u32,
+    /// The kind of its work.
+    pub kind: JobKind,
     /// The map's name.
     pub map: String,
     /// The user who has started it, even if removed since; absent if the cluster had no users.
@@ -22,11 +24,8 @@ pub struct Job {
     /// The user whose grants it runs with, who has started or last resumed it; absent if there was none, or it was removed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub user: Option<String>,
-    /// The binding that scores the rows; empty for a backfill or an update.
+    /// The binding of a scoring job or a backtest; empty for other jobs.
     pub binding: String,
-    /// Whether it is a backtest of that binding, and stores nothing; absent if not.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub backtest: bool,
     /// Whether it also replaces the scores behind decisions; absent if not.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub include_decided: bool,
@@ -45,7 +44,7 @@ pub struct Job {
     /// The number of values that a rebuild is limited to; absent if it takes all.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub values: Option<usize>,
-    /// The SQL update of an update job, which is empty without the grant `read`; absent for other jobs.
+    /// The SQL update of an update job; absent for other jobs, and without the grant `read`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub update: Option<String>,
     /// The version of the processor that an update job runs instead, as `name@1`.
@@ -88,11 +87,23 @@ pub struct Job {
     pub refusal: Option<String>,
 }
 
-impl Job {
-    /// Whether it runs a SQL update or a processor.
-    pub fn is_update(&self) -> bool {
-        self.update.is_some() || self.processor.is_some()
-    }
+/// The work of a job.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum JobKind {
+    /// Scores rows under a binding.
+    #[default]
+    Score,
+    /// Compares a binding's scores or decisions on rows, and stores nothing.
+    Backtest,
+    /// Computes added columns, or replays history.
+    Backfill,
+    /// Runs a SQL update or a processor.
+    Update,
+    /// Replaces live windows.
+    Rebuild,
+    /// Erases entities.
+    Erasure,
 }
 
 /// Recent jobs on the maps that the caller administers, and its own backtests.

@@ -8,7 +8,7 @@ use crate::{
     figures::{count, duration},
     table::Table,
 };
-use embergrid_api::admin::ListJobs;
+use embergrid_api::{admin::ListJobs, report::job::JobKind};
 
 /// List recent jobs, oldest first.
 #[derive(Debug, Args)]
@@ -25,15 +25,14 @@ impl List {
             table.row([
                 job.job.to_string(),
                 job.map,
-                match job.update.or(job.processor) {
-                    Some(update) if update.is_empty() => "(update)".to_owned(),
-                    Some(update) => update,
-                    None if !job.rebuilds.is_empty() => "(rebuild)".to_owned(),
-                    None if job.erasure.is_some() => "(erasure)".to_owned(),
-                    None if job.recompute => "(recompute)".to_owned(),
-                    None if job.binding.is_empty() => "(backfill)".to_owned(),
-                    None if job.backtest => format!("(backtest) {}", job.binding),
-                    None => job.binding,
+                match job.kind {
+                    JobKind::Score => job.binding,
+                    JobKind::Backtest => format!("(backtest) {}", job.binding),
+                    JobKind::Backfill if job.recompute => "(recompute)".to_owned(),
+                    JobKind::Backfill => "(backfill)".to_owned(),
+                    JobKind::Update => job.update.or(job.processor).unwrap_or_else(|| "(update)".to_owned()),
+                    JobKind::Rebuild => "(rebuild)".to_owned(),
+                    JobKind::Erasure => "(erasure)".to_owned(),
                 },
                 job.condition.unwrap_or_default(),
                 job.state.to_string(),

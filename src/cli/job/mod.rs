@@ -9,7 +9,7 @@ use super::{
 };
 use embergrid_api::{
     admin::{CancelJob, GetJob, PauseJob, ResumeJob},
-    report::job::{self as report, JobState},
+    report::job::{self as report, JobKind, JobState},
 };
 
 mod backfill;
@@ -79,33 +79,37 @@ impl Job {
 pub(super) fn text(job: &report::Job) -> String {
     let condition = job.condition.as_ref().map(|condition| format!(" where {condition}")).unwrap_or_default();
     let reason = job.reason.as_ref().map(|reason| format!(" ({reason})")).unwrap_or_default();
-    let (task, done) = if job.backtest {
-        (format!("backtests {} on {}{condition}", job.binding, job.map), "read")
-    } else if !job.binding.is_empty() {
-        let decided = if job.include_decided { ", decided rows too" } else { "" };
-        (format!("scores {} under {}{condition}{decided}", job.map, job.binding), "scored")
-    } else if job.is_update() {
-        let texts = job.update.iter().chain(&job.processor).filter(|text| !text.is_empty());
-        let with: String = texts.map(|text| format!(" with {text}")).collect();
-        let again = if job.decide_again { ", and decides again" } else { "" };
-        (format!("updates {}{with}{condition}{again}", job.map), "done")
-    } else if !job.rebuilds.is_empty() {
-        let values =
-            job.values.map(|values| format!(" ({} named)", count(values as u64))).unwrap_or_default();
-        (format!("rebuilds the live windows of {} by {}{values}", job.map, job.rebuilds.join(", ")), "read")
-    } else if job.erasure.is_some() {
-        (format!("erases entities of {}", job.map), "done")
-    } else if job.recompute {
-        (format!("recomputes the windows of {}", job.map), "done")
-    } else if job.features.is_empty() {
-        (format!("replays the history of {}", job.map), "done")
-    } else {
-        (format!("backfills {} of {}", job.features.join(", "), job.map), "done")
+    let (task, done) = match job.kind {
+        JobKind::Backtest => (format!("backtests {} on {}{condition}", job.binding, job.map), "read"),
+        JobKind::Score => {
+            let decided = if job.include_decided { ", decided rows too" } else { "" };
+            (format!("scores {} under {}{condition}{decided}", job.map, job.binding), "scored")
+        }
+        JobKind::Update => {
+            let texts = job.update.iter().chain(&job.processor);
+            let with: String = texts.map(|text| format!(" with {text}")).collect();
+            let again = if job.decide_again { ", and decides again" } else { "" };
+            (format!("updates {}{with}{condition}{again}", job.map), "done")
+        }
+        JobKind::Rebuild => {
+            let values =
+                job.values.map(|values| format!(" ({} named)", count(values as u64))).unwrap_or_default();
+            (
+                format!("rebuilds the live windows of {} by {}{values}", job.map, job.rebuilds.join(", ")),
+                "read",
+            )
+        }
+        JobKind::Erasure => (format!("erases entities of {}", job.map), "done"),
+        JobKind::Backfill if job.recompute => (format!("recomputes the windows of {}", job.map), "done"),
+        JobKind::Backfill if job.features.is_empty() => {
+            (format!("replays the history of {}", job.map), "done")
+        }
+        JobKind::Backfill => (format!("backfills {} of {}", job.features.join(", "), job.map), "done"),
     };
     let stage = job.stage.as_ref().filter(|_| job.state != JobState::Done);
     let stage = stage.map(|stage| format!(" in stage {stage}")).unwrap_or_default();
     let counts = match [job.done, job.total, job.refused].map(|rows| rows.map(count)) {
-        [Some(rows), Some(total), Some(refused)] if job.erasure.is_none() => {
+        [Some(rows), Some(total), Some(refused)] if job.kind != JobKind::Erasure => {
             format!(", {rows} of {total} rows {done}, {refused} refused")
         }
         _ => String::new(),

@@ -7,7 +7,7 @@ use crate::{command_env::CommandEnv, failure::Result, figures::count, interrupt:
 use embergrid_base::types::Error;
 use embergrid_client::{
     Client,
-    report::job::{Job, JobState},
+    report::job::{Job, JobKind, JobState},
 };
 
 /// The interval at which the job is polled.
@@ -54,7 +54,7 @@ pub(crate) fn check_outcome(job: &Job) -> Result {
                 .hint("stop their writes, and erase them again")
                 .into())
         }
-        JobState::Done if job.is_update() && refused > 0 => Err(Error::invalid(format!(
+        JobState::Done if job.kind == JobKind::Update && refused > 0 => Err(Error::invalid(format!(
             "job {} has refused {} of {} rows",
             job.job,
             count(refused),

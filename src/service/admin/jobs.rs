@@ -11,7 +11,7 @@ use embergrid_api::{
         CancelJob, GetJob, ListJobs, MapIdentity, PauseJob, ResumeJob, StartBackfill, StartScoring,
         StartUpdate,
     },
-    report::job::{Job, JobList},
+    report::job::{Job, JobKind, JobList},
     resource::processor::check_argument,
 };
 use embergrid_base::types::{Error, JobId, MapId, Result, Timestamp, shown_name};
@@ -219,20 +219,21 @@ fn description(job: &catalog::Job, may_read: bool, now: Timestamp) -> Job {
 
 /// The fields that describe a job's task.
 fn task(task: JobTask, may_read: bool) -> Job {
+    let of = |kind| Job { kind, ..Job::default() };
     match task {
         JobTask::Score { binding, includes_decided } => {
-            Job { binding, include_decided: includes_decided, ..Job::default() }
+            Job { binding, include_decided: includes_decided, ..of(JobKind::Score) }
         }
         JobTask::Rebuild { entities, scope, .. } => {
-            Job { rebuilds: entities, values: scope.entities(), ..Job::default() }
+            Job { rebuilds: entities, values: scope.entities(), ..of(JobKind::Rebuild) }
         }
-        JobTask::Erase(_) => Job::default(),
-        JobTask::Backfill { features, recompute } => Job { features, recompute, ..Job::default() },
-        JobTask::Backtest { binding, .. } => Job { binding, backtest: true, ..Job::default() },
+        JobTask::Erase(_) => of(JobKind::Erasure),
+        JobTask::Backfill { features, recompute } => Job { features, recompute, ..of(JobKind::Backfill) },
+        JobTask::Backtest { binding, .. } => Job { binding, ..of(JobKind::Backtest) },
         JobTask::Update { update, decides_again } => {
-            let job = Job { decide_again: decides_again, ..Job::default() };
+            let job = Job { decide_again: decides_again, ..of(JobKind::Update) };
             match update {
-                _ if !may_read => Job { update: Some(String::new()), ..job },
+                _ if !may_read => job,
                 RowUpdate::Set(update) => Job { update: Some(update), ..job },
                 RowUpdate::Invoke(call) => Job {
                     processor: Some(call.processor.clone()),

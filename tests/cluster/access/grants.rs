@@ -4,6 +4,7 @@ use embergrid_base::types::Class;
 use embergrid_client::{
     AccessToken, Subscribe,
     admin::{Backtest, BacktestReport, CancelJob},
+    report::job::JobKind,
     wire::{ClientFrame, v1},
 };
 use embergrid_control::FirstAdministrator;
@@ -206,7 +207,7 @@ async fn a_backtest_belongs_to_its_user_and_its_report_to_the_readers() {
         async |name: &str, grant: &str| guarded.client(&client.add_user(name, [grant]).await.unwrap()).await;
     let owner = user("owner", "read:screening").await;
     let job = owner.call(Backtest { binding: BINDING.into(), ..Default::default() }).await.unwrap();
-    assert_eq!((job.backtest, job.started_by.as_deref()), (true, Some("owner")));
+    assert_eq!((job.kind, job.started_by.as_deref()), (JobKind::Backtest, Some("owner")));
     for (user, reads, controls) in [
         (owner, true, true),
         (user("other", "read:screening").await, true, false),

@@ -34,20 +34,20 @@ export function Jobs() {
     <//>`;
 }
 
-function work({ binding, backtest, update, processor, rebuilds, erasure, recompute }) {
-  if (binding) return `${backtest ? "backtest of" : "score by"} ${binding}`;
-  if (processor) return `run ${processor}`;
-  if (update != null) return html`update <code>${update}</code>`;
-  if (rebuilds) return `rebuild the windows by ${rebuilds.join(", ")}`;
-  if (erasure) return erasure.entities.length ? `erase by ${erasure.entities.join(", ")}` : "erase";
-  return recompute ? "recompute the windows" : "backfill";
-}
+const WORK = {
+  score: ({ binding }) => `score by ${binding}`,
+  backtest: ({ binding }) => `backtest of ${binding}`,
+  backfill: ({ recompute }) => (recompute ? "recompute the windows" : "backfill"),
+  update: ({ update, processor }) => (processor ? `run ${processor}` : html`update <code>${update}</code>`),
+  rebuild: ({ rebuilds }) => `rebuild the windows by ${rebuilds.join(", ")}`,
+  erasure: ({ erasure }) => (erasure?.entities.length ? `erase by ${erasure.entities.join(", ")}` : "erase"),
+};
 
 function task(job) {
   const { where, decide_again, include_decided, started_by, user, reason, refusal, erasure } = job;
   const unreached = (erasure?.unreached ?? []).map(({ note }) => `out of reach: ${note}`);
   const notes = [started_by && `started by ${started_by}`, user && user !== started_by && `resumed by ${user}`, reason, refusal, ...unreached];
-  return html`${work(job)}${where && html` where <code>${where}</code>`}${decide_again && ", and decide again"}${include_decided && ", decided rows too"}${notes.map((text) => text && html`<div class="muted">${text}</div>`)}`;
+  return html`${WORK[job.kind](job)}${where && html` where <code>${where}</code>`}${decide_again && ", and decide again"}${include_decided && ", decided rows too"}${notes.map((text) => text && html`<div class="muted">${text}</div>`)}`;
 }
 
 function progress({ map, state, done, total, refused, kept_for_decisions: kept, uncounted_rows: uncounted }) {
