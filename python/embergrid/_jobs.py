@@ -34,6 +34,6 @@ async def follow(session: Session, started: dict[str, Any], wait: bool) -> Job:
     if job.uncounted_rows:
         changed = f"job {job.id} has changed columns that windows have read, in {job.uncounted_rows:,} of its rows"
         warnings.warn(f"{changed}: live windows do not count that, but a backfill or a rebuild does", stacklevel=2)
-    if job.state != "done" or job.refused:
+    if job.state != "done" or job.refused or (job.erasure and job.erasure.counts["later_rows"]):
         raise JobError(job)
     return job

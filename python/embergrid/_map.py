@@ -392,7 +392,7 @@ class Map:
             also: Entities of other kinds, such as `{"email": "ida@example.org"}`.
 
         Raises:
-            JobError: With `wait`, if the job is not done.
+            JobError: With `wait`, if the job is not done, or the entities have written rows meanwhile.
 
         Example::
 

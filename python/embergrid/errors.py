@@ -167,6 +167,9 @@ class JobError(Error):
             hint = "another job would update its finished rows again"
         if job.state == "paused":
             hint = f"`resume_job({job.id})` continues it"
+        if job.state == "done" and job.erasure and (rows := job.erasure.counts["later_rows"]):
+            what = f"has left the rows that the erased entities have written meanwhile: {rows:,}"
+            hint = "stop their writes, and erase them again"
         super().__init__(": ".join(filter(None, [f"job {job.id} {what}", job.reason, job.refusal])), hint)
         self.job = job
 
