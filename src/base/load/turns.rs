@@ -1,7 +1,7 @@
 //! Gives turns to the rows of a batch that share a window state of another entity (protocol rule 93).
 
 use crate::{
-    row::{self, RowRef, Schema, Writer},
+    row::{self, RowRef, Schema},
     types::{Key, KeyKind, Turn, WindowKey},
 };
 
@@ -37,9 +37,7 @@ pub fn admissible_row<'a>(
     key: &Key,
     row: &'a [u8],
 ) -> Option<RowRef<'a>> {
-    let row = RowRef::new(schema, row).ok()?;
-    row::check_affinity(key, row).ok()?;
-    row::check(schema, row, Writer::Client).ok()?;
+    let row = row::check_put(schema, key, row).ok()?;
     key_kind.is_none_or(|kind| kind == key.payload().kind()).then_some(row)
 }
 

@@ -1,7 +1,7 @@
 //! Validation of a row before it is written to a map.
 
-use super::{Column, RowRef, Schema, convert, layout::set_bits};
-use crate::types::{Class, Error, Result, SchemaId};
+use super::{Column, RowRef, Schema, check_affinity, convert, layout::set_bits};
+use crate::types::{Class, Error, Key, Result, SchemaId};
 
 /// The origin of a row.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -10,6 +10,14 @@ pub enum Writer {
     Client,
     /// The grid itself, which alone fills score columns.
     Grid,
+}
+
+/// The packed row of a client's put, if it is well formed, has the key's affinity and passes [`check`].
+#[inline]
+pub fn check_put<'a>(schema: &'a Schema, key: &Key, packed: &'a [u8]) -> Result<RowRef<'a>> {
+    let row = RowRef::new(schema, packed)?;
+    check_affinity(key, row)?;
+    check(schema, row, Writer::Client).map(|()| row)
 }
 
 /// Refuses a row that lacks a value, has one out of range, or has a score from a client.

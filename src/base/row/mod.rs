@@ -43,7 +43,7 @@ mod shallow;
 pub mod text;
 pub mod tuple;
 
-pub use admission::{Writer, added_since, check, check_history, outdated_row};
+pub use admission::{Writer, added_since, check, check_history, check_put, outdated_row};
 pub use affinity::{check_affinity, require_affinity, with_affinity};
 pub use as_labelled::AsLabelled;
 pub use builder::Builder;

@@ -8,7 +8,7 @@ use super::window_keys;
 use crate::idempotency::KeyedWrite;
 use embergrid_api::resource::processor::{MAX_VALUE_BYTES, check_argument};
 use embergrid_base::{
-    row::{self, MAX_ROW_BYTES, Patch, RowRef, Writer},
+    row::{self, MAX_ROW_BYTES, Patch, RowRef},
     types::{
         Error, Key, KeyKind, MapId, Precedence, RequestId, Result, RowVersion, SessionId, Timestamp,
         WindowKey,
@@ -270,14 +270,12 @@ fn check_key(map: &MapView, key: &Key) -> Result<()> {
 
 fn check_value(map: &MapView, key: &Key, value: &[u8], mode: PutMode) -> Result<()> {
     match map.map.schema() {
-        Some(schema) => {
+        Some(schema) if matches!(mode, PutMode::History) => {
             let row = RowRef::new(schema, value)?;
             row::check_affinity(key, row)?;
-            match mode {
-                PutMode::History => row::check_history(schema, row, &map.history_columns()),
-                _ => row::check(schema, row, Writer::Client),
-            }
+            row::check_history(schema, row, &map.history_columns())
         }
+        Some(schema) => row::check_put(schema, key, value).map(drop),
         None if value.len() > MAX_ROW_BYTES => Err(Error::invalid(format!(
             "the value has {} bytes, more than the limit of {MAX_ROW_BYTES}",
             value.len()
