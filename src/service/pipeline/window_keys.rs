@@ -18,12 +18,16 @@ pub(super) fn to_wire(grid: &Grid, map: &MapView, window: WindowKey) -> Option<W
     translate(grid, map, window, ENCRYPT)
 }
 
-/// The turns of a put, at most as many as a row can take. More would let any client fill the reorder buffers.
+/// The turns of a put: one for each window state, and at most as many as a row can take. More would let any client fill the
+/// reorder buffers. They are not matched to the row's entities, which the writer chooses just as freely; the partition skips the others.
 pub(super) fn turns_of(grid: &Grid, map: &MapView, put: &v1::PutOp) -> Result<Vec<Turn>> {
     let is_live = !matches!(put.mode(), v1::PutMode::DryRun | v1::PutMode::History);
     let most = if is_live { 2 * map.ordered_sections().count() } else { 0 };
     let decrypt = |turn: Turn| Some(Turn { window: translate(grid, map, turn.window, DECRYPT)?, ..turn });
-    Ok(put.checked_turns()?.into_iter().filter_map(decrypt).take(most).collect())
+    let mut turns = Vec::from_iter(put.checked_turns()?.into_iter().filter_map(decrypt).take(most));
+    turns.sort_unstable_by_key(|turn| turn.window);
+    turns.dedup_by_key(|turn| turn.window);
+    Ok(turns)
 }
 
 fn translate(grid: &Grid, map: &MapView, window: WindowKey, rounds: [u8; 4]) -> Option<WindowKey> {
