@@ -311,6 +311,21 @@ tests:
               summary: the connector in has failed
               description: It needs a decision. `embergrid connector show` gives the reason and the remedy.
 
+  - name: a field stops coming, and returns
+    interval: 1m
+    input_series:
+      - { series: 'embergrid_connector_warnings{job="grid", instance="a", connector="in", kind="field_stopped"}', values: 1x20 stale }
+    alert_rule_test:
+      - { eval_time: 14m, alertname: EmbergridConnectorWarning, exp_alerts: [] }
+      - eval_time: 16m
+        alertname: EmbergridConnectorWarning
+        exp_alerts:
+          - exp_labels: { job: grid, connector: in, kind: field_stopped, severity: warning }
+            exp_annotations:
+              summary: the connector in warns of field_stopped
+              description: Its rows may be incomplete or wrong. `embergrid connector show` gives the reason and the remedy.
+      - { eval_time: 22m, alertname: EmbergridConnectorWarning, exp_alerts: [] }
+
   - name: a connector cannot make progress
     interval: 15s
     input_series:

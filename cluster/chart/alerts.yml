@@ -239,6 +239,14 @@ groups:
           summary: "the connector {{ $labels.connector }} is more than a minute behind"
           description: Check its `max_rate`, the other system and the partitions. Records that outlive their retention are lost.
 
+      - alert: EmbergridConnectorWarning
+        expr: max by (job, connector, kind) (embergrid_connector_warnings) > 0
+        for: 15m
+        labels: { severity: warning }
+        annotations:
+          summary: "the connector {{ $labels.connector }} warns of {{ $labels.kind }}"
+          description: Its rows may be incomplete or wrong. `embergrid connector show` gives the reason and the remedy.
+
       - alert: EmbergridConnectorOverrun
         expr: sum by (job, connector) (increase(embergrid_connector_overruns_total[15m])) > 0
         labels: { severity: warning }

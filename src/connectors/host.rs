@@ -67,6 +67,7 @@ impl Host {
         for (id, status) in tasks {
             status.update(|observed| {
                 observed.age_lag(now_us);
+                observed.follow_counts();
                 rates.entry(id).or_default().sample(now_us, observed.records);
             });
         }
@@ -94,7 +95,8 @@ impl ConnectorHost for Host {
         let tasks = self.shared.tasks.lock().clone();
         let rates = self.rates.lock();
         let reports = tasks.into_iter().map(|(id, status)| {
-            let observed = status.observed();
+            let mut observed = status.observed();
+            observed.follow_counts();
             let report = TaskReport {
                 is_assigned: observed.is_assigned,
                 is_connected: observed.is_connected,
@@ -103,6 +105,8 @@ impl ConnectorHost for Host {
                 records: observed.records,
                 records_per_second: rates.get(&id).map_or(0.0, Rate::per_second),
                 repeats: observed.repeats,
+                filtered: observed.filtered,
+                unmatched: observed.unmatched,
                 dead_letters: observed.dead_letters,
                 overruns: observed.overruns,
                 lag: ConnectorLag {

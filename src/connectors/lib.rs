@@ -32,6 +32,7 @@ mod sink;
 mod source;
 mod status;
 mod supervisor;
+mod symptoms;
 mod tls;
 
 #[doc(hidden)]

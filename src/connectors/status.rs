@@ -4,10 +4,14 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use parking_lot::Mutex;
 
+use crate::symptoms::{RecentShare, StoppedFields};
+use embergrid_api::resource::warning::{Warning, WarningKind};
 use embergrid_base::types::{Error, SplitId};
 
 /// The number of entities in [`Observed::entities`].
 const SAMPLED_ENTITIES: usize = 64;
+/// A `where` that has dropped so many records, and passed none, is probably wrong.
+const MANY_FILTERED: u64 = 1000;
 
 /// The status that a task updates, and others read. It lasts as long as the connector, so that the counts of a task
 /// that has failed or moved still reach the metrics.
@@ -26,11 +30,19 @@ pub(crate) struct Observed {
     /// The reason why a partition or a target has not been taking its records. A new connection does not end it.
     pub(crate) stall: Option<Error>,
     /// The conditions that do not stop it, but need its user's attention.
-    pub(crate) warnings: Vec<String>,
+    warnings: Vec<Warning>,
     /// Records that are committed: to the map by a source, to the target by a sink.
     pub(crate) records: u64,
     /// Records that were read again and skipped.
     pub(crate) repeats: u64,
+    /// Records that `where` has dropped.
+    pub(crate) filtered: u64,
+    /// Removals that are committed.
+    pub(crate) removals: u64,
+    /// Those of them that matched no row.
+    pub(crate) unmatched: u64,
+    /// Puts that overwrote another event of their key, and so were not counted in rolling features.
+    pub(crate) overwrites: u64,
     pub(crate) dead_letters: u64,
     pub(crate) overruns: u64,
     pub(crate) lag: Lag,
@@ -51,6 +63,11 @@ pub(crate) struct Observed {
     pub(crate) has_time_in_1970: bool,
     /// The [expected fields](crate::source::Decoded::absent) that every record so far has lacked; none before the first.
     unseen_fields: Option<Vec<Arc<str>>>,
+    pub(crate) stopped_fields: StoppedFields,
+    /// The count of filtered records when the task got its assignment.
+    filtered_before: u64,
+    unmatched_share: RecentShare,
+    overwritten_share: RecentShare,
 }
 
 /// The distance between a task and the end of its input. Each part is none where the system cannot tell.
@@ -81,6 +98,15 @@ impl TaskStatus {
         self.update(|observed| (observed.is_connected, observed.error) = (false, Some(error)));
     }
 
+    /// Replaces the warnings of a kind. Without texts, it clears them.
+    pub(crate) fn warn(&self, kind: WarningKind, texts: impl IntoIterator<Item = String>) {
+        let new = Vec::from_iter(texts.into_iter().map(|text| Warning { kind, text }));
+        self.update(|observed| {
+            observed.warnings.retain(|warning| warning.kind != kind);
+            observed.warnings.extend(new);
+        });
+    }
+
     pub(crate) fn set_lag(&self, lag: Lag) {
         self.update(|observed| observed.lag = lag);
     }
@@ -89,14 +115,32 @@ impl TaskStatus {
 impl Observed {
     /// Forgets everything but the counts and the WAL, when a task gets a new assignment.
     pub(crate) fn restart(&mut self) {
-        let Observed { records, repeats, dead_letters, overruns, wal_bytes, .. } = *self;
+        let Observed {
+            records,
+            repeats,
+            filtered,
+            removals,
+            unmatched,
+            overwrites,
+            dead_letters,
+            overruns,
+            wal_bytes,
+            ..
+        } = *self;
         *self = Observed {
             is_assigned: true,
             records,
             repeats,
             dead_letters,
             overruns,
+            filtered,
+            removals,
+            unmatched,
+            overwrites,
             wal_bytes,
+            filtered_before: filtered,
+            unmatched_share: RecentShare::after(unmatched, removals),
+            overwritten_share: RecentShare::after(overwrites, records),
             ..Observed::default()
         };
     }
@@ -110,24 +154,61 @@ impl Observed {
         }
     }
 
+    /// Brings the shares that warnings depend on up to date with the counts.
+    pub(crate) fn follow_counts(&mut self) {
+        self.unmatched_share.follow(self.unmatched, self.removals);
+        self.overwritten_share.follow(self.overwrites, self.records);
+    }
+
     /// The adapter's warnings, and those about the records.
-    pub(crate) fn all_warnings(&self) -> Vec<String> {
+    pub(crate) fn all_warnings(&self) -> Vec<Warning> {
         let mut warnings = self.warnings.clone();
-        if let Some(unseen) = self.unseen_fields.as_ref().filter(|unseen| !unseen.is_empty()) {
-            warnings.push(format!(
-                "no record so far has had `{}`: if a field has another name, give it in `columns`",
-                unseen.join("`, `")
-            ));
-        }
-        if self.has_too_late_event {
-            let warning = "events came too late, and were stored without rolling features: sort the input by time, or raise the \
-                 map's `lateness`";
-            warnings.push(warning.to_owned());
-        }
-        if self.has_time_in_1970 {
-            warnings.push("times in January 1970 were read: check the source's `time_unit`".to_owned());
-        }
+        warnings.extend(self.missing_fields());
+        warnings.extend(self.stopped_fields.warning());
+        warnings.extend(self.record_warnings());
+        warnings.sort_by_key(|warning| warning.kind);
         warnings
+    }
+
+    fn missing_fields(&self) -> Option<Warning> {
+        let fields = self.unseen_fields.as_ref().filter(|unseen| !unseen.is_empty())?.join("`, `");
+        let text =
+            format!("no record so far has had `{fields}`: if a field has another name, give it in `columns`");
+        Some(Warning::new(WarningKind::FieldMissing, text))
+    }
+
+    fn record_warnings(&self) -> impl Iterator<Item = Warning> {
+        let conditions = [
+            (
+                self.has_too_late_event,
+                WarningKind::LateEvents,
+                "events came too late, and were stored without rolling features: sort the input by time, or \
+                 raise the map's `lateness`",
+            ),
+            (
+                self.has_time_in_1970,
+                WarningKind::TimeUnit,
+                "times in January 1970 were read: check their unit in the source's `columns`",
+            ),
+            (
+                self.unseen_fields.is_none() && self.filtered - self.filtered_before >= MANY_FILTERED,
+                WarningKind::AllFiltered,
+                "`where` has dropped every record so far: try it with `embergrid apply --dry-run`",
+            ),
+            (
+                self.unmatched_share.exceeds(0.5),
+                WarningKind::UnmatchedRemovals,
+                "most tombstones and deletes match no row: unless their rows have expired or were filtered, \
+                 check that they give the same key and affinity as the other records",
+            ),
+            (
+                self.overwritten_share.exceeds(0.1),
+                WarningKind::KeyCollapses,
+                "records with different times have the same key, so they overwrite one row and count as one \
+                 event: give each event a key of its own, such as `@id`",
+            ),
+        ];
+        conditions.into_iter().filter(|(holds, ..)| *holds).map(|(_, kind, text)| Warning::new(kind, text))
     }
 
     /// Brings the lag of a task that is behind up to date.
@@ -159,6 +240,25 @@ impl Observed {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_warning_replaces_only_those_of_its_kind() {
+        let status = TaskStatus::default();
+        status.warn(WarningKind::NoFiles, ["a".to_owned(), "b".to_owned()]);
+        status.warn(WarningKind::FieldMissing, Some("c".to_owned()));
+        status.warn(WarningKind::NoFiles, None);
+        assert_eq!(status.observed().all_warnings(), [Warning::new(WarningKind::FieldMissing, "c")]);
+    }
+
+    #[test]
+    fn a_new_assignment_keeps_the_counts_and_ends_their_warnings() {
+        let mut observed = Observed { filtered: 1000, removals: 20, unmatched: 11, ..Observed::default() };
+        observed.follow_counts();
+        assert_eq!(observed.all_warnings().len(), 2);
+        observed.restart();
+        observed.follow_counts();
+        assert_eq!((observed.filtered, observed.unmatched, observed.all_warnings().len()), (1000, 11, 0));
+    }
 
     #[test]
     fn rows_that_wait_for_their_file_to_close_are_no_lag() {

@@ -3,7 +3,10 @@
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::source::Start;
+use super::{
+    source::Start,
+    warning::{Warning, WarningKind},
+};
 
 /// The status of a source or a sink. Counts are the sums of the nodes that are up, each since the node started.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
@@ -26,6 +29,10 @@ pub struct ConnectorStatus {
     pub records_per_second: f64,
     /// Records that were read again and skipped.
     pub repeats: u64,
+    /// Records that a source's `where` has dropped.
+    pub filtered: u64,
+    /// Tombstones and other removals that matched no row.
+    pub unmatched: u64,
     /// The number of times that a sink fell behind the retained log.
     pub overruns: u64,
     /// The distance from the end of its input.
@@ -34,6 +41,8 @@ pub struct ConnectorStatus {
     pub splits: usize,
     /// Conditions that need attention.
     pub warnings: Vec<String>,
+    /// The kind of each warning, in the same order.
+    pub warning_kinds: Vec<WarningKind>,
 }
 
 impl ConnectorStatus {
@@ -48,10 +57,21 @@ impl ConnectorStatus {
             records: 0,
             records_per_second: 0.0,
             repeats: 0,
+            filtered: 0,
+            unmatched: 0,
             overruns: 0,
             lag: ConnectorLag::default(),
             splits: 0,
             warnings: Vec::new(),
+            warning_kinds: Vec::new(),
+        }
+    }
+
+    /// Adds a warning, unless another task has reported the same.
+    pub fn warn(&mut self, Warning { kind, text }: Warning) {
+        if !self.warnings.contains(&text) {
+            self.warnings.push(text);
+            self.warning_kinds.push(kind);
         }
     }
 }

@@ -28,6 +28,7 @@ pub mod sink;
 pub mod source;
 mod tree;
 pub mod user;
+pub mod warning;
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize, de::DeserializeOwned};

@@ -56,6 +56,8 @@ pub(super) fn details(connector: &Connector) -> String {
         ("retained WAL", status.lag.wal_bytes.map(bytes)),
         ("splits", is_source.then(|| status.splits.to_string())),
         ("repeats", is_source.then(|| count(status.repeats))),
+        ("filtered", (status.filtered > 0).then(|| count(status.filtered))),
+        ("unmatched", (status.unmatched > 0).then(|| count(status.unmatched))),
         ("overruns", (!is_source).then(|| count(status.overruns))),
         ("dead letters", Some(format!("{} in the map {}", dead_letters(status), status.dead_letter_map))),
     ];

@@ -1,6 +1,6 @@
 //! Metrics of sources and sinks.
 
-use std::fmt;
+use std::{collections::BTreeMap, fmt};
 
 use super::{
     family::Family,
@@ -14,10 +14,16 @@ pub struct ConnectorSample<'a> {
     pub name: &'a str,
     /// The name of each state, and whether the connector is in it.
     pub states: Vec<(&'a str, bool)>,
+    /// The kind of each of its warnings.
+    pub warnings: Vec<String>,
     /// Records committed.
     pub records: u64,
     /// Records that were read again and skipped.
     pub repeats: u64,
+    /// Records that a source's `where` has dropped.
+    pub filtered: u64,
+    /// Removals that matched no row.
+    pub unmatched: u64,
     /// Dead letters written.
     pub dead_letters: u64,
     /// Overruns of a sink's subscription.
@@ -36,15 +42,16 @@ pub struct ConnectorSample<'a> {
 #[derive(Debug)]
 pub struct ConnectorMetrics {
     state: Family<Gauge>,
+    warnings: Family<Gauge>,
     /// In the order of [`ConnectorSample::counts`].
-    counters: [Family<Counter>; 4],
+    counters: [Family<Counter>; 6],
     /// In the order of [`ConnectorSample::levels`].
     gauges: [Family<Gauge>; 4],
 }
 
 impl ConnectorSample<'_> {
-    fn counts(&self) -> [u64; 4] {
-        [self.records, self.repeats, self.dead_letters, self.overruns]
+    fn counts(&self) -> [u64; 6] {
+        [self.records, self.repeats, self.filtered, self.unmatched, self.dead_letters, self.overruns]
     }
 
     fn levels(&self) -> [Option<u64>; 4] {
@@ -64,12 +71,20 @@ impl ConnectorMetrics {
                 &["connector", "state"],
                 Gauge::default,
             ),
+            warnings: Family::new(
+                "embergrid_connector_warnings",
+                "The warnings of a source or a sink on this node. A kind without warnings has no series.",
+                &["connector", "kind"],
+                Gauge::default,
+            ),
             counters: [
                 counter(
                     "embergrid_connector_records_total",
                     "Records committed: to the map by a source, to the target by a sink.",
                 ),
                 counter("embergrid_connector_repeats_total", "Records that were read again and skipped."),
+                counter("embergrid_connector_filtered_total", "Records that a source's `where` has dropped."),
+                counter("embergrid_connector_unmatched_total", "Removals of a source that matched no row."),
                 counter("embergrid_connector_dead_letters_total", "Records that became dead letters."),
                 counter(
                     "embergrid_connector_overruns_total",
@@ -96,6 +111,7 @@ impl ConnectorMetrics {
         let states =
             samples.iter().flat_map(|one| one.states.iter().map(|(state, _)| vec![one.name, *state]));
         self.state.set_series(&states.collect::<Vec<_>>());
+        self.observe_warnings(samples);
         let names: Vec<_> = samples.iter().map(|one| vec![one.name]).collect();
         self.counters.iter().for_each(|family| family.set_series(&names));
         for (index, family) in self.gauges.iter().enumerate() {
@@ -117,8 +133,22 @@ impl ConnectorMetrics {
         }
     }
 
+    fn observe_warnings(&self, samples: &[ConnectorSample<'_>]) {
+        let mut counts = BTreeMap::new();
+        for one in samples {
+            for kind in &one.warnings {
+                *counts.entry(vec![one.name, kind.as_str()]).or_insert(0) += 1;
+            }
+        }
+        self.warnings.set_series(&counts.keys().cloned().collect::<Vec<_>>());
+        for (labels, count) in counts {
+            self.warnings.with(&labels).set(count);
+        }
+    }
+
     pub(super) fn write(&self, out: &mut String) -> fmt::Result {
         self.state.write(out)?;
+        self.warnings.write(out)?;
         self.counters.iter().try_for_each(|family| family.write(out))?;
         self.gauges.iter().try_for_each(|family| family.write(out))
     }

@@ -15,7 +15,7 @@ use std::{collections::BTreeMap, fmt::Debug, sync::Arc};
 use futures_util::future::BoxFuture;
 use serde::{Deserialize, Serialize};
 
-use embergrid_api::resource::connector::ConnectorLag;
+use embergrid_api::resource::{connector::ConnectorLag, warning::Warning};
 use embergrid_base::types::{ConnectorId, Result, SplitId};
 use embergrid_core::catalog::{Catalog, Source};
 use embergrid_node::runtime::Grid;
@@ -57,13 +57,17 @@ pub struct TaskReport {
     /// The reason why it is retrying.
     pub error: Option<String>,
     /// The conditions that do not stop it, but need its user's attention.
-    pub warnings: Vec<String>,
+    pub warnings: Vec<Warning>,
     /// Records committed.
     pub records: u64,
     /// Records committed per second, recently.
     pub records_per_second: f64,
     /// Records that were read again and skipped.
     pub repeats: u64,
+    /// Records that a source's `where` has dropped.
+    pub filtered: u64,
+    /// Removals that matched no row.
+    pub unmatched: u64,
     /// Dead letters written.
     pub dead_letters: u64,
     /// Overruns of a sink's subscription.

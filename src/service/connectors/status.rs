@@ -13,9 +13,10 @@ use crate::{Caller, Service, size::size};
 use embergrid_api::resource::{
     Json, Resource,
     connector::{ConnectorLag, ConnectorState, ConnectorStatus},
+    warning::{Warning, WarningKind},
 };
 use embergrid_base::types::{ConnectorId, MapId, NodeId, Result};
-use embergrid_core::catalog::{Action, Catalog, RunState};
+use embergrid_core::catalog::{Action, Catalog, Connector, RunState};
 use embergrid_net::{Call, Lane, Net, telemetry::ConnectorSample};
 
 /// The time limit for a node's report, and for a count of dead letters. A status is shown without them.
@@ -67,12 +68,13 @@ impl Service {
             for (node, reports) in names.iter().zip(&reports) {
                 match reports {
                     Ok(reports) => tasks.extend(reports.get(&id).map(|task| (node.as_str(), task))),
-                    Err(_) => {
-                        status.warnings.push(format!("{node} did not report: figures may be incomplete"))
-                    }
+                    Err(_) => status.warn(Warning::new(
+                        WarningKind::NoReport,
+                        format!("{node} did not report: figures may be incomplete"),
+                    )),
                 }
             }
-            merge(&mut status, &tasks);
+            merge(&mut status, &resource.name, &tasks);
             add_placement(&mut status, catalog, &resource.name);
             if catalog
                 .sinks()
@@ -118,13 +120,17 @@ impl Service {
                 RunState::Running if node.is_none() => Some(ConnectorState::Retrying),
                 RunState::Running => task.map(task_state),
             };
-            let &TaskReport { records, repeats, dead_letters, overruns, .. } = report.unwrap_or(&idle);
+            let &TaskReport { records, repeats, filtered, unmatched, dead_letters, overruns, .. } =
+                report.unwrap_or(&idle);
             let lag = task.unwrap_or(&idle).lag;
             samples.push(ConnectorSample {
                 name: &connector.name,
                 states: ConnectorState::ALL.map(|one| (one.name(), Some(one) == state)).to_vec(),
+                warnings: self.local_warnings(&catalog, connector, report),
                 records,
                 repeats,
+                filtered,
+                unmatched,
                 dead_letters,
                 overruns,
                 lag_records: lag.records,
@@ -134,6 +140,25 @@ impl Service {
             });
         }
         self.grid.metrics().connectors().observe(&samples);
+    }
+
+    /// The kinds of the warnings that this node can tell from the catalog and its own task.
+    fn local_warnings(
+        &self,
+        catalog: &Catalog,
+        connector: &Connector,
+        report: Option<&TaskReport>,
+    ) -> Vec<String> {
+        let state = if connector.state == RunState::Running {
+            ConnectorState::Running
+        } else {
+            ConnectorState::Paused
+        };
+        let mut status = ConnectorStatus::new(state, None, String::new());
+        status.dead_letters = self.grid.size(connector.dead_letters).ok();
+        merge(&mut status, &connector.name, report.map(|report| ("", report)).as_slice());
+        add_placement(&mut status, catalog, &connector.name);
+        status.warning_kinds.iter().map(WarningKind::to_string).collect()
     }
 }
 
@@ -150,10 +175,12 @@ fn should_run(status: &ConnectorStatus) -> bool {
 }
 
 /// Adds the reports of a connector's tasks, each with the name of its node, to the catalog's status.
-fn merge(status: &mut ConnectorStatus, reports: &[(&str, &TaskReport)]) {
+fn merge(status: &mut ConnectorStatus, name: &str, reports: &[(&str, &TaskReport)]) {
     for (_, report) in reports {
         status.records += report.records;
         status.repeats += report.repeats;
+        status.filtered += report.filtered;
+        status.unmatched += report.unmatched;
         status.overruns += report.overruns;
     }
     let tasks: Vec<_> = reports.iter().filter(|(_, report)| report.is_assigned).collect();
@@ -163,11 +190,7 @@ fn merge(status: &mut ConnectorStatus, reports: &[(&str, &TaskReport)]) {
         if should_run(status) {
             status.nodes.push((*node).to_owned());
         }
-        for warning in &task.warnings {
-            if !status.warnings.contains(warning) {
-                status.warnings.push(warning.clone());
-            }
-        }
+        task.warnings.iter().for_each(|warning| status.warn(warning.clone()));
         status.records_per_second += task.records_per_second;
         status.lag = ConnectorLag {
             records: combine(status.lag.records, task.lag.records, Add::add),
@@ -182,15 +205,17 @@ fn merge(status: &mut ConnectorStatus, reports: &[(&str, &TaskReport)]) {
     }
     if is_scattered {
         let warning = "an entity arrives in several splits, so its events have no defined order: key the topic by the entity";
-        status.warnings.push(warning.to_owned());
+        status.warn(Warning::new(WarningKind::ScatteredEntity, warning));
     }
     // The counts begin with a node's process, so the warning also ends when the letters are removed.
     let letters = reports.iter().map(|(_, report)| report.dead_letters).sum::<u64>();
     if letters > status.records.max(FEW_DEAD_LETTERS) && status.dead_letters != Some(0) {
-        status.warnings.push(format!(
-            "most records become dead letters: `embergrid --json map query {} --where true` shows why",
+        let warning = format!(
+            "most records become dead letters: `embergrid --json map query {} --where true` shows why, and \
+             `embergrid connector retry {name}` sends them again",
             status.dead_letter_map
-        ));
+        );
+        status.warn(Warning::new(WarningKind::DeadLetters, warning));
     }
     if !should_run(status) {
         return;
@@ -221,14 +246,13 @@ fn add_placement(status: &mut ConnectorStatus, catalog: &Catalog, name: &str) {
         status.state = ConnectorState::Retrying;
         let warning = "no node can run it: those that could are down, lead no partition, have `--no-connectors`, or lack its feature \
              (see `embergrid cluster status`)";
-        status.warnings.push(warning.to_owned());
+        status.warn(Warning::new(WarningKind::NoNode, warning));
     }
     if let Some(sink) = source.and_then(|source| catalog.awaited_sink(source)) {
-        status
-            .warnings
-            .push(format!("it waits for the sink `{}` to find its first position", sink.connector.name));
+        let warning = format!("it waits for the sink `{}` to find its first position", sink.connector.name);
+        status.warn(Warning::new(WarningKind::NoPosition, warning));
     } else if is_seeking(catalog, name) {
-        status.warnings.push(NO_POSITION.to_owned());
+        status.warn(Warning::new(WarningKind::NoPosition, NO_POSITION));
     }
 }
 
@@ -250,7 +274,7 @@ mod tests {
 
     fn merged(state: ConnectorState, tasks: &[(&str, &TaskReport)]) -> ConnectorStatus {
         let mut status = ConnectorStatus::new(state, None, "in-dead".to_owned());
-        merge(&mut status, tasks);
+        merge(&mut status, "in", tasks);
         status
     }
 

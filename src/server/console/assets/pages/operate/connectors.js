@@ -34,7 +34,7 @@ export function ConnectorTable({ connectors, actions }) {
     { title: "Connector", cell: ({ name }) => html`<strong>${name}</strong>` },
     { title: "Flow", cell: ({ kind, spec }) => html`${kind === "source" ? "source into" : "sink from"} <a href=${href(["maps", spec.map])}>${spec.map}</a>` },
     { title: "State", cell: ({ status }) => html`<${Badge} tone=${TONES[status.state]}>${status.state}<//>` },
-    { title: "Records", kind: "number", cell: ({ status }) => count(status.records) },
+    { title: "Records", kind: "number", cell: ({ status }) => recordCounts(status) },
     { title: "Records/s", kind: "number", cell: ({ status }) => rounded(status.records_per_second) },
     { title: "Lag", kind: "number", cell: ({ status }) => lag(status.lag ?? {}) },
     { title: "Dead letters", cell: deadLetters },
@@ -45,6 +45,11 @@ export function ConnectorTable({ connectors, actions }) {
   return html`
     <${Table} stacks label="Connectors" columns=${columns} rows=${connectors} rowKey=${({ name }) => name} empty=${empty} />
     ${connectors.map(({ name, status }) => [status.error && notice(name, TONES[status.state], status.error), status.warnings?.map((text) => notice(name, "warn", text))])}`;
+}
+
+function recordCounts({ records: committed, filtered, unmatched }) {
+  const others = [filtered > 0 && `${count(filtered)} filtered`, unmatched > 0 && plural(unmatched, "unmatched removal")].filter(Boolean);
+  return count(committed) + (others.length ? ` (${others.join(", ")})` : "");
 }
 
 function lag(of) {

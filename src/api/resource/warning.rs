@@ -1,0 +1,88 @@
+//! The warnings in the status of a source or a sink.
+
+use std::fmt;
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+/// A condition that does not stop a connector, but needs attention.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct Warning {
+    /// Its kind, which is also a label of the metric `embergrid_connector_warnings`.
+    pub kind: WarningKind,
+    /// The condition, with the remedy. It never quotes a record.
+    pub text: String,
+}
+
+impl Warning {
+    /// A warning of a kind.
+    pub fn new(kind: WarningKind, text: impl Into<String>) -> Self {
+        Warning { kind, text: text.into() }
+    }
+}
+
+/// The kind of a connector's warning.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum WarningKind {
+    /// No record has had a field that the source reads.
+    FieldMissing,
+    /// A field used to have values, and is now absent or null.
+    FieldStopped,
+    /// Times in January 1970 suggest a wrong unit.
+    TimeUnit,
+    /// The source's `where` has dropped all of many records.
+    AllFiltered,
+    /// Most removals match no row.
+    UnmatchedRemovals,
+    /// Different records have the same key, and overwrite each other.
+    KeyCollapses,
+    /// Most records become dead letters.
+    DeadLetters,
+
+    /// Events came too late to get rolling features.
+    LateEvents,
+    /// An entity arrives in several splits that are not merged by time.
+    ScatteredEntity,
+    /// The merge by time waits for a split.
+    IdleSplit,
+
+    /// No file matches the source's `path`.
+    NoFiles,
+    /// A file ends within a record.
+    IncompleteRecord,
+    /// A file cannot be read, and is passed over.
+    BadFile,
+    /// A file has changed after it was read.
+    RewrittenFile,
+    /// A file equals an earlier one, and is not read.
+    DuplicateFile,
+    /// A file was truncated or removed before it was read to its end.
+    LostRecords,
+
+    /// PostgreSQL does not publish some changes of the table.
+    UnpublishedChanges,
+    /// The map may have rows that its origin no longer has.
+    StaleRows,
+
+    /// A sink's table lacks columns of the map.
+    OmittedColumn,
+    /// A column of a sink's table rounds its values.
+    RoundedColumn,
+    /// Compaction of a sink's topic will drop rows.
+    CompactedTopic,
+
+    /// A node did not report, so the figures may be incomplete.
+    NoReport,
+    /// No node can run the connector.
+    NoNode,
+    /// The connector has not found its first position, or waits for a sink to find one.
+    NoPosition,
+}
+
+/// Its name, as in JSON.
+impl fmt::Display for WarningKind {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.serialize(f)
+    }
+}
