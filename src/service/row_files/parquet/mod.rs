@@ -12,12 +12,13 @@
 //! | list of numbers | vector | vector (list of floats) |
 //!
 //! A field of a struct is named by its dotted path. A timestamp without a time zone is read as UTC, unless `map load` is given
-//! `--timezone`; a date is its midnight in UTC. Other types are refused only if their column is needed. Files may be uncompressed or
-//! use Snappy, gzip or Zstandard; they are written with Snappy.
+//! `--timezone`; a date is its midnight in UTC. Other types are refused only if their column is needed. Both versions of the
+//! format are read, with every codec but LZO. Files are written with Snappy.
 
+mod codec;
 mod column;
+mod delta;
 mod field;
-mod gzip;
 mod lines;
 mod pages;
 mod reader;

@@ -9,7 +9,7 @@ use std::{
 };
 
 use ::parquet::{
-    basic::{Compression, Encoding, Type},
+    basic::{Compression, Type},
     column::page::{Page, PageMetadata, PageReader},
     errors::Result,
     file::{
@@ -17,17 +17,18 @@ use ::parquet::{
         reader::{ChunkReader, Length},
         serialized_reader::SerializedPageReader,
     },
+    schema::types::ColumnDescPtr,
 };
 use bytes::{Buf, Bytes};
 use parking_lot::Mutex;
 
-use super::{RandomAccess, corrupt, external, gzip, thrift};
+use super::{RandomAccess, codec::Codec, corrupt, delta, external, thrift};
 use embergrid_base::types::Error;
 
 /// The maximum size of a page header, whose statistics may hold values.
 const MAX_HEADER_BYTES: u64 = 32 << 10;
 /// The maximum size of a page. Most writers aim at 1 MiB, DuckDB at 100 MiB.
-const MAX_PAGE_BYTES: u64 = 256 << 20;
+pub(super) const MAX_PAGE_BYTES: u64 = 256 << 20;
 /// The maximum size of the pages of all columns that are in use for one batch.
 const MAX_BATCH_BYTES: u64 = 1 << 30;
 /// The maximum size of a fixed-size value. The library allocates it for a whole batch before it looks at the page.
@@ -51,7 +52,7 @@ impl Budget {
     }
 }
 
-fn too_large(what: &str, limit: u64) -> Error {
+pub(super) fn too_large(what: &str, limit: u64) -> Error {
     Error::invalid(format!("{what} more than the limit of {} MiB", limit >> 20))
         .hint("write the file with smaller pages or row groups")
 }
@@ -115,10 +116,11 @@ impl ChunkReader for Chunk {
 /// The decompressed pages of one column chunk.
 pub(super) struct Pages {
     inner: SerializedPageReader<Chunk>,
-    /// The chunk, if its pages are gzip. `inner` then returns them as they are stored.
-    gzip: Option<Arc<Chunk>>,
+    chunk: Arc<Chunk>,
+    /// With a codec, `inner` returns the pages as they are stored.
+    codec: Option<Codec>,
+    column: ColumnDescPtr,
     peeked: Option<Page>,
-    is_list: bool,
     budget: Arc<Mutex<Budget>>,
     /// The charge for the last data page.
     charged: u64,
@@ -133,11 +135,7 @@ impl Pages {
         read_ahead: u64,
         budget: &Arc<Mutex<Budget>>,
     ) -> Result<Self> {
-        use Compression::{GZIP, SNAPPY, UNCOMPRESSED, ZSTD};
-        if !matches!(chunk.compression(), UNCOMPRESSED | SNAPPY | GZIP(_) | ZSTD(_)) {
-            let error = Error::invalid(format!("the compression {} is not supported", chunk.compression()));
-            return Err(external(error.hint("write the file with snappy, gzip or zstd")));
-        }
+        let codec = Codec::of(chunk.compression()).map_err(external)?;
         let column = chunk.column_descr();
         if column.physical_type() == Type::FIXED_LEN_BYTE_ARRAY && column.type_length() > MAX_FIXED_BYTES {
             let error =
@@ -156,36 +154,27 @@ impl Pages {
             buffer: Mutex::default(),
             page_bytes: AtomicUsize::new(0),
         });
-        let (gzip, compression) = match chunk.compression() {
-            GZIP(_) => (Some(bytes.clone()), UNCOMPRESSED),
-            other => (None, other),
-        };
+        let compression = if codec.is_some() { Compression::UNCOMPRESSED } else { chunk.compression() };
         let stored = chunk.clone().into_builder().set_compression(compression).build()?;
         Ok(Pages {
-            inner: SerializedPageReader::new(bytes, &stored, rows, None)?,
-            gzip,
+            inner: SerializedPageReader::new(bytes.clone(), &stored, rows, None)?,
+            chunk: bytes,
+            codec,
+            column: chunk.column_descr_ptr(),
             peeked: None,
-            is_list: chunk.column_descr().max_rep_level() > 0,
             budget: budget.clone(),
             charged: 0,
         })
     }
 
     fn charge(&mut self, page: &Page) -> Result<()> {
-        // The library allocates by a count in such a page that it does not check, and a failed allocation ends the process.
-        if matches!(page.encoding(), Encoding::DELTA_LENGTH_BYTE_ARRAY | Encoding::DELTA_BYTE_ARRAY) {
-            let error = Error::invalid(format!("the encoding {} is not supported", page.encoding()));
-            return Err(external(
-                error.hint("write the file in version 1 of the format, with plain or dictionary encoding"),
-            ));
-        }
         let mut budget = self.budget.lock();
         let (bytes, values) = (page.buffer().len() as u64, u64::from(page.num_values()));
         if page.is_dictionary_page() {
             budget.used += bytes + values * ENTRY_BYTES;
         } else {
             budget.finished += self.charged;
-            self.charged = bytes + if self.is_list { values * ELEMENT_BYTES } else { 0 };
+            self.charged = bytes + if self.column.max_rep_level() > 0 { values * ELEMENT_BYTES } else { 0 };
             budget.used += self.charged;
         }
         if budget.used > MAX_BATCH_BYTES {
@@ -201,9 +190,10 @@ impl PageReader for Pages {
             return Ok(Some(page));
         }
         let Some(mut page) = self.inner.get_next_page()? else { return Ok(None) };
-        if let Some(chunk) = &self.gzip {
-            gzip::inflate(&mut page, chunk.page_bytes.load(Relaxed)).map_err(external)?;
+        if let Some(codec) = self.codec {
+            codec.inflate(&mut page, self.chunk.page_bytes.load(Relaxed)).map_err(external)?;
         }
+        delta::to_plain(&mut page, &self.column).map_err(external)?;
         self.charge(&page)?;
         Ok(Some(page))
     }

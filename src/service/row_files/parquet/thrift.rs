@@ -55,7 +55,8 @@ pub(super) fn check_footer(footer: &[u8]) -> Option<()> {
     })
 }
 
-struct Cursor<'a>(&'a [u8]);
+/// The bytes that are not read yet.
+pub(super) struct Cursor<'a>(pub(super) &'a [u8]);
 
 impl Cursor<'_> {
     fn byte(&mut self) -> Option<u8> {
@@ -66,7 +67,7 @@ impl Cursor<'_> {
         self.0.split_off(..usize::try_from(bytes).ok()?).map(drop)
     }
 
-    fn varint(&mut self) -> Option<u64> {
+    pub(super) fn varint(&mut self) -> Option<u64> {
         let mut value = 0;
         for shift in (0..64).step_by(7) {
             let byte = self.byte()?;
