@@ -20,7 +20,7 @@ const DAY_MS: i64 = 86_400_000;
 pub enum Value<'a> {
     /// A value of a type that columns have, or null.
     Scalar(Scalar<'a>),
-    /// A decimal, a UUID or an integer beyond `i64`, to be parsed by the type of its column.
+    /// A decimal, a UUID, a time of day, an interval or an integer beyond `i64`, to be parsed by the type of its column.
     Text(&'a str),
 }
 
@@ -174,6 +174,7 @@ fn int32(logical: Logical, value: i32) -> Cell {
         Logical::Unsigned => Cell::Fixed(Scalar::I64(value.cast_unsigned().into())),
         Logical::Date => timestamp(i64::from(value) * DAY_MS),
         Logical::Decimal { scale } => decimal(value.into(), scale),
+        Logical::Time { digits } => time_of_day(value.into(), digits),
         _ => Cell::Fixed(Scalar::I32(value)),
     }
 }
@@ -183,6 +184,7 @@ fn int64(logical: Logical, value: i64) -> Cell {
         Logical::Unsigned if value < 0 => Cell::Text(value.cast_unsigned().to_string()),
         Logical::Timestamp { ticks_per_ms, .. } => timestamp(value.div_euclid(ticks_per_ms)),
         Logical::Decimal { scale } => decimal(value.into(), scale),
+        Logical::Time { digits } => time_of_day(value, digits),
         _ => Cell::Fixed(Scalar::I64(value)),
     }
 }
@@ -197,12 +199,14 @@ fn binary(logical: Logical, value: ByteArray) -> Cell {
             let hex = format!("{:032x}", big_endian(bytes));
             Cell::Text([&hex[..8], &hex[8..12], &hex[12..16], &hex[16..20], &hex[20..]].join("-"))
         }
-        (Logical::Decimal { scale }, bytes) => decimal(big_endian(bytes), scale),
+        (Logical::Decimal { scale }, bytes) if bytes.len() <= 16 => decimal(big_endian(bytes), scale),
+        (Logical::Decimal { scale }, bytes) => wide_decimal(bytes, scale),
+        (Logical::Interval, bytes) => interval(bytes),
         _ => Cell::Bytes(value),
     }
 }
 
-/// A two's complement integer. Beyond 16 bytes, a decimal of 38 digits has only copies of its sign.
+/// A two's complement integer of up to 16 bytes.
 fn big_endian(bytes: &[u8]) -> i128 {
     let sign = -i128::from(bytes.first().is_some_and(|byte| *byte >= 0x80));
     bytes.iter().fold(sign, |value, byte| value << 8 | i128::from(*byte))
@@ -215,6 +219,53 @@ fn decimal(unscaled: i128, scale: u8) -> Cell {
         text.insert(text.len() - scale, '.');
     }
     Cell::Text(text)
+}
+
+/// A decimal beyond `i128`, by long division of its two's complement bytes.
+fn wide_decimal(bytes: &[u8], scale: u8) -> Cell {
+    if bytes.len() > 32 {
+        return Cell::Invalid("the decimal has more than 256 bits");
+    }
+    let is_negative = bytes.first().is_some_and(|byte| *byte >= 0x80);
+    let mut magnitude: Vec<u8> = bytes.iter().map(|byte| if is_negative { !byte } else { *byte }).collect();
+    let mut carry = is_negative;
+    for byte in magnitude.iter_mut().rev() {
+        (*byte, carry) = byte.overflowing_add(carry.into());
+    }
+    let mut reversed = String::new();
+    while reversed.len() <= usize::from(scale) || magnitude.iter().any(|byte| *byte != 0) {
+        let mut remainder = 0;
+        for byte in &mut magnitude {
+            let dividend = u16::from_be_bytes([remainder, *byte]);
+            (*byte, remainder) = ((dividend / 10) as u8, (dividend % 10) as u8);
+        }
+        reversed.push(char::from(b'0' + remainder));
+    }
+    if scale > 0 {
+        reversed.insert(scale.into(), '.');
+    }
+    Cell::Text(reversed.chars().chain(is_negative.then_some('-')).rev().collect())
+}
+
+/// `HH:MM:SS`, and the fraction of a second without trailing zeros.
+fn time_of_day(ticks: i64, digits: u8) -> Cell {
+    let per_second = 10_i64.pow(digits.into());
+    if !(0..=86_400 * per_second).contains(&ticks) {
+        return Cell::Invalid("the time of day is out of range");
+    }
+    let (seconds, fraction, width) = (ticks / per_second, ticks % per_second, usize::from(digits));
+    let text =
+        format!("{:02}:{:02}:{:02}.{fraction:0width$}", seconds / 3_600, seconds / 60 % 60, seconds % 60);
+    Cell::Text(text.trim_end_matches('0').trim_end_matches('.').to_owned())
+}
+
+/// An ISO 8601 duration.
+fn interval(bytes: &[u8]) -> Cell {
+    let &[months, days, millis] = bytes.as_chunks::<4>().0 else {
+        return Cell::Invalid("the interval is malformed");
+    };
+    let [months, days, millis] = [months, days, millis].map(u32::from_le_bytes);
+    Cell::Text(format!("P{months}M{days}DT{}.{:03}S", millis / 1_000, millis % 1_000))
 }
 
 /// Widens an IEEE 754 half-precision float.

@@ -16,6 +16,11 @@ pub(super) enum Logical {
         scale: u8,
     },
     Date,
+    /// A time of day, with so many digits of a second.
+    Time {
+        digits: u8,
+    },
+    Interval,
     Timestamp {
         ticks_per_ms: i64,
         is_utc: bool,
@@ -83,6 +88,19 @@ fn logical(column: &ColumnDescriptor) -> Result<Logical, String> {
             },
             is_utc: timestamp.is_adjusted_to_u_t_c,
         },
+        (_, Legacy::TIME_MILLIS) => Logical::Time { digits: 3 },
+        (_, Legacy::TIME_MICROS) => Logical::Time { digits: 6 },
+        (Some(LogicalType::Time(time)), _) => Logical::Time {
+            digits: match time.unit {
+                TimeUnit::MILLIS => 3,
+                TimeUnit::MICROS => 6,
+                TimeUnit::NANOS => 9,
+            },
+        },
+        (_, Legacy::INTERVAL) => Logical::Interval,
+        (Some(LogicalType::Geometry { .. } | LogicalType::Geography { .. }), _) | (_, Legacy::BSON) => {
+            Logical::Plain
+        }
         (Some(LogicalType::Uuid), _) => Logical::Uuid,
         (Some(LogicalType::Float16), _) => Logical::Float16,
         // `Unknown` is the type of a column that is always null.
@@ -94,10 +112,9 @@ fn logical(column: &ColumnDescriptor) -> Result<Logical, String> {
         (_, Legacy::TIMESTAMP_MILLIS) => Logical::Timestamp { ticks_per_ms: 1, is_utc: true },
         (_, Legacy::TIMESTAMP_MICROS) => Logical::Timestamp { ticks_per_ms: 1_000, is_utc: true },
         (_, Legacy::DECIMAL) => match u8::try_from(column.type_scale()) {
-            Ok(scale) if column.type_precision() <= 38 => Logical::Decimal { scale },
-            _ => return Err("a decimal of more than 38 digits".to_owned()),
+            Ok(scale) if column.type_precision() <= 76 => Logical::Decimal { scale },
+            _ => return Err("a decimal of more than 76 digits".to_owned()),
         },
-        (Some(LogicalType::Time(_)), _) => return Err("a time of day".to_owned()),
         (Some(other), _) => return Err(format!("{other:?}")),
         (None, other) => return Err(other.to_string()),
     })

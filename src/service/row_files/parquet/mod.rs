@@ -5,9 +5,9 @@
 //! | boolean | `bool` | `bool` |
 //! | integers of any width and sign | `i32`, `i64` | `i32`, `i64` |
 //! | float16, float, double | `f32`, `f64` | `f32`, `f64` |
-//! | decimal of up to 38 digits, UUID | text, parsed by the type of its column | |
+//! | decimal of up to 76 digits, UUID, time of day, interval (ISO 8601) | text, parsed by the type of its column | |
 //! | string, enum, JSON | `str` | `str` |
-//! | binary | `bytes` | `bytes` |
+//! | binary, BSON, geometry (WKB) | `bytes` | `bytes` |
 //! | timestamp in any unit, INT96, date | `timestamp`, rounded down to milliseconds | `timestamp` (milliseconds, UTC) |
 //! | list of numbers | vector | vector (list of floats) |
 //!
