@@ -7,7 +7,7 @@ use ::parquet::{
     schema::types::ColumnDescPtr,
 };
 
-use super::{corrupt, external, field::Logical, pages::Pages};
+use super::{corrupt, external, field::Logical, pages::Pages, path::Entry};
 use embergrid_base::{
     row::{Kind, Scalar, VectorRef, rounds_integer},
     types::Timestamp,
@@ -32,6 +32,7 @@ pub(super) enum Cell {
     Text(String),
     /// Little-endian floats.
     Vector(Vec<u8>),
+    Entries(Vec<Entry>),
     /// The reason why only this row cannot be read.
     Invalid(&'static str),
 }
@@ -44,6 +45,7 @@ impl Cell {
             Cell::Bytes(bytes) => Scalar::Bytes(bytes.data()),
             Cell::Vector(bytes) => Scalar::Vector(VectorRef::from_le_bytes(bytes)),
             Cell::Text(text) => return Ok(Value::Text(text)),
+            Cell::Entries(_) => return Err("it is a list or a map"),
             Cell::Invalid(why) => return Err(why),
         }))
     }
@@ -81,6 +83,8 @@ pub(super) struct Column {
     reader: ColumnReader,
     descriptor: ColumnDescPtr,
     logical: Logical,
+    /// Whether lists keep their entries, and do not become vectors.
+    keeps_entries: bool,
 }
 
 /// The definition and repetition levels of a batch. Each is empty if its maximum is 0.
@@ -104,8 +108,18 @@ impl Levels {
 }
 
 impl Column {
-    pub(super) fn new(descriptor: ColumnDescPtr, logical: Logical, pages: Pages) -> Self {
-        Column { reader: get_column_reader(descriptor.clone(), Box::new(pages)), descriptor, logical }
+    pub(super) fn new(
+        descriptor: ColumnDescPtr,
+        logical: Logical,
+        keeps_entries: bool,
+        pages: Pages,
+    ) -> Self {
+        Column {
+            reader: get_column_reader(descriptor.clone(), Box::new(pages)),
+            descriptor,
+            logical,
+            keeps_entries,
+        }
     }
 
     /// Reads exactly `rows` rows.
@@ -145,6 +159,11 @@ impl Column {
                 .iter()
                 .map(|it| next(*it).unwrap_or(Cell::Fixed(Scalar::Null)))
                 .collect();
+        }
+        if self.keeps_entries {
+            let mut cells = levels.definition.iter().map(|it| next(*it).unwrap_or(Cell::Fixed(Scalar::Null)));
+            let rows = levels.repetition.chunk_by(|_, level| *level > 0);
+            return rows.map(|row| Cell::Entries(row.iter().copied().zip(&mut cells).collect())).collect();
         }
         // One level below that of an element is the empty list.
         let element = self.descriptor.repeated_ancestor_def_level();

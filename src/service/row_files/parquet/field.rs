@@ -2,7 +2,7 @@
 
 use ::parquet::{
     basic::{ConvertedType, LogicalType, Repetition, TimeUnit, Type},
-    schema::types::{ColumnDescriptor, SchemaDescriptor},
+    schema::types::{ColumnDescriptor, SchemaDescriptor, TypePtr},
 };
 
 /// The meaning of a column's physical values.
@@ -30,7 +30,7 @@ pub(super) enum Logical {
 }
 
 /// A column of a file.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(super) struct Field {
     /// The dotted path, without the inner levels of a list.
     pub(super) name: String,
@@ -39,6 +39,17 @@ pub(super) struct Field {
     pub(super) leaf: usize,
     /// The type of its values or elements, or else the description of an unsupported type.
     pub(super) logical: Result<Logical, String>,
+    pub(super) form: Form,
+}
+
+/// The form of a field's cells.
+#[derive(Clone, Debug)]
+pub(super) enum Form {
+    Single,
+    /// A list or a map, with its node in the schema. Only a list of numbers can be read whole, as a vector.
+    Collection(TypePtr),
+    /// The entries of one leaf column within a collection.
+    Entries,
 }
 
 /// The fields of a schema. A map or a list of structs is one field.
@@ -51,17 +62,23 @@ pub(super) fn fields(schema: &SchemaDescriptor) -> Vec<Field> {
 fn field(schema: &SchemaDescriptor, leaf: usize) -> Field {
     let column = &schema.columns()[leaf];
     let path = column.path().parts();
-    let named =
-        |parts: usize, logical| Field { name: path[..parts].join("."), is_nested: parts > 1, leaf, logical };
+    let named = |parts: usize, logical, form| Field {
+        name: path[..parts].join("."),
+        is_nested: parts > 1,
+        leaf,
+        logical,
+        form,
+    };
     if column.max_rep_level() == 0 {
-        return named(path.len(), logical(column));
+        return named(path.len(), logical(column), Form::Single);
     }
-    let (mut node, mut parts) = (schema.get_column_root(leaf), 1);
-    let mut annotation = ConvertedType::NONE;
+    let root = schema.get_column_root_ptr(leaf);
+    let (mut parent, mut node, mut parts) = (None, &root, 1);
     while node.get_basic_info().repetition() != Repetition::REPEATED && parts < path.len() {
         let Some(child) = node.get_fields().iter().find(|child| child.name() == path[parts]) else { break };
-        (annotation, node, parts) = (node.get_basic_info().converted_type(), child, parts + 1);
+        (parent, node, parts) = (Some(node), child, parts + 1);
     }
+    let annotated = parent.filter(|parent| parent.get_basic_info().converted_type() != ConvertedType::NONE);
     let has_one_leaf = node.is_primitive() || (node.get_fields().len() == 1 && parts + 1 == path.len());
     let is_numeric = |logical: &Logical| match logical {
         Logical::Plain => {
@@ -73,11 +90,15 @@ fn field(schema: &SchemaDescriptor, leaf: usize) -> Field {
         .ok()
         .filter(|logical| has_one_leaf && column.max_rep_level() == 1 && is_numeric(logical))
         .ok_or_else(|| "a map, or a list of other than numbers".to_owned());
-    named(parts - usize::from(annotation != ConvertedType::NONE), elements)
+    named(
+        parts - usize::from(annotated.is_some()),
+        elements,
+        Form::Collection(annotated.unwrap_or(node).clone()),
+    )
 }
 
 /// The library derives the legacy annotation from the modern one wherever there is an equivalent.
-fn logical(column: &ColumnDescriptor) -> Result<Logical, String> {
+pub(super) fn logical(column: &ColumnDescriptor) -> Result<Logical, String> {
     use ConvertedType as Legacy;
     Ok(match (column.logical_type_ref(), column.converted_type()) {
         (Some(LogicalType::Timestamp(timestamp)), _) => Logical::Timestamp {

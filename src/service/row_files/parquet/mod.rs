@@ -11,7 +11,8 @@
 //! | timestamp in any unit, INT96, date | `timestamp`, rounded down to milliseconds | `timestamp` (milliseconds, UTC) |
 //! | list of numbers | vector | vector (list of floats) |
 //!
-//! A field of a struct is named by its dotted path. A timestamp without a time zone is read as UTC, unless `map load` is given
+//! A field of a struct is named by its dotted path, and a [`Place`] reaches into lists and maps.
+//! A timestamp without a time zone is read as UTC, unless `map load` is given
 //! `--timezone`; a date is its midnight in UTC. Other types are refused only if their column is needed. Both versions of the
 //! format are read, with every codec but LZO. Files are written with Snappy.
 
@@ -21,6 +22,7 @@ mod delta;
 mod field;
 mod lines;
 mod pages;
+mod path;
 mod reader;
 mod thrift;
 mod writer;
@@ -32,6 +34,7 @@ use ::parquet::errors::ParquetError;
 pub use column::Value;
 use embergrid_base::types::{Error, Result};
 pub(super) use lines::Lines;
+pub use path::{Place, Step};
 pub use reader::{Batch, Footer, RandomAccess, Reader};
 pub use writer::{Writer, key_column};
 

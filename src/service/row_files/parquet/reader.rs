@@ -15,15 +15,18 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 
 use super::{
-    Value,
+    Place, Step, Value,
     column::{Cell, Column},
     corrupt,
-    field::{Field, Logical, fields},
+    field::{Field, Form, Logical, fields, logical},
     guarded,
     pages::{Budget, Pages},
     thrift,
 };
-use embergrid_base::types::{Error, Result};
+use embergrid_base::{
+    row::Scalar,
+    types::{Error, Result},
+};
 
 const MAX_FOOTER_BYTES: u64 = 64 << 20;
 const MAX_BATCH_ROWS: u64 = 512;
@@ -62,9 +65,10 @@ impl RandomAccess for LocalFile {
 }
 
 /// A file whose metadata has been read.
+#[derive(Clone)]
 pub struct Footer {
     file: Arc<dyn RandomAccess>,
-    metadata: ParquetMetaData,
+    metadata: Arc<ParquetMetaData>,
     fields: Vec<Field>,
     /// The number of rows up to the end of each row group.
     ends: Vec<u64>,
@@ -99,7 +103,7 @@ impl Footer {
         });
         let ends =
             ends.collect::<Option<_>>().ok_or_else(|| corrupt("its number of rows is out of range"))?;
-        Ok(Footer { file, metadata, fields, ends })
+        Ok(Footer { file, metadata: Arc::new(metadata), fields, ends })
     }
 
     /// The number of rows.
@@ -118,6 +122,28 @@ impl Footer {
         matches.min_by_key(|(_, field)| field.is_nested).map(|(at, _)| at)
     }
 
+    /// The place that a path leads to from a field; none if the schema has no such path. It consumes the steps through lists, maps
+    /// and their structs, and leaves those that go into a value, such as JSON text. Fails with `invalid` for a corrupt schema.
+    pub fn locate(&mut self, field: usize, steps: &mut &[Step<'_>]) -> Result<Option<Place>> {
+        let (Form::Collection(node), [_, ..]) = (&self.fields[field].form, *steps) else {
+            return Ok(Some(Place { field, picks: Vec::new() }));
+        };
+        let (node, first) = (node.clone(), self.fields[field].leaf);
+        guarded(|| Ok(Place::find(&node, first, steps, &mut |leaf| self.entries_of(field, leaf))))
+    }
+
+    /// The field with the entries of one leaf of a collection. It is added on first use.
+    fn entries_of(&mut self, collection: usize, leaf: usize) -> usize {
+        let known =
+            self.fields.iter().position(|field| field.leaf == leaf && matches!(field.form, Form::Entries));
+        known.unwrap_or_else(|| {
+            let name = self.fields[collection].name.clone();
+            let logical = logical(&self.metadata.file_metadata().schema_descr().column(leaf));
+            self.fields.push(Field { name, is_nested: true, leaf, logical, form: Form::Entries });
+            self.fields.len() - 1
+        })
+    }
+
     /// A value of the key-value metadata.
     pub fn property(&self, key: &str) -> Option<&str> {
         let pairs = self.metadata.file_metadata().key_value_metadata()?;
@@ -130,19 +156,19 @@ impl Footer {
     }
 
     /// A reader of the fields of these indices. Fails if one has an unsupported type.
-    pub fn select(self, fields: impl IntoIterator<Item = usize>) -> Result<Reader> {
+    pub fn select(&self, fields: impl IntoIterator<Item = usize>) -> Result<Reader> {
         let mut selected = Vec::new();
         for at in fields {
             let Field { name, logical, .. } = &self.fields[at];
             let logical = logical.as_ref().map_err(|what| {
                 Error::invalid(format!("the column `{name}` has an unsupported type: {what}"))
-                    .hint("cast it to a number, a string or a timestamp, or leave it out")
+                    .hint("cast it to a number, a string or a timestamp, or leave it out; a source can also name an element, as in `tags[1]`")
             })?;
             selected.push((at, *logical));
         }
         selected.sort_by_key(|(at, _)| *at);
         selected.dedup();
-        Ok(Reader { footer: Arc::new(self), selected, row: 0, group: None })
+        Ok(Reader { footer: Arc::new(self.clone()), selected, row: 0, group: None })
     }
 }
 
@@ -170,6 +196,11 @@ impl Reader {
         if row != self.row {
             (self.row, self.group) = (row, None);
         }
+    }
+
+    /// Frees its pages. The next batch decodes its row group again, up to the same row.
+    pub fn release(&mut self) {
+        self.group = None;
     }
 
     /// Reads up to 512 further rows; `None` at the end. After an error, the next call tries the same rows again.
@@ -201,7 +232,12 @@ impl Reader {
         for (at, logical) in &self.selected {
             let chunk = group.column(fields[*at].leaf);
             let pages = Pages::open(file, chunk, rows as usize, read_ahead, &budget)?;
-            columns.push(Column::new(chunk.column_descr_ptr(), *logical, pages));
+            columns.push(Column::new(
+                chunk.column_descr_ptr(),
+                *logical,
+                matches!(fields[*at].form, Form::Entries),
+                pages,
+            ));
             bytes = bytes.saturating_add(chunk.uncompressed_size().unsigned_abs());
         }
         let batch_rows = (BATCH_BYTES / (bytes / rows).max(1)).clamp(1, MAX_BATCH_ROWS);
@@ -242,8 +278,21 @@ impl Batch {
     /// # Panics
     /// If the field is not selected, or the row is not among [`rows`](Self::rows).
     pub fn value(&self, field: usize, row: u64) -> Result<Value<'_>> {
-        self.columns[field][(row - self.rows.start) as usize]
-            .value()
-            .map_err(|why| Error::invalid(format!("column `{}`: {why}", self.footer.fields[field].name)))
+        self.cell(field, row).value().map_err(|why| self.invalid(field, why))
+    }
+
+    /// As [`value`](Self::value), for a place. An item that its list or map lacks is null.
+    pub fn value_at(&self, place: &Place, row: u64) -> Result<Value<'_>> {
+        let cell = place.cell(|field| self.cell(field, row));
+        cell.map_or(Ok(Value::Scalar(Scalar::Null)), Cell::value)
+            .map_err(|why| self.invalid(place.field, why))
+    }
+
+    fn cell(&self, field: usize, row: u64) -> &Cell {
+        &self.columns[field][(row - self.rows.start) as usize]
+    }
+
+    fn invalid(&self, field: usize, why: &str) -> Error {
+        Error::invalid(format!("column `{}`: {why}", self.footer.fields[field].name))
     }
 }
