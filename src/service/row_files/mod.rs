@@ -29,7 +29,7 @@ pub use export::{Exporter, VERSION};
 pub use features::take_reference;
 pub use patches::{read_patches, read_patches_path};
 pub use records::{Cell, Record, RecordParser, Records, csv_line};
-pub use sort::OrderCheck;
+pub use sort::{EventSorter, OrderCheck};
 
 /// The bytes of a file. It is a trait object so that the parsers are compiled once, in this crate.
 pub type Source<'a> = Box<dyn Read + Send + 'a>;

@@ -47,7 +47,8 @@ impl OrderCheck {
         self.is_sorted = self.is_sorted && self.follows(self.order.sort_key(&line.key, &line.row));
     }
 
-    fn follows(&mut self, SortKey { time, key }: SortKey) -> bool {
+    /// Whether the next row, given by its sort key, may follow the earlier ones.
+    pub fn follows(&mut self, SortKey { time, key }: SortKey) -> bool {
         if time > self.time {
             self.tied.clear();
         }
@@ -70,9 +71,8 @@ impl OrderCheck {
 struct Sorting {
     lines: Lines,
     order: EventOrder,
-    run_bytes: usize,
     /// None once all lines are read.
-    by_key: Option<Sorter<ByKey>>,
+    by_key: Option<EventSorter>,
     sorted: Sorted<ByTime>,
     is_export: bool,
 }
@@ -82,8 +82,7 @@ impl Sorting {
         Sorting {
             lines,
             order,
-            run_bytes,
-            by_key: Some(Sorter::new(run_bytes)),
+            by_key: Some(EventSorter::new(run_bytes)),
             sorted: Box::new(std::iter::empty()),
             is_export: false,
         }
@@ -97,10 +96,9 @@ impl Sorting {
                     return Ok(Some(line));
                 };
                 self.is_export |= is_export;
-                let SortKey { time, key } = self.order.sort_key(&key, &row);
-                by_key.push(ByKey { key, number, time, row })?;
+                by_key.push(self.order.sort_key(&key, &row), number, row, true)?;
             }
-            self.sorted = by_time(by_key.finish()?, self.run_bytes)?;
+            self.sorted = by_key.by_time()?;
         }
         let line = |ByTime(_, ByKey { key, number, row, .. })| {
             Ok(Line { number, key, row, assigned: None, is_export: self.is_export })
@@ -124,18 +122,49 @@ impl Iterator for Sorting {
     }
 }
 
-/// Sorts by time. No line comes before an earlier one of its key, so the last still wins.
-fn by_time(by_key: Sorted<ByKey>, run_bytes: usize) -> io::Result<Sorted<ByTime>> {
-    let (mut sorter, mut before) = (Sorter::new(run_bytes), None::<SortKey>);
-    for line in by_key {
-        let mut line = line?;
-        if let Some(before) = before.filter(|before| before.key == line.key) {
-            line.time = line.time.max(before.time);
-        }
-        before = Some(SortKey { time: line.time, key: line.key.clone() });
-        sorter.push(ByTime(line.time, line))?;
+/// Sorts numbered rows of any encoding into the order of their events. Errors are those of its temporary files.
+pub struct EventSorter {
+    by_key: Sorter<ByKey>,
+    run_bytes: usize,
+}
+
+impl EventSorter {
+    /// A sorter that keeps about twice `run_bytes` in memory.
+    pub fn new(run_bytes: usize) -> Self {
+        EventSorter { by_key: Sorter::new(run_bytes), run_bytes }
     }
-    sorter.finish()
+
+    /// Adds a row. One that will not be written, as a filter drops it, does not delay the later rows of its key.
+    pub fn push(
+        &mut self,
+        SortKey { time, key }: SortKey,
+        number: u64,
+        row: Vec<u8>,
+        is_written: bool,
+    ) -> io::Result<()> {
+        self.by_key.push(ByKey { key, number, time, row, is_written })
+    }
+
+    /// The rows in order, each after its number.
+    pub fn finish(self) -> io::Result<impl Iterator<Item = io::Result<(u64, Vec<u8>)>>> {
+        Ok(self.by_time()?.map(|line| line.map(|ByTime(_, line)| (line.number, line.row))))
+    }
+
+    /// Sorts by time. No line comes before an earlier one of its key, so the last still wins.
+    fn by_time(self) -> io::Result<Sorted<ByTime>> {
+        let (mut sorter, mut before) = (Sorter::new(self.run_bytes), None::<SortKey>);
+        for line in self.by_key.finish()? {
+            let mut line = line?;
+            if let Some(before) = before.as_ref().filter(|before| before.key == line.key) {
+                line.time = line.time.max(before.time);
+            }
+            if line.is_written {
+                before = Some(SortKey { time: line.time, key: line.key.clone() });
+            }
+            sorter.push(ByTime(line.time, line))?;
+        }
+        sorter.finish()
+    }
 }
 
 /// A line, ordered by its key and its number.
@@ -145,6 +174,7 @@ struct ByKey {
     number: u64,
     time: Timestamp,
     row: Vec<u8>,
+    is_written: bool,
 }
 
 /// A line, ordered by its time first.
@@ -158,22 +188,34 @@ impl Spill for ByKey {
 
     fn write(&self, to: &mut impl Write) -> io::Result<()> {
         let key = self.key.packed();
-        let head = [self.number, self.time.0.cast_unsigned(), key.len() as u64, self.row.len() as u64];
+        let head = [
+            self.number,
+            self.time.0.cast_unsigned(),
+            key.len() as u64,
+            self.row.len() as u64,
+            self.is_written.into(),
+        ];
         [head.map(u64::to_le_bytes).as_flattened(), key, &self.row]
             .iter()
             .try_for_each(|part| to.write_all(part))
     }
 
     fn read(from: &mut impl Read) -> io::Result<Self> {
-        let mut head = [[0; 8]; 4];
+        let mut head = [[0; 8]; 5];
         from.read_exact(head.as_flattened_mut())?;
-        let [number, time, key_bytes, row_bytes] = head.map(u64::from_le_bytes);
+        let [number, time, key_bytes, row_bytes, is_written] = head.map(u64::from_le_bytes);
         let mut take = |bytes: u64| {
             let mut part = vec![0; bytes as usize];
             from.read_exact(&mut part).map(|()| part)
         };
         let key = Key::from_packed(&take(key_bytes)?).map_err(io::Error::other)?;
-        Ok(ByKey { key, number, time: Timestamp(time.cast_signed()), row: take(row_bytes)? })
+        Ok(ByKey {
+            key,
+            number,
+            time: Timestamp(time.cast_signed()),
+            row: take(row_bytes)?,
+            is_written: is_written != 0,
+        })
     }
 }
 
