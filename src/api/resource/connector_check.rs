@@ -256,6 +256,10 @@ impl SinkSpec {
     /// Checks everything that depends on neither the connection nor the map.
     pub fn check(&self) -> Checked<()> {
         check_connector(&self.connection, &self.map, [&self.topic, &self.table, &self.path])?;
+        if let Some(key) = &self.key {
+            let is_distinct = || key.iter().enumerate().all(|(at, name)| !key[..at].contains(name));
+            expect("key", (1..=32).contains(&key.len()) && is_distinct(), "1 to 32 different columns")?;
+        }
         let max_age_ms = self.max_age_ms().map_err(SpecError::at("max_age"))?;
         expect("max_age", max_age_ms > 0, "a positive length of time")
     }
@@ -274,6 +278,7 @@ impl SinkSpec {
         connection.check_scope(Serves::Sinks, self.location())?;
         let is_kafka = matches!(connection, ConnectionSpec::Kafka(_));
         connection.refuse_if(!is_kafka && self.delivery != Delivery::ExactlyOnce, "delivery")?;
+        connection.refuse_if(self.path.is_some() && self.key.is_some(), "key")?;
         connection.refuse_if(self.path.is_none() && self.max_age.is_some(), "max_age")
     }
 }

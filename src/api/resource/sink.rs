@@ -26,6 +26,10 @@ pub struct SinkSpec {
     /// Files and S3: the directory of the Parquet files, relative to that of the connection or to the bucket.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub path: Option<String>,
+    /// The columns that identify a row in the target. PostgreSQL: those of a unique index, which by default is inferred from the
+    /// table. Kafka: those of the record's key, by default the affinity or else the row's key.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub key: Option<Vec<String>>,
     /// Whether a new sink writes the present rows first.
     #[serde(default)]
     pub snapshot: bool,

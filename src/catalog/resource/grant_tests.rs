@@ -38,7 +38,7 @@ const PLAIN: &[(&str, &str)] = &[
     ("connection.schema_registry", "url user password.secret"),
     ("source", "encoding pattern header descriptor message write set start columns time_unit"),
     ("source", "tombstones max_rate live"),
-    ("sink", "snapshot updates removals delivery on_overrun max_age"),
+    ("sink", "key snapshot updates removals delivery on_overrun max_age"),
 ];
 
 /// The constant in the expression of each sample.

@@ -8,7 +8,7 @@ use super::{
     kind::Kind,
     neighbours,
 };
-use crate::{Action, Catalog, Sink, SinkStart, name::unknown};
+use crate::{Action, Catalog, Map, Sink, SinkStart, name::unknown};
 use embergrid_api::resource::{
     Spec, SpecError,
     connection::ConnectionSpec,
@@ -16,7 +16,7 @@ use embergrid_api::resource::{
     map::MapSpec,
     sink::{Removals, SinkSpec},
 };
-use embergrid_base::types::{Result, Timestamp};
+use embergrid_base::types::{Error, Result, Timestamp};
 use embergrid_definitions::expr::Predicate;
 
 impl Kind for SinkSpec {
@@ -24,7 +24,7 @@ impl Kind for SinkSpec {
         depends_on: &[MapSpec::KIND, ConnectionSpec::KIND],
         owns: Some("its position, its dead letters and the changes that it has not committed"),
         ..KindInfo::new(
-            "Get: `read`, `write` or `admin` on its map; `where` needs `read`. Delete: `admin` on its map. Apply: that, `read` on its map, and `connect` on the connection; if the map `NAME-dead` exists before the sink, also `admin` on it. To create it or change `removals`, if a source reads its target or another sink writes there: also `admin` on the map of that one.",
+            "Get: `read`, `write` or `admin` on its map; `where` needs `read`. Delete: `admin` on its map. Apply: that, `read` on its map, and `connect` on the connection; if the map `NAME-dead` exists before the sink, also `admin` on it. To create it or change `removals` or `key`, if a source reads its target or another sink writes there: also `admin` on the map of that one.",
         )
     };
 
@@ -81,7 +81,11 @@ impl Kind for SinkSpec {
     /// The map and the target of a sink cannot change.
     fn to_affect<'a>(catalog: &'a Catalog, checked: &Self::Checked, sink: Option<&Sink>) -> Vec<Need<'a>> {
         match sink {
-            Some(sink) if sink.spec.removals == checked.spec.removals => Vec::new(),
+            Some(sink)
+                if sink.spec.removals == checked.spec.removals && sink.spec.key == checked.spec.key =>
+            {
+                Vec::new()
+            }
             _ => neighbours::needs(neighbours::of_sink(catalog, &checked.spec)),
         }
     }
@@ -137,6 +141,9 @@ impl Kind for SinkSpec {
             if before.spec.condition != spec.condition {
                 changes.push("the new `where` selects the changes that it has not written yet".to_owned());
             }
+            if before.spec.key != spec.key {
+                changes.push("the new `key` applies to the changes that it has not written yet".to_owned());
+            }
             if before.spec.snapshot != spec.snapshot {
                 let reset = format!("`embergrid connector reset {} --to earliest`", this.name);
                 changes.push(format!("`snapshot` affects only a new sink: {reset} writes the present rows"));
@@ -158,7 +165,38 @@ pub(super) fn check(catalog: &Catalog, sink: &Sink) -> Result<()> {
     if let Some(condition) = &spec.condition {
         Predicate::parse(condition, &map.scope()).map_err(|error| error.within("`where`"))?;
     }
+    if let Some(key) = &spec.key {
+        check_key(spec, key, map)?;
+    }
     conflicts::check_sink(catalog, sink)
+}
+
+/// A mirror's key has only columns that never change in a row, or a removal would miss what was written under an earlier key.
+fn check_key(spec: &SinkSpec, key: &[String], map: &Map) -> Result<()> {
+    let (own, is_mirror) = (map.key_name.as_deref().unwrap_or("__key"), spec.removals == Removals::Delete);
+    for name in key.iter().filter(|name| *name != own) {
+        let Some(column) =
+            map.schema().and_then(|schema| schema.named(name)).filter(|column| !column.is_internal())
+        else {
+            return Err(Error::invalid(format!(
+                "`key` names `{}`, but the map `{}` has no such column",
+                name.escape_debug(),
+                map.name
+            ))
+            .hint(format!("list `{own}` or columns of the map")));
+        };
+        if is_mirror && !column.is_affinity {
+            return Err(Error::invalid(format!(
+                "with `removals = \"delete\"`, `key` cannot have `{name}`, which may change in a row"
+            ))
+            .hint("list only the map's key and affinity; a table's unique index may have further columns"));
+        }
+    }
+    if is_mirror && spec.topic.is_some() && !key.iter().any(|name| name == own) {
+        return Err(Error::invalid("with this `key`, the tombstone of one row would remove other rows too")
+            .hint(format!("add `{own}` to `key`")));
+    }
+    Ok(())
 }
 
 /// A mirror keeps its condition, or it would lack the old rows that the new one selects, and keep those that it does not.
@@ -173,6 +211,10 @@ fn check_change(name: &str, old: &SinkSpec, new: &SinkSpec) -> Result<()> {
         (
             "with `removals = \"delete\"`, `where`",
             old.condition == new.condition || new.removals != Removals::Delete,
+        ),
+        (
+            "with tombstones, `key`",
+            old.key == new.key || new.topic.is_none() || new.removals != Removals::Delete,
         ),
     ];
     connector::check_kept(SinkSpec::KIND, name, &settings)
