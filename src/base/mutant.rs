@@ -388,6 +388,8 @@ mutants! {
     StartsFromCatalog,
     /// Rule 73: later records are sent while a dead letter is not committed.
     OvertakesDeadLetters,
+    /// Rule 99: a merge passes on events while another split has unread records.
+    OvertakesUnreadSplit,
     /// Rule 77: a sink commits to a table without comparing the checkpoint.
     CommitsWithoutCompare,
     /// Rule 77: a sink reads its checkpoint before it fences other tasks.

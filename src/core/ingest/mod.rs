@@ -5,9 +5,11 @@
 //! each row; for a sink, a [checkpoint](crate::catalog::Checkpoint) in the transaction or the file of its target.
 
 mod dead_letter;
+mod merge;
 mod reader;
 mod sink;
 
 pub use dead_letter::DeadLetter;
+pub use merge::{Held, Merge, Tail};
 pub use reader::{Progress, RecordEvent, Refused, SourceReader, is_refusal};
 pub use sink::{Commit, CommitPolicy, Committed, ResumeError, SinkWriter};
