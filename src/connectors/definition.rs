@@ -58,6 +58,11 @@ impl SourceDefinition {
         Self::resolve(source, &source.spec.connection, map, catalog, options)
     }
 
+    /// Whether its splits are merged by event time.
+    pub(crate) fn merges(&self) -> bool {
+        self.entry.merges(&self.map.map)
+    }
+
     /// Names its replication slot, consumer group or session: unique among all clusters, and of `[a-z0-9_]` only.
     pub(crate) fn external_name(&self) -> String {
         self.name_after(&self.entry.connector)

@@ -106,7 +106,7 @@ struct Assignment {
 enum Role {
     Source {
         is_home: bool,
-        /// The splits here, if nodes share them. A task that reads all splits opens and closes them as it goes.
+        /// The splits here, of a Kafka source. Any other task opens and closes them as it goes.
         splits: Vec<SplitId>,
         model_inputs: Vec<usize>,
         /// After a recovery a new reader reads the lost records again. After a reset the task fails.

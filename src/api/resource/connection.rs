@@ -307,7 +307,7 @@ impl ConnectionSpec {
         }
     }
 
-    /// Whether the splits of a source are spread over the nodes, and not all read by one.
+    /// Whether the splits of a source are spread over the nodes, unless it merges them.
     pub fn spreads_splits(&self) -> bool {
         matches!(self, ConnectionSpec::Kafka(_))
     }

@@ -9,7 +9,7 @@ use super::{
     },
     map::Checked,
     sink::{Delivery, SinkSpec},
-    source::{Encoding, SourceSpec, Start, Tombstones, WriteMode},
+    source::{Encoding, Order, SourceSpec, Start, Tombstones, WriteMode},
 };
 use embergrid_base::types::{Error, Result, check_name, shown_name};
 
@@ -210,6 +210,15 @@ impl SourceSpec {
             self.descriptor.as_deref().is_none_or(is_absolute),
             "an absolute path without `..`",
         )?;
+        let (puts, is_by_time) = (self.write == WriteMode::Put, self.order == Order::Time);
+        needs("order", !is_by_time, "`write = \"put\"`", puts)?;
+        needs(
+            "idle_wait",
+            self.idle_wait.is_some(),
+            "`write = \"put\"` and `order = \"time\"`",
+            puts && is_by_time,
+        )?;
+        self.idle_wait_ms().map_err(SpecError::at("idle_wait"))?;
         needs("set", self.set.is_some(), "`write = \"update\"`", self.write == WriteMode::Update)?;
         expect("set", self.set.as_ref().is_none_or(|names| !names.is_empty()), "at least one column")?;
         if let Some((_, format @ ("parquet" | "csv"))) =
@@ -234,6 +243,9 @@ impl SourceSpec {
         let is_kafka = matches!(connection, ConnectionSpec::Kafka(_));
         connection.refuse_if(!is_kafka && self.tombstones != Tombstones::Ignore, "tombstones")?;
         let has_messages = is_kafka || matches!(connection, ConnectionSpec::Mqtt(_));
+        let has_one_split = matches!(connection, ConnectionSpec::Mqtt(_) | ConnectionSpec::Postgres(_));
+        connection.refuse_if(has_one_split && self.order != Order::Time, "order")?;
+        connection.refuse_if(has_one_split && self.idle_wait.is_some(), "idle_wait")?;
         let unfit = |name: &str| Err(connection.unfit(&format!("the encoding `{name}`")));
         match (self.encoding, connection) {
             (Some(_), ConnectionSpec::Postgres(_)) => connection.refuse_if(true, "encoding"),

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{Spec, connector::ConnectorStatus};
 use embergrid_base::{
-    row::enrichment::is_future,
+    row::{duration, enrichment::is_future},
     types::{Error, Result, TimeUnit, Timestamp, shown_name},
 };
 
@@ -63,6 +63,13 @@ pub struct SourceSpec {
     /// Kafka: the effect of a record without a value.
     #[serde(default)]
     pub tombstones: Tombstones,
+    /// Kafka, files and S3: the order in which a map with rolling features gets the events of several partitions or files.
+    #[serde(default)]
+    pub order: Order,
+    /// With `order = "time"`: how long an event waits for earlier ones from partitions or files that are read to their end.
+    /// `100ms` by default, and at most `1d`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub idle_wait: Option<String>,
     /// The most records a second, in the whole cluster. It protects online writes from a backlog.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub max_rate: Option<u32>,
@@ -77,6 +84,14 @@ impl Spec for SourceSpec {
 }
 
 impl SourceSpec {
+    /// The idle wait in milliseconds.
+    ///
+    /// # Errors
+    /// `invalid` unless it is a length of time of at most a day.
+    pub fn idle_wait_ms(&self) -> Result<u64> {
+        duration::parse(self.idle_wait.as_deref().unwrap_or("100ms"), 1).map(i64::unsigned_abs)
+    }
+
     /// The topic, table or path, whichever it has.
     pub fn location(&self) -> &str {
         self.topic.as_deref().or(self.table.as_deref()).or(self.path.as_deref()).unwrap_or_default()
@@ -130,6 +145,18 @@ pub enum Tombstones {
     Ignore,
     /// The row of its key is removed.
     Remove,
+}
+
+/// The order of the events of several splits: topic partitions or files.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "snake_case")]
+#[schemars(rename = "SourceOrder")]
+pub enum Order {
+    /// One node merges the splits by event time.
+    #[default]
+    Time,
+    /// Each split is read by itself, and a topic by all nodes. Use it if all events of an entity are in one split.
+    Split,
 }
 
 /// The start position of a connector.

@@ -1,13 +1,16 @@
 //! The nodes that run connectors (protocol rule 75).
 //!
 //! Every connector, and every split of a Kafka source, has a *home partition* and runs on the node of its primary. So it fails
-//! over and is rebalanced with that partition.
+//! over and is rebalanced with that partition. Splits that are merged share the home partition of their source.
 
 use serde::{Deserialize, Serialize};
 
 use super::{Connector, Seek, Sink, SinkStart, Source};
-use crate::{Catalog, Member, RunState};
-use embergrid_api::resource::connection::{ConnectionSpec, FilesConnection};
+use crate::{Catalog, Map, Member, RunState};
+use embergrid_api::resource::{
+    connection::{ConnectionSpec, FilesConnection},
+    source::{Order, WriteMode},
+};
 use embergrid_base::types::{NodeId, SplitId};
 
 /// The connectors that a node can run.
@@ -26,6 +29,13 @@ impl ConnectorSupport {
     }
 }
 
+impl Source {
+    /// Whether it merges its splits by event time (protocol rule 99). `map` is the map that it writes.
+    pub fn merges(&self, map: &Map) -> bool {
+        map.rolling.is_some() && self.spec.write == WriteMode::Put && self.spec.order == Order::Time
+    }
+}
+
 impl Catalog {
     /// The node of a source's home task, which finds its splits and, but for Kafka, reads them. None if no node can run it.
     pub fn source_node(&self, source: &Source) -> Option<NodeId> {
@@ -34,7 +44,8 @@ impl Catalog {
 
     /// The node that reads a split.
     pub fn split_node(&self, source: &Source, split: SplitId) -> Option<NodeId> {
-        let is_spread = self.connection(&source.spec.connection).ok()?.spreads_splits();
+        let is_spread = self.connection(&source.spec.connection).ok()?.spreads_splits()
+            && !source.merges(self.map_by_id(source.connector.map)?);
         self.task_node(&source.connector, &source.spec.connection, if is_spread { split.0 } else { 0 })
     }
 

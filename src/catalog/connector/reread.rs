@@ -18,7 +18,8 @@ pub(crate) struct RereadRules<'a> {
 }
 
 impl RereadRules<'_> {
-    /// Refuses a backlog in a map with `[context]`, unless the source is `live`: splits are not aligned by time.
+    /// Refuses a backlog in a map with `[context]`, unless the source is `live`: a merge orders only its own events,
+    /// while lookups, labels and the events of other writers are those of the present.
     pub(crate) fn check_live(&self, start: Start) -> Result<()> {
         let enrichment = &self.map.enrichment;
         let has_context = enrichment.windows().next().is_some() || enrichment.lookups().next().is_some();

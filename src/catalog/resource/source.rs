@@ -178,8 +178,8 @@ pub(super) fn check(catalog: &Catalog, spec: &SourceSpec) -> Result<()> {
 
 /// Whether two specs differ only in settings that cannot bring more of a record into the map.
 fn reads_same_fields(old: &SourceSpec, new: &SourceSpec) -> bool {
-    let SourceSpec { start, max_rate, live, tombstones, time_unit, .. } = old.clone();
-    *old == SourceSpec { start, max_rate, live, tombstones, time_unit, ..new.clone() }
+    let SourceSpec { start, order, idle_wait, max_rate, live, tombstones, time_unit, .. } = old.clone();
+    *old == SourceSpec { start, order, idle_wait, max_rate, live, tombstones, time_unit, ..new.clone() }
 }
 
 /// Watermarks hold only while each offset means the same record, and each record goes to the same partition (protocol rule 70).

@@ -8,13 +8,13 @@ use std::{
 };
 
 use rdkafka::{
-    bindings as sys,
+    TopicPartitionList, bindings as sys,
     consumer::{BaseConsumer, Consumer},
     error::RDKafkaErrorCode as Code,
     message::BorrowedMessage,
 };
 
-use super::{client::Callbacks, errors::Failure};
+use super::{admin::absolute, client::Callbacks, errors::Failure};
 
 type Result<T> = std::result::Result<T, Failure>;
 
@@ -195,6 +195,15 @@ pub(super) fn max_message_bytes(client: &BaseConsumer<Callbacks>, topic: &str) -
             .filter(|value| !value.is_null());
         Ok(value.and_then(|value| CStr::from_ptr(value).to_str().ok()?.parse().ok()))
     }
+}
+
+/// The consumer's next offset in one partition; none before it has polled anything. It does not block, unlike the crate's call.
+pub(super) fn position(client: &BaseConsumer<Callbacks>, topic: &str, partition: i32) -> Option<u64> {
+    let mut list = TopicPartitionList::with_capacity(1);
+    list.add_partition(topic, partition);
+    // SAFETY: the client and the list are alive during the call.
+    unsafe { sys::rd_kafka_position(client.client().native_ptr(), list.ptr()) };
+    absolute(list.find_partition(topic, partition)?.offset())
 }
 
 /// The high watermark of a partition as of the consumer's last fetch. It does not block.

@@ -2,7 +2,8 @@
 //!
 //! # Source
 //!
-//! Each partition of the topic is a split, and each node reads its splits with one consumer. Records of committed transactions
+//! Each partition of the topic is a split, and each node reads its splits with one consumer. A source that merges them by
+//! event time has all on one node, with a [queue](queues) for each. Records of committed transactions
 //! are applied exactly once, in the order of their partition. Partitions that are added later are found within 10 s, and read
 //! from their start. The consumer never joins a group; it commits offsets to `embergrid_CLUSTER_ID` for lag monitors only.
 //!
@@ -45,6 +46,7 @@ mod message;
 mod oauth;
 mod probe;
 mod progress;
+mod queues;
 mod reader;
 mod records;
 mod registry;
@@ -52,6 +54,7 @@ mod settings;
 mod sink;
 mod source;
 mod splits;
+mod tail;
 
 pub(crate) use self::{
     check::{check_connection, check_sink, check_source},

@@ -5,7 +5,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use rdkafka::{
     Message, Offset, TopicPartitionList,
-    consumer::{BaseConsumer, CommitMode, Consumer},
+    consumer::{BaseConsumer, CommitMode, Consumer, base_consumer::PartitionQueue},
     error::{KafkaResult, RDKafkaErrorCode as Code},
     message::BorrowedMessage,
 };
@@ -52,7 +52,7 @@ pub(super) struct Record {
 }
 
 impl Record {
-    fn copy(message: &BorrowedMessage<'_>) -> Self {
+    pub(super) fn copy(message: &BorrowedMessage<'_>) -> Self {
         let header = if message.payload().is_some() { c"__value_schema_id" } else { c"__key_schema_id" };
         Record {
             partition: message.partition(),
@@ -64,7 +64,7 @@ impl Record {
         }
     }
 
-    fn size(&self) -> usize {
+    pub(super) fn size(&self) -> usize {
         let parts = [self.key.as_deref(), self.value.as_deref(), self.schema_id.as_deref()];
         size_of::<Self>() + parts.iter().flatten().map(|part| part.len()).sum::<usize>()
     }
@@ -103,15 +103,42 @@ impl Reader {
         topic: &str,
         offsets: Vec<(i32, u64)>,
     ) -> Result<(Self, Batches)> {
+        let (reader, batches) = Self::new(endpoint, group, topic, &[])?;
+        reader.assign(offsets).await?;
+        Ok((reader, batches))
+    }
+
+    /// A consumer without partitions, with settings that override the usual ones.
+    pub(super) fn new(
+        endpoint: &Endpoint,
+        group: &str,
+        topic: &str,
+        overrides: &[(&str, String)],
+    ) -> Result<(Self, Batches)> {
         let (sender, receiver) = mpsc::channel(1);
         let mut poller = Poller { sender, positions: Vec::new(), batches: 0 };
-        let settings = [SETTINGS, &[("group.id", group)]].concat();
+        let mut settings = [SETTINGS, &[("group.id", group)]].concat();
+        settings.extend(overrides.iter().map(|(name, value)| (*name, value.as_str())));
         let client = endpoint.client(&settings, move |consumer| poller.poll(consumer), |_| {})?;
-        let name = topic.to_owned();
-        client
-            .call("assign Kafka partitions", move |consumer| Ok(consumer.assign(&list(&name, &offsets)?)?))
-            .await?;
         Ok((Reader { client, topic: topic.to_owned() }, Batches(receiver)))
+    }
+
+    /// Begins to fetch partitions, each from an offset.
+    pub(super) async fn assign(&self, offsets: Vec<(i32, u64)>) -> Result<()> {
+        let name = self.topic.clone();
+        self.client
+            .call("assign Kafka partitions", move |consumer| Ok(consumer.assign(&list(&name, &offsets)?)?))
+            .await
+    }
+
+    /// Diverts the records of a partition from the batches to a queue, which must be dropped before the reader.
+    pub(super) fn split_queue(&self, partition: i32) -> Result<PartitionQueue<Callbacks>> {
+        let queue = self.client.native.split_partition_queue(&self.topic, partition);
+        queue.ok_or_else(|| self.explain(Code::UnknownPartition.into()))
+    }
+
+    pub(super) fn position(&self, partition: i32) -> Option<u64> {
+        ffi::position(&self.client.native, &self.topic, partition)
     }
 
     /// The error for the failure of a batch.

@@ -21,6 +21,7 @@ use crate::{
     fault::{Fallible, Fault},
     status::TaskStatus,
 };
+use embergrid_api::resource::source::Order;
 use embergrid_base::{
     row::{RowRef, to_json},
     types::{Error, NodeId, Offset, PartitionId, Result, SplitId},
@@ -130,7 +131,9 @@ impl Driver {
             pushed: Notify::new(),
             committed: Notify::new(),
             status: status.clone(),
-            samples_entities: definition.connection.spreads_splits() && definition.map.rolling.is_some(),
+            samples_entities: definition.connection.spreads_splits()
+                && definition.map.rolling.is_some()
+                && definition.entry.spec.order == Order::Split,
             map: definition.map.clone(),
             dead_letters,
         }

@@ -5,6 +5,7 @@
 
 mod calls;
 mod driver;
+mod merge;
 mod rate;
 mod writer;
 
@@ -12,6 +13,7 @@ use std::sync::Arc;
 
 pub(crate) use self::{
     calls::serve,
+    merge::MergeWriter,
     writer::{Decoded, Item, SplitWriter},
 };
 use self::{driver::Driver, rate::RateLimit};
@@ -138,6 +140,13 @@ impl SourceTask {
     pub(crate) async fn open(&self, id: SplitId, split: &Split) -> Result<SplitWriter> {
         let watermarks = calls::watermarks(&self.grid, id, split.start).await?;
         Ok(SplitWriter::open(&self.driver, id, &split.name, watermarks))
+    }
+
+    /// A merge without splits.
+    pub(crate) fn merge(&self) -> MergeWriter {
+        // The catalog has checked the setting.
+        let idle_wait_ms = self.definition.entry.spec.idle_wait_ms().unwrap_or_default();
+        MergeWriter::new(&self.driver, self.definition.merges(), idle_wait_ms * 1_000)
     }
 
     /// Fails unless this node holds its lease. Call it before a step that would displace the task of a successor.

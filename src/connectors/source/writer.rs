@@ -67,11 +67,28 @@ impl SplitWriter {
 
     /// Queues records. It waits while the source's buffer is full, and for `max_rate`. It is not cancel-safe.
     pub(crate) async fn send(&self, items: Vec<Item>) {
-        let (grid, mut items) = (&self.driver.grid, items.into_iter());
+        self.driver.send(items.into_iter().map(|item| (self.id, item))).await;
+    }
+
+    pub(crate) fn id(&self) -> SplitId {
+        self.id
+    }
+
+    /// The offset up to which records were queued.
+    #[cfg(feature = "kafka")]
+    pub(crate) fn queued(&self) -> Offset {
+        self.driver.state.lock().reader.read_upto(self.id).unwrap_or(self.start)
+    }
+}
+
+impl Driver {
+    /// [`SplitWriter::send`] for the records of any open splits.
+    pub(super) async fn send(&self, mut items: impl ExactSizeIterator<Item = (SplitId, Item)>) {
+        let grid = &self.grid;
         while items.len() > 0 {
             self.until(State::has_capacity).await;
             let next_us = self.queue(&mut items);
-            self.driver.pushed.notify_one();
+            self.pushed.notify_one();
             match next_us.filter(|next_us| *next_us > grid.mono_us()) {
                 Some(next_us) => grid.sleep_until(next_us).await,
                 None => tokio::task::consume_budget().await,
@@ -80,15 +97,15 @@ impl SplitWriter {
     }
 
     /// Queues some of the records. Returns when the rate allows more.
-    fn queue(&self, items: &mut impl Iterator<Item = Item>) -> Option<u64> {
-        let (Driver { grid, status, samples_entities, map, .. }, split) = (&*self.driver, self.id);
-        let mut state = self.driver.state.lock();
+    fn queue(&self, items: &mut impl Iterator<Item = (SplitId, Item)>) -> Option<u64> {
+        let Driver { grid, status, samples_entities, map, .. } = self;
+        let mut state = self.state.lock();
         let step = state.rate.as_ref().map_or(STEP_RECORDS, |rate| rate.step().min(STEP_RECORDS));
         let mut queued = 0;
         status.update(|observed| {
             while queued < step
                 && state.has_capacity()
-                && let Some(Item { offset, decoded, payload }) = items.next()
+                && let Some((split, Item { offset, decoded, payload })) = items.next()
             {
                 match decoded {
                     Ok(Decoded { key, op, absent, has_time_in_1970 }) => {
@@ -117,6 +134,18 @@ impl SplitWriter {
         state.rate.as_mut().map(|rate| rate.spend(queued, grid.mono_us()))
     }
 
+    async fn until(&self, is_reached: impl Fn(&State) -> bool) {
+        loop {
+            let committed = self.committed.notified();
+            if is_reached(&self.state.lock()) {
+                return;
+            }
+            committed.await;
+        }
+    }
+}
+
+impl SplitWriter {
     /// Notes that the split has no further records up to an offset: transaction markers, changes of other tables, blank lines.
     pub(crate) fn advance(&self, to: Offset) {
         self.driver.state.lock().reader.advance(self.id, to);
@@ -130,7 +159,7 @@ impl SplitWriter {
 
     /// Waits until the queued records up to an offset are committed. It is cancel-safe.
     pub(crate) async fn committed(&self, upto: Offset) {
-        self.until(|state| state.reader.first_pending(self.id).is_none_or(|first| first > upto)).await;
+        self.driver.until(|state| state.reader.first_pending(self.id).is_none_or(|first| first > upto)).await;
     }
 
     /// Waits until the watermarks of all partitions have reached an offset that was given, so that no new task reads up to it again.
@@ -139,22 +168,14 @@ impl SplitWriter {
         self.committed(upto).await;
         self.driver.state.lock().reader.catch_up(self.driver.grid.mono_us());
         self.driver.pushed.notify_one();
-        self.until(|state| state.reader.least_watermark(self.id).is_none_or(|least| least >= upto)).await;
+        self.driver
+            .until(|state| state.reader.least_watermark(self.id).is_none_or(|least| least >= upto))
+            .await;
     }
 
     /// The offset up to which upstream may drop the records, about a minute after they are committed (protocol rule 74).
     pub(crate) fn released(&self) -> Option<Offset> {
         self.driver.state.lock().reader.released(self.id)
-    }
-
-    async fn until(&self, is_reached: impl Fn(&State) -> bool) {
-        loop {
-            let committed = self.driver.committed.notified();
-            if is_reached(&self.driver.state.lock()) {
-                return;
-            }
-            committed.await;
-        }
     }
 }
 

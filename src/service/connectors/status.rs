@@ -204,7 +204,7 @@ fn merge(status: &mut ConnectorStatus, name: &str, reports: &[(&str, &TaskReport
         }
     }
     if is_scattered {
-        let warning = "an entity arrives in several splits, so its events have no defined order: key the topic by the entity";
+        let warning = "an entity arrives in several splits, so its events have no defined order: remove `order = \"split\"`, or key the topic by the entity";
         status.warn(Warning::new(WarningKind::ScatteredEntity, warning));
     }
     // The counts begin with a node's process, so the warning also ends when the letters are removed.

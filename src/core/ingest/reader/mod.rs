@@ -283,12 +283,10 @@ impl SourceReader {
             is_open
         });
         let (lane, mut bytes) = (&mut self.lanes[at], 0);
-        // A round has limited the size before it sorted the records, and all of them hold turns.
-        let is_round = lane.released > 0;
         let fits = |queued: &&mut Queued| {
             let was_full = bytes >= BATCH_BYTES;
             bytes += queued.size();
-            is_round || !was_full
+            !was_full
         };
         // Turns hold for one attempt.
         let send = |one: &mut Queued| SourceRecord {
@@ -421,6 +419,11 @@ impl SourceReader {
         };
         let letters = self.letters.iter().filter(|(of, _)| *of == split).map(|(_, offset)| *offset);
         self.lanes.iter().filter_map(first).chain(letters).min()
+    }
+
+    /// The offset up to which it was given the records of a split.
+    pub fn read_upto(&self, split: SplitId) -> Option<Offset> {
+        self.splits.get(&split).map(|split| split.read)
     }
 
     /// The least watermark of a split, as far as this reader knows.

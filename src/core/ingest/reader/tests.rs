@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::partition::RecordOp;
-use embergrid_base::types::{Key, Timestamp, WindowKey};
+use embergrid_base::types::{Key, WindowKey};
 
 const SPLIT: SplitId = SplitId(1);
 const SECOND: u64 = 1_000_000;
@@ -119,10 +119,10 @@ fn the_records_of_a_closed_split_are_not_sent_with_those_of_another() {
     assert_eq!(reader.bytes(), 0);
 }
 
-/// Pushes events of one device, each with its partition, offset and time.
-fn push_burst(reader: &mut SourceReader, split: SplitId, events: &[(u16, u64, i64)]) {
-    for &(partition, offset, time) in events {
-        let event = RecordEvent { time: Timestamp(time), windows: vec![WindowKey { section: 0, entity: 7 }] };
+/// Pushes events of one device, each with its partition and offset.
+fn push_burst(reader: &mut SourceReader, split: SplitId, events: &[(u16, u64)]) {
+    for &(partition, offset) in events {
+        let event = RecordEvent { windows: vec![WindowKey { section: 0, entity: 7 }] };
         reader.push(PartitionId(partition), record(split, offset), event, Bytes::new());
     }
 }
@@ -139,13 +139,13 @@ fn ranks(reader: &mut SourceReader, now_us: u64) -> String {
 }
 
 #[test]
-fn a_round_merges_its_splits_by_time_and_ends_before_the_next_begins() {
+fn a_round_ranks_records_by_arrival_and_ends_before_the_next_begins() {
     let mut reader = reader([0, 0]);
     reader.open(SplitId(2), [Offset::ZERO; 2].into());
-    push_burst(&mut reader, SPLIT, &[(0, 1, 20), (1, 2, 40), (1, 3, 5)]);
-    push_burst(&mut reader, SplitId(2), &[(0, 11, 10), (0, 12, 30)]);
-    assert_eq!(ranks(&mut reader, 0), "11:0 1:1 12:2 | 2:3 3:4");
-    push_burst(&mut reader, SPLIT, &[(0, 4, 50)]);
+    push_burst(&mut reader, SPLIT, &[(0, 1), (1, 2), (1, 3)]);
+    push_burst(&mut reader, SplitId(2), &[(0, 11), (0, 12)]);
+    assert_eq!(ranks(&mut reader, 0), "1:0 11:3 12:4 | 2:1 3:2");
+    push_burst(&mut reader, SPLIT, &[(0, 4)]);
     take(&mut reader, 0, 3);
     assert_eq!(ranks(&mut reader, 0), "");
     take(&mut reader, 1, 2);
@@ -155,10 +155,10 @@ fn a_round_merges_its_splits_by_time_and_ends_before_the_next_begins() {
 #[test]
 fn new_records_wait_for_a_failing_partition_until_it_is_stalled() {
     let mut reader = reader([0, 0]);
-    push_burst(&mut reader, SPLIT, &[(0, 1, 0), (1, 2, 0), (1, 3, 0)]);
+    push_burst(&mut reader, SPLIT, &[(0, 1), (1, 2), (1, 3)]);
     assert_eq!(ranks(&mut reader, 0), "1:0 | 2:1 3:2");
     take(&mut reader, 0, 1);
-    push_burst(&mut reader, SPLIT, &[(0, 4, 0), (1, 5, 0), (0, 6, 0)]);
+    push_burst(&mut reader, SPLIT, &[(0, 4), (1, 5), (0, 6)]);
     let fail =
         |reader: &mut SourceReader| reader.handle_reply(PartitionId(1), Err(Error::overloaded("full")), 0, 0);
     for _ in 1..STALLED_AFTER {
@@ -169,14 +169,4 @@ fn new_records_wait_for_a_failing_partition_until_it_is_stalled() {
     }
     fail(&mut reader);
     assert_eq!(ranks(&mut reader, SECOND), "2 3 5 | 4:0 6:1");
-}
-
-#[test]
-fn a_large_record_that_is_sorted_forward_cuts_none_from_its_round() {
-    let mut reader = reader([0, 0]);
-    reader.open(SplitId(2), [Offset::ZERO; 2].into());
-    push_burst(&mut reader, SPLIT, &[(0, 1, 20)]);
-    let event = RecordEvent { time: Timestamp(10), windows: vec![WindowKey { section: 0, entity: 7 }] };
-    reader.push(PartitionId(0), record(SplitId(2), 11), event, Bytes::from(vec![0; BATCH_BYTES]));
-    assert_eq!(ranks(&mut reader, 0), "11:0 1:1");
 }

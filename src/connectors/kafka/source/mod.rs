@@ -1,24 +1,29 @@
 //! The task of a Kafka source on one node.
 
-use std::{collections::BTreeMap, time::Duration};
+mod merged;
 
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
+
+use futures_util::FutureExt;
 use parking_lot::Mutex;
 use rdkafka::error::RDKafkaErrorCode as Code;
 use tokio::time::sleep;
 
+use self::merged::MergedForwarder;
 use super::{
     admin::{Admin, End},
     client::Endpoint,
     errors::{Failure, missing_topic},
     ffi::Topic,
     progress::Progress,
+    queues,
     reader::{Batches, Reader, Record},
     records::RecordDecoder,
     splits,
 };
 use crate::{
     fault::{Fallible, Fault},
-    source::{SourceTask, SplitWriter},
+    source::{Item, SourceTask, SplitWriter},
     status::Lag,
 };
 use embergrid_api::resource::{connection::KafkaConnection, source::Start};
@@ -55,7 +60,7 @@ struct KafkaSource<'a> {
 /// A partition that this node reads.
 struct Partition {
     identity: String,
-    writer: SplitWriter,
+    writer: Arc<SplitWriter>,
     progress: Mutex<Progress>,
 }
 
@@ -145,20 +150,30 @@ impl KafkaSource<'_> {
         for (id, split) in assigned {
             let number = splits::partition(self.name, topic, &split)
                 .ok_or_else(|| Error::unavailable("the splits of the source have changed"))?;
-            let writer = self.task.open(id, &split).await?;
-            let progress = Mutex::new(Progress::new(writer.start().major));
+            let (writer, progress) = (Arc::new(self.task.open(id, &split).await?), Mutex::default());
             partitions.insert(number as i32, Partition { identity: split.identity, writer, progress });
         }
         let decoder = RecordDecoder::new(&self.task.definition, connection)?;
         let offsets =
             partitions.iter().map(|(number, partition)| (*number, partition.writer.start().major)).collect();
+        let merges = self.task.definition.merges() && partitions.len() > 1;
+        let settings = if merges { queues::settings(partitions.len()) } else { Vec::new() };
         let (reader, batches) =
-            Reader::start(endpoint, &self.task.definition.external_name(), self.name, offsets).await?;
-        tokio::try_join!(
-            self.forward(&reader, batches, decoder, &partitions),
-            self.report(&reader, &partitions)
-        )
-        .map(drop)
+            Reader::new(endpoint, &self.task.definition.external_name(), self.name, &settings)?;
+        let forwarder = Forwarder {
+            source: self,
+            reader: &reader,
+            partitions: &partitions,
+            decoder,
+            verified_until_us: 0,
+        };
+        let forward = if merges {
+            MergedForwarder::new(forwarder)?.run(batches).boxed()
+        } else {
+            forwarder.run(batches).boxed()
+        };
+        reader.assign(offsets).await?;
+        tokio::try_join!(forward, self.report(&reader, &partitions)).map(drop)
     }
 
     /// Fails if a partition ends before a watermark: its next records would be skipped as repeats. The consumer does not
@@ -179,61 +194,6 @@ impl KafkaSource<'_> {
         Ok(())
     }
 
-    /// Passes the consumer's batches to the writers.
-    async fn forward(
-        &self,
-        reader: &Reader,
-        mut batches: Batches,
-        mut decoder: RecordDecoder,
-        partitions: &Partitions,
-    ) -> Fallible<()> {
-        let mut verified_until_us = 0;
-        loop {
-            let mut batch = batches.next().await?;
-            let now_us = self.task.mono_us();
-            if verified_until_us <= now_us || batch.failure.is_some() {
-                self.verify().await?;
-                self.check_ends(reader, partitions).await?;
-                verified_until_us = now_us + VERIFIED_FOR_US;
-            }
-            batch.records.sort_by_key(|record| record.partition);
-            for records in batch.records.chunk_by(|a, b| a.partition == b.partition) {
-                if let Some(partition) = partitions.get(&records[0].partition) {
-                    self.write(partition, records, &mut decoder).await?;
-                }
-            }
-            for (number, position) in batch.positions {
-                if let Some(partition) = partitions.get(&number) {
-                    partition.advance(position);
-                }
-            }
-            match batch.failure {
-                Some(Failure {
-                    code: Code::AutoOffsetReset | Code::OffsetOutOfRange | Code::LogTruncation,
-                    ..
-                }) => {
-                    return Err(self.data_loss("no longer has the source's next offset: it is out of range after retention or a truncation"));
-                }
-                Some(failure) if !failure.is_unreachable() => return Err(reader.explain(failure).into()),
-                // librdkafka reconnects by itself.
-                _ => {}
-            }
-        }
-    }
-
-    async fn write(
-        &self,
-        partition: &Partition,
-        records: &[Record],
-        decoder: &mut RecordDecoder,
-    ) -> Fallible<()> {
-        let (Some(first), Some(last)) = (records.first(), records.last()) else { return Ok(()) };
-        partition.progress.lock().received(last.offset + 1, first.time.unwrap_or_else(|| self.task.now()));
-        partition.writer.send(decoder.decode(&partition.identity, records).await?).await;
-        partition.advance(last.offset + 1);
-        Ok(())
-    }
-
     /// Reports the lag to the status, and the committed offsets to the consumer group.
     async fn report(&self, reader: &Reader, partitions: &Partitions) -> Fallible<()> {
         let mut published = Vec::new();
@@ -244,7 +204,8 @@ impl KafkaSource<'_> {
             for (number, partition) in partitions {
                 let first_pending =
                     partition.writer.first_pending().map(|after| after.major.saturating_sub(1));
-                let (committed, oldest) = partition.progress.lock().committed(first_pending);
+                let committed = first_pending.unwrap_or_else(|| partition.writer.queued().major);
+                let oldest = partition.progress.lock().oldest(committed);
                 records = records
                     .zip(reader.high_watermark(*number))
                     .map(|(sum, end)| sum + end.saturating_sub(committed));
@@ -260,9 +221,70 @@ impl KafkaSource<'_> {
     }
 }
 
-impl Partition {
-    fn advance(&self, next: u64) {
-        self.writer.advance(Offset::new(next));
-        self.progress.lock().queued(next);
+/// Passes a consumer's records to the writers.
+struct Forwarder<'a> {
+    source: &'a KafkaSource<'a>,
+    reader: &'a Reader,
+    partitions: &'a Partitions,
+    decoder: RecordDecoder,
+    verified_until_us: u64,
+}
+
+impl Forwarder<'_> {
+    /// Passes them on as they arrive.
+    async fn run(mut self, mut batches: Batches) -> Fallible<()> {
+        loop {
+            let mut batch = batches.next().await?;
+            self.verify(batch.failure.is_some()).await?;
+            batch.records.sort_by_key(|record| record.partition);
+            for records in batch.records.chunk_by(|a, b| a.partition == b.partition) {
+                let last = &records[records.len() - 1];
+                if let Some(partition) = self.partitions.get(&last.partition) {
+                    partition.writer.send(self.decode(partition, records).await?).await;
+                    partition.writer.advance(Offset::new(last.offset + 1));
+                }
+            }
+            for (number, position) in batch.positions {
+                if let Some(partition) = self.partitions.get(&number) {
+                    partition.writer.advance(Offset::new(position));
+                }
+            }
+            self.check(batch.failure).await?;
+        }
+    }
+
+    /// Checks that the topic was neither re-created nor truncated, unless that was just done and nothing has failed.
+    async fn verify(&mut self, has_failed: bool) -> Fallible<()> {
+        let now_us = self.source.task.mono_us();
+        if self.verified_until_us <= now_us || has_failed {
+            self.source.verify().await?;
+            self.source.check_ends(self.reader, self.partitions).await?;
+            self.verified_until_us = now_us + VERIFIED_FOR_US;
+        }
+        Ok(())
+    }
+
+    /// Fails unless the consumer recovers from a failure by itself.
+    async fn check(&mut self, failure: Option<Failure>) -> Fallible<()> {
+        let Some(failure) = failure else { return Ok(()) };
+        self.verify(true).await?;
+        match failure.code {
+            Code::AutoOffsetReset | Code::OffsetOutOfRange | Code::LogTruncation => Err(self.source.data_loss(
+                "no longer has the source's next offset: it is out of range after retention or a truncation",
+            )),
+            _ if failure.is_unreachable() => Ok(()),
+            _ => Err(self.reader.explain(failure).into()),
+        }
+    }
+
+    /// Decodes the next records of a partition, which count as lag from now on.
+    async fn decode(&mut self, partition: &Partition, records: &[Record]) -> Fallible<Vec<Item>> {
+        if let (Some(first), Some(last)) = (records.first(), records.last()) {
+            partition
+                .progress
+                .lock()
+                .received(last.offset + 1, first.time.unwrap_or_else(|| self.source.task.now()));
+        }
+        Ok(self.decoder.decode(&partition.identity, records).await?)
     }
 }

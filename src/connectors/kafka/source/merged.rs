@@ -1,0 +1,121 @@
+//! Reads the partitions of a topic as their merge by event time needs them.
+
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
+
+use futures_util::FutureExt;
+use tokio::{sync::Notify, time::timeout};
+
+use super::{Forwarder, Partition};
+use crate::{
+    fault::Fallible,
+    kafka::{queues::Queue, reader::Batches, tail::TailDetector},
+    source::MergeWriter,
+};
+use embergrid_api::resource::warning::WarningKind;
+use embergrid_base::types::{Offset, Result, SplitId};
+use embergrid_core::ingest::Tail;
+
+/// During a backlog, all partitions are polled at this interval in microseconds, and in between only the wanted ones.
+const SCAN_US: u64 = 10_000;
+/// The longest pause. A new high watermark wakes no one.
+const PAUSE_US: u64 = 100_000;
+/// The status names a partition that the merge has wanted in vain for so many microseconds.
+const WARN_AFTER_US: u64 = 5_000_000;
+
+pub(super) struct MergedForwarder<'a> {
+    forwarder: Forwarder<'a>,
+    merge: MergeWriter,
+    inputs: BTreeMap<SplitId, Input<'a>>,
+    filled: Arc<Notify>,
+}
+
+struct Input<'a> {
+    number: i32,
+    partition: &'a Partition,
+    queue: Queue<'a>,
+    tail: TailDetector,
+    /// The time since which it has been behind without delivering anything.
+    silent_since_us: Option<u64>,
+}
+
+impl<'a> MergedForwarder<'a> {
+    /// Gives each partition its own queue. Call it before they are assigned.
+    pub(super) fn new(forwarder: Forwarder<'a>) -> Result<Self> {
+        let (mut merge, mut inputs) = (forwarder.source.task.merge(), BTreeMap::new());
+        let filled = Arc::new(Notify::new());
+        for (&number, partition) in forwarder.partitions {
+            let queue = Queue::new(forwarder.reader, number, partition.writer.start().major, filled.clone())?;
+            let input =
+                Input { number, partition, queue, tail: TailDetector::default(), silent_since_us: None };
+            inputs.insert(partition.writer.id(), input);
+            merge.open(partition.writer.clone());
+        }
+        Ok(MergedForwarder { forwarder, merge, inputs, filled })
+    }
+
+    /// `batches` has only the failures of the consumer as a whole.
+    pub(super) async fn run(mut self, mut batches: Batches) -> Fallible<()> {
+        let task = self.forwarder.source.task;
+        loop {
+            if let Some(batch) = batches.next().now_or_never() {
+                self.forwarder.check(batch?.failure).await?;
+            }
+            let scanned_us = task.mono_us();
+            let has_read = self.read(self.inputs.keys().copied().collect(), scanned_us).await?;
+            let (mut is_busy, until_us) = (true, task.mono_us() + SCAN_US);
+            while is_busy && task.mono_us() < until_us {
+                let wanted = Vec::from_iter(self.merge.wanted());
+                is_busy = self.read(wanted.clone(), scanned_us).await? || self.merge.wanted().ne(wanted);
+            }
+            task.status.warn(WarningKind::IdleSplit, self.warning(scanned_us));
+            if has_read || is_busy {
+                tokio::task::yield_now().await;
+            } else {
+                let due_us = self.merge.deadline_us().unwrap_or(u64::MAX);
+                let pause = Duration::from_micros(due_us.saturating_sub(task.mono_us()).min(PAUSE_US));
+                _ = timeout(pause, self.filled.notified()).await;
+            }
+        }
+    }
+
+    /// Reads a chunk of each split that has room, and passes on the records that are due. Returns whether any split has advanced.
+    async fn read(&mut self, splits: Vec<SplitId>, scanned_us: u64) -> Fallible<bool> {
+        let mut has_read = false;
+        for id in splits {
+            if self.merge.has_room(id) {
+                has_read |= self.read_chunk(id).await?;
+            } else {
+                self.merge.set_tail(id, Tail::Behind);
+            }
+        }
+        self.merge.flush(scanned_us).await;
+        Ok(has_read)
+    }
+
+    async fn read_chunk(&mut self, id: SplitId) -> Fallible<bool> {
+        let Some(input) = self.inputs.get_mut(&id) else { return Ok(false) };
+        let (before, now_us) = (input.queue.position(), self.forwarder.source.task.mono_us());
+        let (records, polled, failure) = input.queue.poll(self.merge.chunk_bytes());
+        let (tail, has_read) = (input.tail.observe(polled, now_us), polled.position > before);
+        input.silent_since_us =
+            (tail == Tail::Behind && !has_read).then(|| input.silent_since_us.unwrap_or(now_us));
+        self.forwarder.check(failure).await?;
+        if has_read {
+            self.forwarder.verify(false).await?;
+            let items = self.forwarder.decode(input.partition, &records).await?;
+            self.merge.push(id, items, Offset::new(polled.position), input.tail.seen_us());
+        }
+        self.merge.set_tail(id, tail);
+        Ok(has_read)
+    }
+
+    fn warning(&self, now_us: u64) -> Option<String> {
+        let mut wanted = self.merge.wanted().filter_map(|id| self.inputs.get(&id));
+        let silent = wanted
+            .find(|input| input.silent_since_us.is_some_and(|since_us| since_us + WARN_AFTER_US <= now_us))?;
+        Some(format!(
+            "the merge by event time waits for partition {}, which delivers no records: check its leader, or read on out of order with `order = \"split\"`",
+            silent.number
+        ))
+    }
+}

@@ -1,0 +1,128 @@
+//! The handle through which an adapter passes on the records of several splits, merged by event time.
+
+use std::{collections::BTreeMap, sync::Arc};
+
+use super::{Decoded, Item, SplitWriter, driver::Driver};
+use embergrid_base::{
+    row::{RowRef, SortKey, enrichment::is_future},
+    types::{Offset, SplitId, Timestamp},
+};
+use embergrid_core::{
+    ingest::{Held, Merge, Tail},
+    partition::{MapView, RecordOp},
+};
+
+/// The most records that are taken out of the merge at once.
+const FLUSH_RECORDS: usize = 1024;
+
+/// A [`Merge`] in front of the writers of its splits. If the source does not merge, no record waits for another split.
+pub(crate) struct MergeWriter {
+    driver: Arc<Driver>,
+    is_by_time: bool,
+    /// Each record with its offset. An offset by itself ends a chunk, so that no position passes a held record.
+    merge: Merge<SortKey, (Offset, Option<Item>)>,
+    writers: BTreeMap<SplitId, Arc<SplitWriter>>,
+}
+
+impl MergeWriter {
+    pub(super) fn new(driver: &Arc<Driver>, is_by_time: bool, idle_wait_us: u64) -> Self {
+        MergeWriter {
+            driver: driver.clone(),
+            is_by_time,
+            merge: Merge::new(idle_wait_us),
+            writers: BTreeMap::new(),
+        }
+    }
+
+    /// Adds a split, which is [`Tail::Behind`]. Add all known splits before the next flush.
+    pub(crate) fn open(&mut self, writer: Arc<SplitWriter>) {
+        self.merge.open(writer.id());
+        self.writers.insert(writer.id(), writer);
+    }
+
+    /// Removes a split, and drops its held records.
+    pub(crate) fn close(&mut self, id: SplitId) {
+        self.merge.close(id);
+        self.writers.remove(&id);
+    }
+
+    /// Takes all further records of a split up to an offset. They were seen to exist at the monotonic time `seen_us`. The split is
+    /// then [`Tail::Behind`].
+    pub(crate) fn push(&mut self, id: SplitId, items: Vec<Item>, upto: Offset, seen_us: u64) {
+        let (map, now) = (&self.driver.map, self.driver.grid.time_of_day());
+        let overhead = size_of::<Held<SortKey, (Offset, Option<Item>)>>();
+        let hold = |item: Item| {
+            let decoded = item.decoded.as_ref().ok().and_then(Option::as_ref);
+            Held {
+                key: decoded.filter(|_| self.is_by_time).and_then(|decoded| sort_key(map, decoded, now)),
+                seen_us,
+                bytes: overhead + item.payload.len() + decoded.map_or(0, |decoded| decoded.op.size()),
+                record: (item.offset, Some(item)),
+            }
+        };
+        let end = (items.last().is_none_or(|last| last.offset < upto)).then_some(Held {
+            key: None,
+            seen_us,
+            bytes: overhead,
+            record: (upto, None),
+        });
+        self.merge.push(id, items.into_iter().map(hold).chain(end));
+    }
+
+    /// Queues the records that are due. `as_of_us` is the time at which the splits were last found [`Tail::AtEnd`]. It waits like
+    /// [`SplitWriter::send`], and is not cancel-safe.
+    pub(crate) async fn flush(&mut self, as_of_us: u64) {
+        loop {
+            let (mut items, mut ends) = (Vec::new(), Vec::new());
+            for (id, (offset, item)) in std::iter::from_fn(|| self.merge.pop(as_of_us)).take(FLUSH_RECORDS) {
+                match item {
+                    Some(item) => items.push((id, item)),
+                    None => ends.extend(self.writers.get(&id).map(|writer| (writer, offset))),
+                }
+            }
+            if items.is_empty() && ends.is_empty() {
+                return;
+            }
+            self.driver.send(items.into_iter()).await;
+            ends.into_iter().for_each(|(writer, offset)| writer.advance(offset));
+        }
+    }
+
+    /// Whether records of a split are still held.
+    pub(crate) fn holds(&self, id: SplitId) -> bool {
+        self.merge.held_bytes(id) > 0
+    }
+
+    /// See [`Merge::set_tail`].
+    pub(crate) fn set_tail(&mut self, id: SplitId, tail: Tail) {
+        self.merge.set_tail(id, tail);
+    }
+
+    /// See [`Merge::wanted`].
+    pub(crate) fn wanted(&self) -> impl Iterator<Item = SplitId> {
+        self.merge.wanted()
+    }
+
+    /// See [`Merge::has_room`].
+    #[cfg(feature = "kafka")]
+    pub(crate) fn has_room(&self, id: SplitId) -> bool {
+        self.merge.has_room(id)
+    }
+
+    /// See [`Merge::chunk_bytes`].
+    pub(crate) fn chunk_bytes(&self) -> usize {
+        self.merge.chunk_bytes()
+    }
+
+    /// See [`Merge::deadline_us`].
+    pub(crate) fn deadline_us(&self) -> Option<u64> {
+        self.merge.deadline_us()
+    }
+}
+
+/// The sort key of `map load`. An event from the future has none: the map refuses or replaces its time.
+fn sort_key(map: &MapView, decoded: &Decoded, now: Timestamp) -> Option<SortKey> {
+    let (RecordOp::Put(row), Some(plan)) = (&decoded.op, &map.rolling) else { return None };
+    let time = plan.stated_time(RowRef::trusted(&plan.schema, row).ok()?);
+    (!is_future(time, now)).then(|| SortKey { time, key: decoded.key.clone() })
+}
