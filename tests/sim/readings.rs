@@ -108,7 +108,7 @@ pub(crate) fn birth(dice: &mut Dice) -> [Command; 3] {
     [
         Command::apply_map(&map(is_rolling, has_context)),
         Command::apply_binding(&binding),
-        Command::Apply(connectors(has_context)),
+        Command::Apply(connectors(has_context, if percentile.is_multiple_of(2) { "time" } else { "split" })),
     ]
 }
 
@@ -144,7 +144,7 @@ fn map(is_rolling: bool, has_context: bool) -> MapFile {
     MapSpec::parse_file("readings.toml", &text).unwrap()
 }
 
-fn connectors(is_live: bool) -> ChangeSet {
+fn connectors(is_live: bool, order: &str) -> ChangeSet {
     let [table, topic] = SINKS;
     let sink = format!("map = '{MAP}'\nsnapshot = true\nremovals = 'delete'");
     let text = format!(
@@ -162,6 +162,7 @@ fn connectors(is_live: bool) -> ChangeSet {
         map = '{MAP}'
         start = 'earliest'
         live = {is_live}
+        order = '{order}'
         [sink.{table}]
         connection = 'database'
         table = 'readings'

@@ -20,6 +20,14 @@ const RECENT_ROWS: usize = 8;
 pub(crate) struct Record {
     pub(crate) offset: Offset,
     pub(crate) content: Content,
+    produced_us: u64,
+}
+
+impl Record {
+    /// The time by which a put is merged. It is not in the row: the oracle of features needs rows of equal times.
+    pub(crate) fn event_us(&self) -> Option<u64> {
+        matches!(self.content, Content::Valid(Write { op: RecordOp::Put(_), .. })).then_some(self.produced_us)
+    }
 }
 
 /// The fate of a record is fixed when it is produced, so every reader must come to the same.
@@ -85,7 +93,7 @@ impl Topic {
         let split = dice.below(self.logs.len() as u64) as usize;
         for _ in 0..dice.between(1, 9) {
             let reading = Reading::any(dice, split, now_us, clock::elapsed(0));
-            self.logs[split].append(dice, schema, reading);
+            self.logs[split].append(dice, schema, reading, now_us);
         }
     }
 }
@@ -100,7 +108,12 @@ impl Log {
         &self.records[self.records.partition_point(|record| record.offset <= offset)..]
     }
 
-    fn append(&mut self, dice: &mut Dice, schema: &Arc<Schema>, new: Reading) {
+    /// The record at an offset.
+    pub(crate) fn at(&self, offset: Offset) -> Option<&Record> {
+        self.records.binary_search_by_key(&offset, |record| record.offset).ok().map(|at| &self.records[at])
+    }
+
+    fn append(&mut self, dice: &mut Dice, schema: &Arc<Schema>, new: Reading, produced_us: u64) {
         let offset = Offset::new(self.end().major + dice.one_of(&[1, 1, 1, 3]));
         let put = |reading: &Reading| RecordOp::Put(reading.pack(schema).into());
         let update = |reading: &Reading| reading.update(schema);
@@ -125,7 +138,7 @@ impl Log {
                 self.valid(offset, new, put)
             }
         };
-        self.records.push(Record { offset, content });
+        self.records.push(Record { offset, content, produced_us });
     }
 
     /// Links a record to the one before it in its partition.

@@ -12,7 +12,7 @@ use embergrid_core::partition::{Change, Entry, View, Watermark, WindowChange};
 use embergrid_core::store::Record;
 
 use super::{History, Oracles, Timeline, Verdict, ensure};
-use crate::cluster::topic::{Content, Topic};
+use crate::cluster::topic::{self, Content, Topic};
 use crate::payments::number;
 use crate::readings::{self, EARLIER, LETTERS, SOURCE};
 
@@ -158,6 +158,35 @@ impl Oracles {
             }
         }
         Ok(())
+    }
+
+    /// A partition applies an event after the earlier ones of all splits that its reader must have known (rule 99): the first
+    /// two, and those that were opened before the event's own.
+    pub(crate) fn check_merged(
+        &self,
+        topic: &Topic,
+        source: &Source,
+        partition: PartitionId,
+        entry: &Entry,
+    ) -> Verdict {
+        let Some((id, _, offset)) = watermarks(entry).next().filter(|_| !self.outlived.contains(&partition))
+        else {
+            return Ok(());
+        };
+        let time_here = |record: &topic::Record| {
+            record
+                .event_us()
+                .filter(|_| matches!(&record.content, Content::Valid(write) if write.partition == partition))
+        };
+        let Some(time) = topic.log(&source.splits[&id]).at(offset).and_then(time_here) else { return Ok(()) };
+        let Some(timeline) = self.of(partition).of(entry.position.generation) else { return Ok(()) };
+        let mut known = source.splits.iter().take(source.splits.range(..id).count().max(2));
+        known.try_for_each(|(other, split)| {
+            let next = topic.log(split).after(watermark(timeline, *other, split)).iter().find_map(time_here);
+            ensure(next.is_none_or(|next| next >= time), || {
+                format!("partition {partition} applies record {offset} of split {id} before an earlier event of split {other}")
+            })
+        })
     }
 
     /// A watermark that has not reached the end of its split.

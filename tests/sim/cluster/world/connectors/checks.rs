@@ -20,6 +20,11 @@ impl World {
         grid::map_id(&self.view, readings::MAP)
     }
 
+    /// Whether the source merges its splits.
+    pub(super) fn is_merged(&self) -> bool {
+        self.source().is_some_and(|source| source.merges(&self.view.maps[&self.readings()].map))
+    }
+
     /// An entry is committed for the first time.
     pub(in crate::cluster::world) fn check_watermarks(
         &self,
@@ -27,6 +32,9 @@ impl World {
         entry: &Entry,
     ) -> Verdict {
         let Some(source) = self.source() else { return Ok(()) };
+        if self.is_merged() {
+            self.oracles.check_merged(&self.connectors.topic, source, partition, entry)?;
+        }
         self.oracles.check_passed(&self.connectors.topic, source, partition, entry)
     }
 

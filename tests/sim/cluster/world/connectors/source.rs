@@ -9,7 +9,7 @@ use embergrid_base::types::{Class, Error, Generation, NodeId, Offset, PartitionI
 use embergrid_core::catalog::{
     Catalog, Command, ConnectorCommand, RunState, Source, Split, SplitChange, TaskId,
 };
-use embergrid_core::ingest::{DeadLetter, Progress, RecordEvent, Refused, SourceReader};
+use embergrid_core::ingest::{DeadLetter, Held, Merge, Progress, RecordEvent, Refused, SourceReader, Tail};
 use embergrid_core::partition::{Op, PutMode, Request, SourceRecord, WorkReply};
 use embergrid_core::worker::Input;
 
@@ -25,6 +25,7 @@ use crate::readings::{LETTERS, MAP, SOURCE};
 const BUFFER_BYTES: usize = 128 << 10;
 /// The longest interval of `catch_up`. A node's is longer than most tasks live here.
 const CATCH_UP_US: u64 = 2_000_000;
+const IDLE_WAIT_US: u64 = 20_000;
 
 /// Everything that the task is restarted for when it changes.
 #[derive(PartialEq)]
@@ -44,6 +45,7 @@ pub(super) struct SourceTask {
 
 struct Attempt {
     reader: SourceReader,
+    merge: Merge<u64, Offset>,
     /// Those of the partitions when it began.
     generations: Vec<Generation>,
     splits: BTreeMap<SplitId, (Split, Cursor)>,
@@ -100,7 +102,10 @@ impl Attempt {
     fn new(catalog: &Catalog, task: TaskId, now_us: u64) -> Self {
         let opening =
             |(id, split): (&SplitId, &Split)| (*id, (split.clone(), Cursor::Opening(Default::default())));
+        let mut merge = Merge::new(IDLE_WAIT_US);
+        splits_on(catalog, task.node).for_each(|(id, _)| merge.open(*id));
         Attempt {
+            merge,
             reader: SourceReader::new(task.resource_version, PARTITIONS, now_us << 32 | task.node.0 << 24),
             generations: catalog.generations(),
             splits: splits_on(catalog, task.node).map(opening).collect(),
@@ -132,6 +137,7 @@ impl World {
         }
         self.open_splits(node, attempt);
         self.fetch(attempt);
+        self.pass_on(attempt);
         if attempt.catch_up_us <= self.now_us {
             attempt.catch_up_us = self.now_us + self.dice.below(CATCH_UP_US);
             attempt.reader.catch_up(self.mono_us(node));
@@ -174,15 +180,34 @@ impl World {
         }
     }
 
-    /// Hands the next records of each open split to the reader.
-    fn fetch(&mut self, Attempt { reader, splits, letters, .. }: &mut Attempt) {
+    /// Hands the next records of each open split to the merge.
+    fn fetch(&mut self, Attempt { merge, splits, .. }: &mut Attempt) {
+        let (is_merged, seen_us) = (self.is_merged(), self.now_us);
         for (&id, (split, cursor)) in splits {
             let Cursor::After(read) = cursor else { continue };
-            let most = if reader.bytes() < BUFFER_BYTES { self.dice.one_of(&[3, 30, 300]) } else { 0 };
-            for &Record { offset, ref content } in
-                self.connectors.topic.log(split).after(*read).iter().take(most)
-            {
-                *read = offset;
+            let most = if merge.has_room(id) { self.dice.one_of(&[3, 30, 300]) } else { 0 };
+            let unread = self.connectors.topic.log(split).after(*read);
+            let hold = |record: &Record| {
+                *read = record.offset;
+                Held {
+                    key: record.event_us().filter(|_| is_merged),
+                    seen_us,
+                    bytes: 256,
+                    record: record.offset,
+                }
+            };
+            merge.push(id, unread.iter().take(most).map(hold));
+            merge.set_tail(id, if unread.len() > most { Tail::Behind } else { Tail::AtEnd });
+        }
+    }
+
+    /// Hands the records that leave the merge to the reader.
+    fn pass_on(&mut self, Attempt { reader, merge, splits, letters, .. }: &mut Attempt) {
+        while reader.bytes() < BUFFER_BYTES
+            && let Some((id, offset)) = merge.pop(self.now_us)
+        {
+            let (split, _) = &splits[&id];
+            if let Some(Record { content, .. }) = self.connectors.topic.log(split).at(offset) {
                 match content {
                     Content::Valid(write) | Content::Refused(write) => {
                         let Write { partition, key, op } = write;
