@@ -26,7 +26,14 @@ pub(super) fn failed(error: tokio_postgres::Error) -> Error {
 /// The reason for a dead letter, if the server has refused a row. It may quote values.
 pub(super) fn rejection(error: &tokio_postgres::Error) -> Option<Error> {
     let error = error.as_db_error().filter(|error| is_in(&ROW_CLASSES, error.code().code()))?;
-    Some(Error::invalid(format!("PostgreSQL: {} (SQLSTATE {})", error.message(), error.code().code())))
+    let reason =
+        Error::invalid(format!("PostgreSQL: {} (SQLSTATE {})", error.message(), error.code().code()));
+    Some(match error.routine() {
+        Some("ExecFindPartition") => {
+            reason.hint("create the partition, or a default one, and retry the dead letters")
+        }
+        _ => reason,
+    })
 }
 
 /// Describes an `ErrorResponse`.
@@ -35,6 +42,7 @@ pub(super) fn from_server(code: &str, message: &str) -> Error {
         if is_in(&SAFE_CLASSES, code) { message } else { "an error whose text is in the server's log" };
     let text = format!("PostgreSQL: {message} (SQLSTATE {code})");
     let remedy = match code {
+        "08P01" if message.starts_with("unsupported startup parameter") => return pooled(),
         "28P01" => "check `user`, and the secret that `password` names",
         "28000" => "check `user` and `tls`, and that pg_hba.conf admits this role from every node",
         "3D000" => "check `database`, or create it",
@@ -43,9 +51,7 @@ pub(super) fn from_server(code: &str, message: &str) -> Error {
             "grant it to the connection's role: a source needs REPLICATION, CREATE on the database and to own the \
              table; a sink needs SELECT, INSERT, UPDATE and DELETE, and CREATE on the schema"
         }
-        "42P10" => {
-            "give the table a primary key of the map's key and, if the map has one, its affinity column"
-        }
+        "42P10" => "give the table a primary key or a unique index on the sink's `key`",
         "53400" => "raise `max_replication_slots`, or drop a slot that is no longer used",
         _ => return Error::unavailable(text),
     };
@@ -66,6 +72,12 @@ pub(super) fn from_network(error: &io::Error) -> Error {
 pub(super) fn lost(reason: impl Display) -> Error {
     Error::unavailable(format!("failed to reach PostgreSQL: {reason}"))
         .hint("check `host` and `port`, and that the server is running and listens there")
+}
+
+/// The connection of a source leads to a connection pooler.
+pub(super) fn pooled() -> Error {
+    Error::invalid("a source cannot read through a connection pooler such as PgBouncer")
+        .hint("give it a connection to PostgreSQL's own host and port; sinks can keep this one")
 }
 
 /// The server has broken the protocol.

@@ -27,8 +27,9 @@
 //! each change is written once, and a stale task cannot commit; one that stalls loses its locks after 10 s. Of the changes of a
 //! key in one batch only the last is written, unless the table refuses that.
 //!
-//! - A missing table is created, with the key and the affinity as its primary key, and later gets the map's new columns. Any other
-//!   table is never altered: it needs a unique index on these, and gets the columns that it has. A map without columns has `value`.
+//! - A missing table is created, with `key` or else the key and the affinity as its primary key, and later gets the map's new columns.
+//!   Any other table is never altered: it needs a unique index, and gets the columns that it has. A map without columns has `value`.
+//! - A sink keeps no state in its session, so it works through a connection pooler in transaction mode.
 //! - If the table is dropped or replaced, its rows are missing: the sink fails, until `resume --skip` or `reset`.
 //! - A row that a type, a constraint or a trigger refuses is a dead letter.
 //! - With `removals = "delete"` the table is a mirror: after a snapshot, the rows that it lacked are deleted, whoever wrote them.
@@ -53,5 +54,5 @@ use embergrid_base::types::Result;
 
 /// Checks that the role can log in to the database.
 pub(crate) async fn check_connection(options: &Arc<Options>, connection: &PostgresConnection) -> Result<()> {
-    session::Server::new(options, connection)?.connect().await.map(drop)
+    session::Server::new(options, connection)?.connect_pooled().await.map(drop)
 }

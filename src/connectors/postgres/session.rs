@@ -7,7 +7,7 @@ use tokio::task::JoinSet;
 use tokio_postgres::{Client, Config, NoTls, config::SslMode};
 use tokio_postgres_rustls::MakeRustlsConnect;
 
-use super::error::{failed, lost};
+use super::error::{failed, lost, pooled};
 use crate::Options;
 use embergrid_api::resource::connection::PostgresConnection;
 use embergrid_base::types::Result;
@@ -38,9 +38,22 @@ impl<'a> Server<'a> {
         Ok(Server { spec, password, tls })
     }
 
-    /// Opens a session.
+    /// Opens a session that keeps its settings, and so is not behind a connection pooler.
     pub(super) async fn connect(&self) -> Result<Session> {
-        self.in_time(self.log_in()).await
+        self.in_time(async {
+            let session = self.log_in(Some(SETTINGS)).await?;
+            // A pooler refuses the settings, or is configured to drop them.
+            let has_settings =
+                session.exists("SELECT 1 WHERE current_setting('IntervalStyle') = 'iso_8601'", &[]).await?;
+            if has_settings { Ok(session) } else { Err(pooled()) }
+        })
+        .await
+    }
+
+    /// Opens a session that may pass through a connection pooler. No state may outlast one of its
+    /// [transactions](Session::begin_pooled): no setting, named statement, cursor or lock.
+    pub(super) async fn connect_pooled(&self) -> Result<Session> {
+        self.in_time(self.log_in(None)).await
     }
 
     /// Bounds the time of a login, and adds the address to its error.
@@ -50,7 +63,7 @@ impl<'a> Server<'a> {
         result.map_err(|error| error.within(format_args!("{}:{}", self.spec.host, self.spec.port())))
     }
 
-    async fn log_in(&self) -> Result<Session> {
+    async fn log_in(&self, settings: Option<&str>) -> Result<Session> {
         let mut config = Config::new();
         config
             .host(&self.spec.host)
@@ -58,11 +71,13 @@ impl<'a> Server<'a> {
             .dbname(&self.spec.database)
             .user(&self.spec.user)
             .application_name(APPLICATION)
-            .options(SETTINGS)
             .keepalives_idle(SILENCE / 3)
             .keepalives_interval(SILENCE / 6)
             .keepalives_retries(4)
             .tcp_user_timeout(SILENCE);
+        if let Some(settings) = settings {
+            config.options(settings);
+        }
         if let Some(password) = &self.password {
             config.password(password);
         }
@@ -92,6 +107,12 @@ impl Session {
     /// Runs statements that have no parameters.
     pub(super) async fn run(&self, sql: &str) -> Result<()> {
         self.client.batch_execute(sql).await.map_err(failed)
+    }
+
+    /// Begins a transaction with [`SETTINGS`] of its own, and runs its first statements.
+    pub(super) async fn begin_pooled(&self, statements: &str) -> Result<()> {
+        let settings = SETTINGS.replace("-c ", "; SET LOCAL ");
+        self.run(&format!("BEGIN ISOLATION LEVEL READ COMMITTED{settings}; {statements}")).await
     }
 
     /// Runs a query whose parameters are text.

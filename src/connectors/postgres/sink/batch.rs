@@ -2,9 +2,9 @@
 
 use std::collections::HashMap;
 
-use tokio_postgres::{Statement, types::ToSql};
+use tokio_postgres::types::ToSql;
 
-use super::layout::Cells;
+use super::{cell::Cell, layout::Cells, statement::Statement};
 use crate::postgres::{
     error::{failed, rejection},
     session::Session,
@@ -23,34 +23,57 @@ pub(super) fn last_of_each_key<T>(items: Vec<T>, count: usize, key: impl Fn(&T) 
     items.into_iter().filter(|_| is_last.pop() == Some(true)).collect()
 }
 
-/// Runs a statement that takes an array for each of the first columns. Returns the index of each row that was refused, in order,
+/// Runs a statement. Returns the index of each row that was refused, in order,
 /// with the reason. They are found by bisection under savepoints, so the transaction goes on with all other rows.
 pub(super) async fn execute(
     session: &Session,
     statement: &Statement,
     rows: &[Cells<'_>],
 ) -> Result<Vec<(usize, Error)>> {
-    let mut refused = Vec::new();
-    let mut ranges = Vec::from_iter((!rows.is_empty()).then_some(0..rows.len()));
-    while let Some(range) = ranges.pop() {
-        let column = |at: usize| rows[range.clone()].iter().map(|row| row[at]).collect::<Vec<_>>();
-        let arrays: Vec<_> = (0..statement.params().len()).map(column).collect();
-        let parameters: Vec<_> = arrays.iter().map(|array| array as &(dyn ToSql + Sync)).collect();
+    let (mut refused, mut sent) = (Vec::new(), Vec::with_capacity(rows.len()));
+    for (at, row) in rows.iter().enumerate() {
+        match statement.refusal(row) {
+            Some(reason) => refused.push((at, reason)),
+            None => sent.push(at),
+        }
+    }
+    let mut parts = Vec::from_iter((!sent.is_empty()).then_some(&sent[..]));
+    while let Some(part) = parts.pop() {
+        let column = |at: usize| part.iter().map(|row| rows[*row][at]).collect::<Vec<_>>();
+        let arrays: Vec<_> = (0..statement.parameters.len()).map(column).collect();
         session.run("SAVEPOINT batch").await?;
-        let Err(error) = session.execute(statement, &parameters).await else {
+        let Err(error) = run(session, "", statement, &arrays).await else {
             session.run("RELEASE batch").await?;
             continue;
         };
         let reason = rejection(&error).ok_or_else(|| failed(error))?;
         session.run("ROLLBACK TO batch; RELEASE batch").await?;
-        if range.len() == 1 {
-            refused.push((range.start, reason));
-        } else {
-            let middle = range.start.midpoint(range.end);
-            ranges.extend([middle..range.end, range.start..middle]);
+        match part.split_at(part.len() / 2) {
+            ([], [only]) => refused.push((*only, reason)),
+            (first, second) => parts.extend([second, first]),
         }
     }
+    refused.sort_by_key(|(at, _)| *at);
     Ok(refused)
+}
+
+/// Plans a statement without running it, which checks privileges and the unique index.
+pub(super) async fn explain(session: &Session, statement: &Statement) -> Result<()> {
+    run(session, "EXPLAIN ", statement, &vec![Vec::new(); statement.parameters.len()]).await.map_err(failed)
+}
+
+async fn run(
+    session: &Session,
+    prefix: &str,
+    statement: &Statement,
+    arrays: &[Vec<Cell<'_>>],
+) -> std::result::Result<(), tokio_postgres::Error> {
+    let parameters: Vec<_> =
+        arrays.iter().map(|array| array as &(dyn ToSql + Sync)).zip(statement.parameters.clone()).collect();
+    for step in &statement.steps {
+        session.query_typed(&format!("{prefix}{step}"), &parameters).await?;
+    }
+    Ok(())
 }
 
 #[cfg(test)]

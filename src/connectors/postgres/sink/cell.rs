@@ -4,7 +4,7 @@ use bytes::BytesMut;
 use tokio_postgres::types::{IsNull, ToSql, Type, to_sql_checked};
 
 use crate::postgres::text;
-use embergrid_base::row::{Kind, Scalar};
+use embergrid_base::row::Scalar;
 
 /// The value of one column in one row.
 #[derive(Clone, Copy, Debug)]
@@ -15,11 +15,6 @@ pub(super) struct Cell<'a> {
 }
 
 impl<'a> Cell<'a> {
-    /// Whether values of this kind have a binary form. Formatting and parsing floats would take most of a sink's time.
-    pub(super) fn has_binary_form(kind: Kind) -> bool {
-        matches!(kind, Kind::Bool | Kind::I32 | Kind::I64 | Kind::F32 | Kind::F64)
-    }
-
     /// A value that the server has sent as text.
     pub(super) fn of_text(text: Option<&'a str>) -> Self {
         Cell { value: text.map_or(Scalar::Null, Scalar::Str), is_array: false }

@@ -1,4 +1,6 @@
-//! The columns that a sink writes, and its statements. It does no I/O.
+//! The columns that a sink writes. It does no I/O.
+
+use tokio_postgres::types::Type;
 
 use super::cell::Cell;
 use crate::postgres::{
@@ -19,17 +21,25 @@ pub(super) struct Output {
     pub(super) name: String,
     /// Its type in SQL.
     pub(super) type_name: String,
-    kind: Kind,
-    /// Whether it is part of the primary key.
+    pub(super) kind: Kind,
+    /// Whether it is the map's key or affinity.
     is_key: bool,
     origin: Origin,
 }
 
 impl Output {
-    /// The type in which its values are sent. Keys are always text, as a mirror reads them back.
-    fn parameter_type(&self) -> &str {
-        let is_binary = Cell::has_binary_form(self.kind) && self.type_name == type_name(self.kind);
-        if is_binary && !self.is_key { &self.type_name } else { "text" }
+    /// The type of the array in which its values are sent. Formatting and parsing floats would take most of a sink's time.
+    /// Keys are always text, as a mirror reads them back.
+    pub(super) fn parameter_type(&self) -> Type {
+        match self.kind {
+            kind if self.is_key || self.type_name != type_name(kind) => Type::TEXT_ARRAY,
+            Kind::Bool => Type::BOOL_ARRAY,
+            Kind::I32 => Type::INT4_ARRAY,
+            Kind::I64 => Type::INT8_ARRAY,
+            Kind::F32 => Type::FLOAT4_ARRAY,
+            Kind::F64 => Type::FLOAT8_ARRAY,
+            _ => Type::TEXT_ARRAY,
+        }
     }
 }
 
@@ -41,10 +51,10 @@ enum Origin {
     Value,
 }
 
-/// The columns of a sink. The primary key comes first: the key, then the affinity if the map has one.
+/// The columns of a sink. The map's key comes first, and then its affinity.
 pub(super) struct Layout {
     pub(super) columns: Vec<Output>,
-    /// The number of columns of the primary key.
+    /// The number of columns that are the key or the affinity.
     pub(super) keys: usize,
 }
 
@@ -81,16 +91,13 @@ impl Layout {
         self.columns.iter().try_for_each(|column| check_identifier(&column.name))
     }
 
-    /// The columns that a table has, with its types. Fails if it lacks one of the primary key.
-    pub(super) fn within(self, table: &Table) -> Result<Self> {
-        if let Some(key) = self.key_columns().iter().find(|key| table.column(&key.name).is_none()) {
-            return Err(Error::invalid(format!("the table {} has no column `{}`", table.name, key.name))
-                .hint("add it as part of the primary key, or name a table that the sink can create"));
-        }
+    /// The columns that a table has, with its types.
+    pub(super) fn within(self, table: &Table) -> Self {
         let typed = |output: Output| {
             Some(Output { type_name: table.column(&output.name)?.type_name.clone(), ..output })
         };
-        Ok(Layout { columns: self.columns.into_iter().filter_map(typed).collect(), keys: self.keys })
+        let columns: Vec<_> = self.columns.into_iter().filter_map(typed).collect();
+        Layout { keys: columns.iter().filter(|column| column.is_key).count(), columns }
     }
 
     /// A warning of the columns that a table lacks. Fails if one differs only in case, as after a `CREATE TABLE` without quotes.
@@ -114,57 +121,18 @@ impl Layout {
             .then(|| format!("the table {} has no column for `{}`", table.name, omitted.join("`, `"))))
     }
 
-    /// A warning of the columns whose values a table rounds without an error.
-    pub(super) fn roundings(&self, table: &Table) -> Option<String> {
-        let is_rounded = |output: &&Output| {
-            let stored = table.column(&output.name).map(|column| column.type_name.as_str());
-            matches!(
-                (output.kind, stored),
-                (Kind::F64 | Kind::I64 | Kind::I32, Some("real")) | (Kind::Timestamp, Some("date"))
-            )
-        };
-        let rounded: Vec<_> =
-            self.columns.iter().filter(is_rounded).map(|output| output.name.as_str()).collect();
-        (!rounded.is_empty())
-            .then(|| format!("the table {} rounds `{}` to a narrower type", table.name, rounded.join("`, `")))
+    pub(super) fn column(&self, name: &str) -> Option<&Output> {
+        self.columns.iter().find(|column| column.name == name)
     }
 
     pub(super) fn key_columns(&self) -> &[Output] {
         &self.columns[..self.keys]
     }
 
-    pub(super) fn create_table(&self, table: &str) -> String {
+    pub(super) fn create_table(&self, table: &str, key: &[String]) -> String {
         let columns =
             list(&self.columns, |_, column| format!("{} {}", quote(&column.name), column.type_name));
-        format!("CREATE TABLE {table} ({columns}, PRIMARY KEY ({}))", names(self.key_columns()))
-    }
-
-    /// Takes an array for each column.
-    pub(super) fn upsert(&self, table: &str) -> String {
-        let action = match &self.columns[self.keys..] {
-            [] => "NOTHING".to_owned(),
-            values => {
-                format!(
-                    "UPDATE SET {}",
-                    list(values, |_, value| format!("{0} = excluded.{0}", quote(&value.name)))
-                )
-            }
-        };
-        format!(
-            "INSERT INTO {table} ({}) OVERRIDING SYSTEM VALUE {} ON CONFLICT ({}) DO {action}",
-            names(&self.columns),
-            unnest(&self.columns),
-            names(self.key_columns())
-        )
-    }
-
-    /// Takes an array of text for each column of the primary key.
-    pub(super) fn delete(&self, table: &str) -> String {
-        format!(
-            "DELETE FROM {table} WHERE ({}) IN ({})",
-            names(self.key_columns()),
-            unnest(self.key_columns())
-        )
+        format!("CREATE TABLE {table} ({columns}, PRIMARY KEY ({}))", prefixed("", key))
     }
 
     /// The cells of a row of the map.
@@ -201,7 +169,8 @@ pub(super) fn parse_key(kind: Option<KeyKind>, cells: &[Option<&str>]) -> Option
     Key::new(payload, affinity).ok()
 }
 
-fn type_name(kind: Kind) -> &'static str {
+/// The type in SQL that holds every value of a kind.
+pub(super) fn type_name(kind: Kind) -> &'static str {
     match kind {
         Kind::Bool => "boolean",
         Kind::I32 => "integer",
@@ -224,33 +193,14 @@ pub(super) fn names(columns: &[Output]) -> String {
     list(columns, |_, column| quote(&column.name))
 }
 
-/// The rows of one array for each column. In the select list the arrays are read in step; in `FROM`, each would first be copied.
-fn unnest(columns: &[Output]) -> String {
-    let cell = |number: usize, column: &Output| {
-        format!("unnest(${number}::{}[])::{}", column.parameter_type(), column.type_name)
-    };
-    format!("SELECT {}", list(columns, cell))
+/// A list with commas of quoted names, each after a prefix.
+pub(super) fn prefixed(prefix: &str, columns: &[String]) -> String {
+    columns.iter().map(|name| format!("{prefix}{}", quote(name))).collect::<Vec<_>>().join(", ")
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn a_table_of_keys_alone_has_nothing_to_update() {
-        let key = Output {
-            name: "id".into(),
-            type_name: "bigint".into(),
-            kind: Kind::I64,
-            is_key: true,
-            origin: Origin::Key,
-        };
-        assert_eq!(
-            Layout { columns: vec![key], keys: 1 }.upsert("t"),
-            "INSERT INTO t (\"id\") OVERRIDING SYSTEM VALUE SELECT unnest($1::text[])::bigint \
-             ON CONFLICT (\"id\") DO NOTHING"
-        );
-    }
 
     #[test]
     fn a_number_is_binary_only_if_the_table_has_its_type() {
@@ -262,8 +212,8 @@ mod tests {
             origin: Origin::Column(0),
         };
         assert_eq!(
-            unnest(&[score("real"), score("numeric")]),
-            "SELECT unnest($1::real[])::real, unnest($2::text[])::numeric"
+            [score("real").parameter_type(), score("numeric").parameter_type()],
+            [Type::FLOAT4_ARRAY, Type::TEXT_ARRAY]
         );
     }
 

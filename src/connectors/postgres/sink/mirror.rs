@@ -6,13 +6,14 @@
 
 use std::collections::BTreeSet;
 
-use tokio_postgres::Statement;
+use tokio_postgres::types::Type;
 
 use super::{
     batch,
     cell::Cell,
     layout::{Cells, list, names, parse_key},
     setup::Tables,
+    statement::Statement,
 };
 use crate::{
     definition::SinkDefinition,
@@ -45,13 +46,13 @@ impl Mirror {
     pub(super) async fn begin(&mut self, session: &Session, partition: PartitionId) -> Result<()> {
         let partition = i32::from(partition.0);
         if !self.sweeping.insert(partition) {
-            let forget = format!("DELETE FROM {} WHERE sink = $1 AND partition = $2", self.marks);
-            session.execute(&forget, &[&self.id, &partition]).await.map_err(failed)?;
+            let forget = format!("DELETE FROM {} WHERE sink = $1 AND partition = {partition}", self.marks);
+            session.rows(&forget, &[&self.id]).await?;
         }
         Ok(())
     }
 
-    /// Marks the rows that were written, given the cells of their primary keys.
+    /// Marks the rows that were written, given the cells of their keys and affinities.
     pub(super) async fn mark(&self, session: &Session, written: &[(PartitionId, &[Cell<'_>])]) -> Result<()> {
         let (mut partitions, mut keys, mut affinities) = (Vec::new(), Vec::new(), Vec::new());
         for (partition, cells) in
@@ -66,7 +67,13 @@ impl Mirror {
                 "INSERT INTO {} SELECT $1::text, * FROM unnest($2::int[], $3::text[], $4::text[])",
                 self.marks
             );
-            session.execute(&insert, &[&self.id, &partitions, &keys, &affinities]).await.map_err(failed)?;
+            let parameters = [
+                (&self.id as _, Type::TEXT),
+                (&partitions as _, Type::INT4_ARRAY),
+                (&keys as _, Type::TEXT_ARRAY),
+                (&affinities as _, Type::TEXT_ARRAY),
+            ];
+            session.query_typed(&insert, &parameters).await.map_err(failed)?;
         }
         Ok(())
     }

@@ -2,9 +2,13 @@
 
 mod batch;
 mod cell;
+mod describe;
+mod key;
 mod layout;
 mod mirror;
+mod rounding;
 mod setup;
+mod statement;
 
 use std::{
     collections::{BTreeMap, HashSet},
@@ -12,13 +16,12 @@ use std::{
 };
 
 use futures_util::future::BoxFuture;
-use tokio_postgres::{Statement, types::Type};
+use tokio_postgres::types::Type;
 
-use self::{layout::Cells, mirror::Mirror, setup::Tables};
+use self::{layout::Cells, mirror::Mirror, setup::Tables, statement::Statement};
 use super::{
     error::failed,
     session::{Server, Session},
-    table::WRITABLE_COLUMN,
 };
 use crate::{
     definition::SinkDefinition,
@@ -26,7 +29,7 @@ use crate::{
     sink::{Change, Item, Op, Policy, Rejected, Target},
     status::TaskStatus,
 };
-use embergrid_api::resource::connection::PostgresConnection;
+use embergrid_api::resource::{connection::PostgresConnection, warning::WarningKind};
 use embergrid_base::types::{Error, Result};
 use embergrid_core::catalog::Checkpoint;
 
@@ -41,23 +44,29 @@ const POLICY: Policy = Policy {
 /// The most changes of a refused key that are written one by one.
 const RETRIED_CHANGES: usize = 8;
 
-/// The server ends the transaction of a task that has stalled, and so frees the checkpoint for its successor.
-const TIMEOUTS: &str = "SET idle_in_transaction_session_timeout = '10s'; SET lock_timeout = '30s'; \
-     SET default_transaction_isolation = 'read committed'";
+/// The settings of each transaction of a sink.
+const TRANSACTION: &str = concat!(
+    // The server ends the transaction of a task that has stalled, and so frees the checkpoint for its successor.
+    "SET LOCAL idle_in_transaction_session_timeout = '10s'; SET LOCAL lock_timeout = '30s';",
+    // A deferred constraint would fail the commit, where no row can be blamed.
+    "SET CONSTRAINTS ALL IMMEDIATE;",
+    // A commit that a crash of the server undoes would look like a lost checkpoint.
+    "SELECT set_config('synchronous_commit', 'local', true) WHERE current_setting('synchronous_commit') = 'off'"
+);
 
 /// Checks that the tables exist or can be created, and that they can be written. Returns a warning of omitted or rounded columns.
 pub(crate) async fn check_sink(
     sink: &SinkDefinition,
     connection: &PostgresConnection,
 ) -> Result<Option<String>> {
-    let session = Server::new(&sink.options, connection)?.connect().await?;
-    session.run(&format!("{TIMEOUTS}; SET lock_timeout = '3s'")).await?;
+    let session = Server::new(&sink.options, connection)?.connect_pooled().await?;
+    session.begin_pooled(&format!("{TRANSACTION}; SET LOCAL lock_timeout = '3s'")).await?;
     let tables = setup::prepare(&session, sink).await?;
     if tables.marks.is_some() {
         require_no_other_cluster(&session, sink, &tables).await?;
     }
     session.run("ROLLBACK").await?;
-    Ok(tables.warning)
+    Ok(tables.omitted.into_iter().chain(tables.rounded).reduce(|a, b| format!("{a}; {b}")))
 }
 
 /// Refuses a mirror whose table another cluster writes to. Even an idle sink commits every 10 s.
@@ -83,29 +92,19 @@ pub(crate) async fn open_target(
     connection: &PostgresConnection,
     status: &TaskStatus,
 ) -> Fallible<Box<dyn Target>> {
-    let session = Server::new(&sink.options, connection)?.connect().await?;
-    session.run(TIMEOUTS).await?;
-    // A commit that a crash of the server undoes would look like a lost checkpoint.
-    session
-        .run("SELECT set_config('synchronous_commit', 'local', false) WHERE current_setting('synchronous_commit') = 'off'")
-        .await?;
+    let session = Server::new(&sink.options, connection)?.connect_pooled().await?;
+    session.begin_pooled(TRANSACTION).await?;
     let tables = setup::prepare(&session, sink).await?;
     // Before the commit, so that a sink that fails leaves no empty table.
     require_same_table(&session, sink, &tables).await?;
     session.run("COMMIT").await?;
-    status.update(|observed| observed.warnings = Vec::from_iter(tables.warning.clone()));
+    status.warn(WarningKind::OmittedColumn, tables.omitted.clone());
+    status.warn(WarningKind::RoundedColumn, tables.rounded.clone());
     let id = sink.external_name();
-    let register =
-        format!("INSERT INTO {} (id, name) VALUES ($1, $2) ON CONFLICT DO NOTHING", tables.checkpoints);
-    session.rows(&register, &[&id, &sink.entry.connector.name]).await?;
-    let upsert = session.prepare(&tables.layout.upsert(&tables.target)).await.map_err(failed)?;
-    let mut mirror = None;
-    if let Some(marks) = &tables.marks {
-        let delete = session.prepare(&tables.layout.delete(&tables.own_rows)).await.map_err(failed)?;
-        mirror = Some(Mirror::new(id.clone(), marks.clone(), delete));
-    }
+    let mirror = |marks| Mirror::new(id.clone(), marks, Statement::delete(&tables.layout, &tables.own_rows));
+    let mirror = tables.marks.clone().map(mirror);
     let sink = sink.clone();
-    Ok(Box::new(TableTarget { session, sink, id, tables, upsert, mirror, sequence: 0, is_open: false }))
+    Ok(Box::new(TableTarget { session, sink, id, tables, mirror, sequence: 0, is_open: false }))
 }
 
 /// Fails if the sink has committed to another table of this name since its last reset, unless a user has accepted that.
@@ -134,7 +133,6 @@ struct TableTarget {
     /// The key of its row in `embergrid_sinks`.
     id: String,
     tables: Tables,
-    upsert: Statement,
     mirror: Option<Mirror>,
     /// The sequence number that was last read or committed.
     sequence: i64,
@@ -170,11 +168,18 @@ impl Target for TableTarget {
 impl TableTarget {
     /// Reads the checkpoint. The lock makes it wait for a commit that is in flight.
     async fn load(&mut self) -> Result<Option<Checkpoint>> {
+        self.session.begin_pooled(TRANSACTION).await?;
+        let register = format!(
+            "INSERT INTO {} (id, name) VALUES ($1, $2) ON CONFLICT DO NOTHING",
+            self.tables.checkpoints
+        );
+        self.session.rows(&register, &[&self.id, &self.sink.entry.connector.name]).await?;
         let select = format!(
             "SELECT generation, sequence, token FROM {} WHERE id = $1 FOR SHARE",
             self.tables.checkpoints
         );
         let row = self.session.rows(&select, &[&self.id]).await?.pop().ok_or_else(superseded)?;
+        self.session.run("COMMIT").await?;
         let generation: i64 = row.try_get(0).map_err(failed)?;
         self.sequence = row.try_get(1).map_err(failed)?;
         let damaged =
@@ -192,17 +197,16 @@ impl TableTarget {
         if self.is_open {
             return Ok(());
         }
-        // A deferred constraint would fail the commit, where no row can be blamed.
-        self.session.run("BEGIN; SET CONSTRAINTS ALL IMMEDIATE").await?;
+        self.session.begin_pooled(TRANSACTION).await?;
         let lock = format!(
-            "SELECT generation, sweeping, to_regclass($2)::oid, ARRAY(SELECT attname || ':' || atttypid FROM pg_attribute \
-             WHERE attrelid = to_regclass($2) AND {WRITABLE_COLUMN} ORDER BY attnum) \
-             FROM {} WHERE id = $1 AND sequence = {} FOR UPDATE",
-            self.tables.checkpoints, self.sequence
+            "SELECT generation, sweeping, to_regclass($1)::oid, {} FROM {} WHERE id = $2 AND sequence = {} FOR UPDATE",
+            describe::signature_sql(),
+            self.tables.checkpoints,
+            self.sequence
         );
         let row =
-            self.session.rows(&lock, &[&self.id, &self.tables.target]).await?.pop().ok_or_else(superseded)?;
-        // A prepared statement would go on with any table of that name. The next attempt decides whether the sink fails.
+            self.session.rows(&lock, &[&self.tables.target, &self.id]).await?.pop().ok_or_else(superseded)?;
+        // The statements would go on with any table of that name. The next attempt decides whether the sink fails.
         if row.try_get::<_, Option<u32>>(2).map_err(failed)? != Some(self.tables.target_id) {
             return Err(table_gone(&self.sink));
         }
@@ -250,9 +254,13 @@ impl TableTarget {
     /// earlier one may be valid, or free a unique value.
     async fn write_changes(&self, mut changes: Vec<Change>) -> Result<Vec<Rejected>> {
         changes.retain(|change| change.op != Op::Delete || self.mirror.is_some());
+        // Each change may be another row of the table.
+        if !self.tables.has_stable_key {
+            return self.write_together(changes).await;
+        }
         let last =
             |changes, count| batch::last_of_each_key(changes, count, |change: &Change| change.row.key());
-        let rejected = self.write_distinct(last(changes.clone(), 1)).await?;
+        let rejected = self.write_together(last(changes.clone(), 1)).await?;
         let refused: HashSet<_> = rejected.iter().map(|one| one.change.row.key()).collect();
         changes.retain(|change| refused.contains(change.row.key()));
         if changes.len() == rejected.len() {
@@ -262,13 +270,13 @@ impl TableTarget {
         let mut outcomes = BTreeMap::new();
         for change in last(changes, RETRIED_CHANGES) {
             let key = change.row.key().to_vec();
-            outcomes.insert(key, self.write_distinct(vec![change]).await?);
+            outcomes.insert(key, self.write_together(vec![change]).await?);
         }
         Ok(outcomes.into_values().flatten().collect())
     }
 
-    /// Writes changes of distinct keys.
-    async fn write_distinct(&self, changes: Vec<Change>) -> Result<Vec<Rejected>> {
+    /// Writes changes in one statement for each kind. If the table has a stable key, they are of distinct rows.
+    async fn write_together(&self, changes: Vec<Change>) -> Result<Vec<Rejected>> {
         let (deletes, upserts): (Vec<_>, Vec<_>) =
             changes.into_iter().partition(|change| change.op == Op::Delete);
         let mut rejected = Vec::new();
@@ -278,7 +286,7 @@ impl TableTarget {
             rejected.extend(blame(&deletes, refused));
         }
         let rows = self.cells(&upserts)?;
-        let refused = batch::execute(&self.session, &self.upsert, &rows).await?;
+        let refused = batch::execute(&self.session, &self.tables.upsert, &rows).await?;
         if let Some(mirror) = self.mirror.as_ref().filter(|mirror| !mirror.sweeping.is_empty()) {
             let taken = (0..rows.len()).filter(|at| refused.binary_search_by_key(at, |(at, _)| *at).is_err());
             let written: Vec<_> =

@@ -1,18 +1,22 @@
 //! Creates and extends the tables of a sink.
 
-use tokio_postgres::types::ToSql;
-
-use super::{cell::Cell, layout::Layout, mirror};
+use super::{
+    batch, describe,
+    key::{Candidates, TableKey},
+    layout::Layout,
+    mirror, rounding,
+    statement::{Statement, Upsert},
+};
 use crate::{
     definition::SinkDefinition,
     postgres::{
-        error::{failed, unexpected},
+        error::unexpected,
         session::Session,
         table::{Table, qualified, quote},
     },
 };
-use embergrid_api::resource::sink::Removals;
-use embergrid_base::types::Result;
+use embergrid_api::resource::sink::{Removals, SinkSpec};
+use embergrid_base::types::{Error, Result};
 
 /// The comment of a table that a sink has created. Only such a table gets new columns.
 const MANAGED: &str = "Created by an Embergrid sink, which adds the new columns of its map.";
@@ -30,59 +34,115 @@ pub(super) struct Tables {
     pub(super) own_rows: String,
     /// The OID of the target.
     pub(super) target_id: u32,
-    /// `NAME:TYPE_OID` of all writable columns of the target, in order. The prepared statements cast to these types.
+    /// The [signature](describe::signature) of the target. The statements cast to its types.
     pub(super) target_columns: Vec<String>,
-    /// Names the columns of the map that are not written, or are rounded.
-    pub(super) warning: Option<String>,
+    /// A warning of the map's columns that are not written.
+    pub(super) omitted: Option<String>,
+    /// A warning of those that lose precision.
+    pub(super) rounded: Option<String>,
     pub(super) checkpoints: String,
     /// Only a mirror has it.
     pub(super) marks: Option<String>,
     pub(super) layout: Layout,
+    pub(super) upsert: Statement,
+    /// Whether all changes of a row have the same key in the table.
+    pub(super) has_stable_key: bool,
 }
 
-/// Begins a transaction, and prepares and tries the tables in it. A check rolls it back, and so changes nothing.
+/// Prepares and tries the tables in the open transaction. A check rolls it back, and so changes nothing.
 pub(super) async fn prepare(session: &Session, sink: &SinkDefinition) -> Result<Tables> {
     let location = sink.entry.spec.location();
     let schema =
         location.split_once('.').map(|(schema, _)| format!("{}.", quote(schema))).unwrap_or_default();
     // `IF NOT EXISTS` fails if two sessions create the same table at once.
-    session.run("BEGIN; SELECT pg_advisory_xact_lock(hashtext('embergrid_sinks'))").await?;
-    let layout = Layout::of_map(&sink.map.map);
-    let table = prepare_target(session, location, &layout).await?;
-    let is_mirror = sink.entry.spec.removals == Removals::Delete;
+    session.run("SELECT pg_advisory_xact_lock(hashtext('embergrid_sinks'))").await?;
+    let (spec, layout) = (&sink.entry.spec, Layout::of_map(&sink.map.map));
+    let map_key: Vec<_> = layout.key_columns().iter().map(|column| column.name.clone()).collect();
+    let table = prepare_target(session, location, &layout, spec.key.as_ref().unwrap_or(&map_key)).await?;
+    let (omitted, layout) = (layout.omissions(&table)?, layout.within(&table));
+    let time = event_time(sink).filter(|time| layout.column(time).is_some());
+    let mut indexes = describe::unique_indexes(session, &table).await?;
+    indexes.retain(|index| index.iter().all(|name| layout.column(name).is_some()));
+    let partitioning = describe::partitioning(session, &table).await?;
+    let candidates = Candidates {
+        table: &table.name,
+        indexes: &indexes,
+        partitioning: &partitioning,
+        map_key: &map_key,
+        time,
+    };
+    let key = choose_key(spec, &layout, &candidates)?;
+    let own_rows = describe::own_rows(session, &table).await?;
+    let declared = describe::declared_types(session, &table).await?;
     let tables = Tables {
-        warning: layout
-            .omissions(&table)?
-            .into_iter()
-            .chain(layout.roundings(&table))
-            .reduce(|a, b| format!("{a}; {b}")),
-        layout: layout.within(&table)?,
-        own_rows: table.own_rows(),
-        target_columns: table
-            .columns
-            .into_iter()
-            .map(|column| format!("{}:{}", column.name, column.type_id))
-            .collect(),
-
+        target_columns: describe::signature(session, &table).await?,
+        omitted,
+        rounded: rounding::warning(&table.name, &layout, &declared),
+        upsert: Upsert { layout: &layout, key: &key, map_key: &map_key, time }
+            .statement(&table.name, &own_rows),
+        has_stable_key: key.columns.iter().all(|name| map_key.contains(name)),
+        layout,
+        own_rows,
         target: table.name,
         target_id: table.id,
         checkpoints: format!("{schema}embergrid_sinks"),
-        marks: is_mirror.then(|| format!("{schema}embergrid_sink_marks")),
+        marks: (spec.removals == Removals::Delete).then(|| format!("{schema}embergrid_sink_marks")),
     };
-    create_if_missing(session, &tables.checkpoints, CHECKPOINTS).await?;
-    explain(session, &format!("UPDATE {} SET sequence = sequence", tables.checkpoints), 0).await?;
-    explain(session, &tables.layout.upsert(&tables.target), tables.layout.columns.len()).await?;
-    if let Some(marks) = &tables.marks {
-        create_if_missing(session, marks, mirror::MARKS).await?;
-        explain(session, &tables.layout.delete(&tables.own_rows), tables.layout.keys).await?;
-    }
+    try_tables(session, &tables).await?;
     Ok(tables)
 }
 
-async fn prepare_target(session: &Session, location: &str, layout: &Layout) -> Result<Table> {
+fn event_time(sink: &SinkDefinition) -> Option<&str> {
+    let map = &sink.map.map;
+    Some(&map.schema()?.columns()[map.time_column()?].name)
+}
+
+/// A mirror needs the map's key and affinity in the table: they tell which row a removal means, and its partition.
+fn choose_key(spec: &SinkSpec, layout: &Layout, candidates: &Candidates<'_>) -> Result<TableKey> {
+    let Candidates { table, map_key, .. } = *candidates;
+    let require = |columns: &[String], hint: &'static str| match columns
+        .iter()
+        .find(|name| layout.column(name).is_none())
+    {
+        Some(name) => Err(Error::invalid(format!("the table {table} has no column `{name}`")).hint(hint)),
+        None => Ok(()),
+    };
+    let key = spec.key.as_ref().map_or_else(|| candidates.inferred(), |key| candidates.named(key));
+    if key.is_err() && (spec.key.is_some() || candidates.indexes.is_empty()) {
+        require(
+            spec.key.as_deref().unwrap_or(map_key),
+            "add it as part of the primary key, or name the columns of the table's key in `key`",
+        )?;
+    }
+    let key = key?;
+    if spec.removals == Removals::Delete {
+        require(map_key, "add it: `removals = \"delete\"` finds rows by the map's key and affinity")?;
+        if let Some(name) = key.columns.iter().find(|name| !map_key.contains(name)) {
+            return Err(Error::invalid(format!(
+                "the key of the table {table} has `{name}`, which may change in a row"
+            ))
+            .hint("with `removals = \"delete\"`, give the table a unique index on the map's key"));
+        }
+    }
+    Ok(key)
+}
+
+/// Creates the sink's own tables, and checks that it may write to all.
+async fn try_tables(session: &Session, tables: &Tables) -> Result<()> {
+    create_if_missing(session, &tables.checkpoints, CHECKPOINTS).await?;
+    session.run(&format!("EXPLAIN UPDATE {} SET sequence = sequence", tables.checkpoints)).await?;
+    batch::explain(session, &tables.upsert).await?;
+    if let Some(marks) = &tables.marks {
+        create_if_missing(session, marks, mirror::MARKS).await?;
+        batch::explain(session, &Statement::delete(&tables.layout, &tables.own_rows)).await?;
+    }
+    Ok(())
+}
+
+async fn prepare_target(session: &Session, location: &str, layout: &Layout, key: &[String]) -> Result<Table> {
     let name = qualified(location)?;
     let statements = match Table::find(session, location).await? {
-        None => vec![layout.create_table(&name), format!("COMMENT ON TABLE {name} IS '{MANAGED}'")],
+        None => vec![layout.create_table(&name, key), format!("COMMENT ON TABLE {name} IS '{MANAGED}'")],
         Some(table) if table.comment.as_deref() == Some(MANAGED) => {
             let new =
                 layout.columns[layout.keys..].iter().filter(|column| table.column(&column.name).is_none());
@@ -104,11 +164,4 @@ async fn create_if_missing(session: &Session, name: &str, columns: &str) -> Resu
         session.run(&format!("CREATE TABLE IF NOT EXISTS {name} {columns}")).await?;
     }
     Ok(())
-}
-
-/// Plans a statement without running it, which checks privileges and the unique index.
-async fn explain(session: &Session, statement: &str, arrays: usize) -> Result<()> {
-    let empty: Vec<Cell<'_>> = Vec::new();
-    let parameters = vec![&empty as &(dyn ToSql + Sync); arrays];
-    session.query(&format!("EXPLAIN {statement}"), &parameters).await.map(drop).map_err(failed)
 }

@@ -1,0 +1,134 @@
+//! Chooses the columns that identify a row in a table. It does no I/O.
+
+use crate::postgres::table::quote;
+use embergrid_base::types::{Error, Result};
+
+/// The key of a sink's table.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) struct TableKey {
+    /// The table has one row for each value of these columns.
+    pub(super) columns: Vec<String>,
+    /// The further columns of their unique index, such as the time of a partitioned table. A row moves when these change.
+    pub(super) placement: Vec<String>,
+}
+
+/// The facts from which the key of a table follows.
+pub(super) struct Candidates<'a> {
+    /// The table's name in SQL.
+    pub(super) table: &'a str,
+    /// The columns of each unique index that `ON CONFLICT` can use, and whose columns the sink all writes.
+    pub(super) indexes: &'a [Vec<String>],
+    /// The columns by which the table or its partitions are partitioned. PostgreSQL demands them in every unique index.
+    pub(super) partitioning: &'a [String],
+    /// The map's key, and then its affinity.
+    pub(super) map_key: &'a [String],
+    /// The column of the map's event time.
+    pub(super) time: Option<&'a str>,
+}
+
+impl Candidates<'_> {
+    /// The key that a sink's `key` names. Only a row that is identified by the map's key can move.
+    pub(super) fn named(&self, key: &[String]) -> Result<TableKey> {
+        let fits = |index: &&Vec<String>| {
+            key.iter().all(|name| index.contains(name)) && (index.len() == key.len() || self.has_row_key(key))
+        };
+        let index = self.indexes.iter().filter(fits).min_by_key(|index| index.len());
+        index.map(|index| split(index, key)).ok_or_else(|| self.no_index(key))
+    }
+
+    /// The key that keeps the map's rows apart, or else that of the table's only index.
+    pub(super) fn inferred(&self) -> Result<TableKey> {
+        let places_rows =
+            |name: &String| self.partitioning.contains(name) || self.time == Some(name.as_str());
+        let of_rows = (self.indexes.iter().map(|index| split(index, self.map_key)))
+            .filter(|key| self.has_row_key(&key.columns) && key.placement.iter().all(places_rows))
+            .min_by_key(|key| (key.placement.len(), key.columns.len()));
+        match (of_rows, self.indexes) {
+            (Some(key), _) => Ok(key),
+            (None, []) => Err(self.no_index(self.map_key)),
+            (None, [only]) if !self.has_row_key(only) => Ok(split(only, only)),
+            (None, _) => Err(self.ambiguous()),
+        }
+    }
+
+    fn has_row_key(&self, columns: &[String]) -> bool {
+        self.map_key.first().is_some_and(|key| columns.contains(key))
+    }
+
+    fn no_index(&self, key: &[String]) -> Error {
+        let demanded = self.partitioning.iter().filter(|name| !key.contains(name));
+        let columns: Vec<_> = key.iter().chain(demanded).map(|name| quote(name)).collect();
+        let hint = if columns.len() == key.len() || self.has_row_key(key) {
+            format!(
+                "run `ALTER TABLE {} ADD UNIQUE ({})`, or name another index's columns in `key`",
+                self.table,
+                columns.join(", ")
+            )
+        } else {
+            format!(
+                "the table is partitioned: write `key = [{}]`, with a unique index on these",
+                columns.join(", ")
+            )
+        };
+        Error::invalid(format!(
+            "the table {} has no primary key or unique index on `{}` that the sink can use: one that is neither partial nor \
+             deferrable, and has only columns of the map",
+            self.table,
+            key.join("`, `")
+        ))
+        .hint(hint)
+    }
+
+    /// An index on `(id, status)` may be meant to keep one row for each status, or only the present one.
+    fn ambiguous(&self) -> Error {
+        let of_rows = self
+            .indexes
+            .iter()
+            .find(|index| self.has_row_key(index))
+            .map(|index| split(index, self.map_key).columns);
+        let choices: Vec<_> =
+            of_rows.iter().chain(self.indexes).map(|key| format!("`key = {key:?}`")).collect();
+        Error::invalid(format!("the key of the table {} is ambiguous", self.table))
+            .hint(format!("name the columns that identify a row in it: {}", choices.join(" or ")))
+    }
+}
+
+fn split(index: &[String], key: &[String]) -> TableKey {
+    let (columns, placement) = index.iter().cloned().partition(|name| key.contains(name));
+    TableKey { columns, placement }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_key_is_inferred_only_where_it_is_unambiguous() {
+        let words = |text: &str| text.split_whitespace().map(str::to_owned).collect::<Vec<_>>();
+        for (indexes, key, expected) in [
+            ("email, card id", "", Some(("card id", ""))),
+            ("id card, id", "", Some(("id", ""))),
+            ("id region time", "", Some(("id", "region time"))),
+            ("card time", "", Some(("card time", ""))),
+            ("card, email", "", None),
+            ("card, email", "email", Some(("email", ""))),
+            ("id status", "", None),
+            ("id status", "id", Some(("id", "status"))),
+            ("id time", "time id", Some(("id time", ""))),
+            ("card time", "card", None),
+        ] {
+            let indexes: Vec<_> = indexes.split(',').map(words).collect();
+            let candidates = Candidates {
+                table: "t",
+                indexes: &indexes,
+                partitioning: &words("region"),
+                map_key: &words("id card"),
+                time: Some("time"),
+            };
+            let found = if key.is_empty() { candidates.inferred() } else { candidates.named(&words(key)) };
+            let expected = expected
+                .map(|(key, placement)| TableKey { columns: words(key), placement: words(placement) });
+            assert_eq!(found.ok(), expected, "{indexes:?} {key}");
+        }
+    }
+}

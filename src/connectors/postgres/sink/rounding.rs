@@ -1,0 +1,60 @@
+//! Finds the columns of a table that are less precise than those of the map. It does no I/O.
+
+use super::layout::{Layout, type_name};
+use embergrid_base::row::Kind;
+
+/// A warning of these columns. `declared` has the name and the type of each column of the table.
+pub(super) fn warning(table: &str, layout: &Layout, declared: &[(String, String)]) -> Option<String> {
+    let losses = declared.iter().filter_map(|(name, declared)| {
+        let kind = layout.column(name)?.kind;
+        Some((format!("{} `{name}` as {declared}", loss(kind, declared)?), type_name(kind)))
+    });
+    let (losses, exact): (Vec<_>, Vec<_>) = losses.unzip();
+    (!losses.is_empty()).then(|| {
+        format!("the table {table} {}: to keep every value, use {}", losses.join(", "), exact.join(", "))
+    })
+}
+
+/// The effect of a type, as `format_type` writes it, on precise values of a kind. A type with only a narrower range or length
+/// has none: the server refuses what exceeds it.
+fn loss(kind: Kind, declared: &str) -> Option<&'static str> {
+    let name = declared.split(['(', ' ', '[']).next()?;
+    // The digits after the point are the last modifier: `numeric(10,2)`, `timestamp(0)`.
+    let scale =
+        declared.split_once(')').and_then(|(head, _)| head.rsplit(['(', ',']).next()?.parse::<i32>().ok());
+    let has_fractions = matches!(kind, Kind::F32 | Kind::F64 | Kind::Vector(_));
+    let rounds = match name {
+        "smallint" | "integer" | "bigint" => {
+            return has_fractions.then_some("does not round, but refuses fractions in");
+        }
+        "name" | "\"char\"" => return Some("cuts"),
+        "numeric" => scale.is_some_and(|scale| has_fractions || kind == Kind::Str || scale < 0),
+        "money" => has_fractions || kind == Kind::Str,
+        "real" => !matches!(kind, Kind::F32 | Kind::Vector(_)),
+        "double" => kind == Kind::I64,
+        "halfvec" => true,
+        "timestamp" => scale.is_some_and(|scale| scale < 3),
+        "date" => kind == Kind::Timestamp,
+        _ => false,
+    };
+    rounds.then_some("rounds")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_type_rounds_by_its_scale() {
+        for (kind, exact, rounding) in [
+            (Kind::F64, "numeric", "numeric(10,2)"),
+            (Kind::F64, "double precision", "real"),
+            (Kind::I64, "numeric(20,0)", "numeric(5,-2)"),
+            (Kind::I64, "integer", "double precision"),
+            (Kind::Vector(2), "real[]", "numeric(4,1)[]"),
+            (Kind::Timestamp, "timestamp(3) with time zone", "timestamp(0) without time zone"),
+        ] {
+            assert_eq!([loss(kind, exact), loss(kind, rounding)], [None, Some("rounds")], "{rounding}");
+        }
+    }
+}
