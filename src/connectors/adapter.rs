@@ -102,7 +102,7 @@ pub(crate) async fn check_sink(sink: &SinkDefinition) -> Result<Option<String>> 
     match &*sink.connection {
         ConnectionSpec::Files(_) | ConnectionSpec::S3(_) => parquet::check_sink(sink).await.map(|()| None),
         #[cfg(feature = "kafka")]
-        ConnectionSpec::Kafka(kafka) => kafka::check_sink(sink, kafka).await.map(|()| None),
+        ConnectionSpec::Kafka(kafka) => kafka::check_sink(sink, kafka).await,
         #[cfg(feature = "postgres")]
         ConnectionSpec::Postgres(postgres) => postgres::check_sink(sink, postgres).await,
         other => Err(unsupported(other)),

@@ -1,6 +1,6 @@
 //! Requests for metadata and offsets. They have their own client, since a consumer's connections are busy with long polls.
 
-use std::time::Duration;
+use std::{ffi::CStr, time::Duration};
 
 use rdkafka::{
     Offset, TopicPartitionList,
@@ -80,8 +80,9 @@ impl Admin {
             .await
     }
 
-    pub(super) async fn max_message_bytes(&self) -> Result<Option<usize>> {
-        self.call("read the settings of", ffi::max_message_bytes).await
+    /// A setting of the topic; none if the broker does not tell it.
+    pub(super) async fn setting(&self, name: &'static CStr) -> Result<Option<String>> {
+        self.call("read the settings of", move |client, topic| ffi::topic_setting(client, topic, name)).await
     }
 
     /// The offset of a position in each of the first `partitions` partitions.

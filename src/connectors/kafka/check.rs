@@ -6,6 +6,7 @@ use super::{
     admin::{self, Admin, End},
     checkpoints::Checkpoints,
     client::Endpoint,
+    compaction::Compaction,
     reader::Reader,
     records::RecordDecoder,
     registry::Registry,
@@ -79,12 +80,19 @@ pub(crate) async fn check_source(
     Ok(items)
 }
 
-/// Checks that the topic exists, and that the checkpoint topic exists or can be created.
-pub(crate) async fn check_sink(sink: &SinkDefinition, connection: &KafkaConnection) -> Result<()> {
+/// Checks that the topic exists, and that the checkpoint topic exists or can be created. Returns a warning of compaction.
+pub(crate) async fn check_sink(
+    sink: &SinkDefinition,
+    connection: &KafkaConnection,
+) -> Result<Option<String>> {
     let endpoint = Endpoint::new(&sink.options, connection)?;
-    Admin::new(&endpoint, sink.entry.spec.location(), End::Stable)?.require().await?;
-    match sink.entry.spec.delivery {
-        Delivery::ExactlyOnce => Checkpoints::new(endpoint, sink.external_name()).check().await,
-        Delivery::AtLeastOnce => Ok(()),
+    let admin = Admin::new(&endpoint, sink.entry.spec.location(), End::Stable)?;
+    admin.require().await?;
+    if sink.entry.spec.delivery == Delivery::ExactlyOnce {
+        Checkpoints::new(endpoint, sink.external_name()).check().await?;
+    }
+    match Compaction::of(sink) {
+        Some(compaction) => compaction.check(&admin).await,
+        None => Ok(None),
     }
 }

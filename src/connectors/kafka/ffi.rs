@@ -172,8 +172,12 @@ pub(super) fn create_compacted_topic(
     }
 }
 
-/// The `max.message.bytes` of a topic; none if the broker does not tell, as to a user without DescribeConfigs.
-pub(super) fn max_message_bytes(client: &BaseConsumer<Callbacks>, topic: &str) -> Result<Option<usize>> {
+/// A setting of a topic; none if the broker does not tell, as to a user without DescribeConfigs.
+pub(super) fn topic_setting(
+    client: &BaseConsumer<Callbacks>,
+    topic: &str,
+    setting: &CStr,
+) -> Result<Option<String>> {
     let name = c_string(topic)?;
     // SAFETY: as in `describe_topic`. The name of an entry is never null.
     unsafe {
@@ -190,10 +194,10 @@ pub(super) fn max_message_bytes(client: &BaseConsumer<Callbacks>, topic: &str) -
         let value = array(|len| sys::rd_kafka_DescribeConfigs_result_resources(result, len))
             .iter()
             .flat_map(|resource| array(|len| sys::rd_kafka_ConfigResource_configs(*resource, len)))
-            .find(|entry| CStr::from_ptr(sys::rd_kafka_ConfigEntry_name(**entry)) == c"max.message.bytes")
+            .find(|entry| CStr::from_ptr(sys::rd_kafka_ConfigEntry_name(**entry)) == setting)
             .map(|entry| sys::rd_kafka_ConfigEntry_value(*entry))
             .filter(|value| !value.is_null());
-        Ok(value.and_then(|value| CStr::from_ptr(value).to_str().ok()?.parse().ok()))
+        Ok(value.map(|value| CStr::from_ptr(value).to_string_lossy().into_owned()))
     }
 }
 

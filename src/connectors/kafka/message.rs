@@ -21,7 +21,10 @@ const OVERHEAD_BYTES: usize = 200;
 /// Encodes changes into buffers that it reuses.
 pub(super) struct Encoder {
     map: Arc<MapView>,
-    /// Whether the key of a record identifies its row, as compaction needs. With an affinity, it is a JSON object of both.
+    /// The parts of the record's key: each `"NAME":`, and the index of its column unless it is the row's key. Without parts, the
+    /// record's key is the affinity or else the row's key.
+    key_parts: Vec<(String, Option<usize>)>,
+    /// Whether the key of a record must identify its row, as tombstones need.
     is_mirror: bool,
     /// The start of each value: `{"KEY_NAME":`.
     opening: String,
@@ -50,10 +53,20 @@ impl Encoder {
     pub(super) fn new(sink: &SinkDefinition) -> Self {
         let (map, quoted) = (&sink.map.map, |name: &str| serde_json::Value::from(name).to_string());
         let columns = map.schema().into_iter().flat_map(|schema| schema.columns().iter().enumerate());
+        let (spec, key_name) = (&sink.entry.spec, map.key_name.as_deref().unwrap_or("__key"));
+        let is_mirror = spec.removals == Removals::Delete;
+        let key = match (&spec.key, columns.clone().find(|(_, column)| column.is_affinity)) {
+            (Some(key), _) => key.iter().map(String::as_str).collect(),
+            (None, Some((_, affinity))) if is_mirror => vec![key_name, affinity.name.as_str()],
+            (None, _) => Vec::new(),
+        };
+        let part =
+            |name: &str| (format!("{}:", quoted(name)), map.schema().and_then(|schema| schema.column(name)));
         Encoder {
+            key_parts: key.into_iter().map(part).collect(),
             map: sink.map.clone(),
-            is_mirror: sink.entry.spec.removals == Removals::Delete,
-            opening: format!("{{{}:", quoted(map.key_name.as_deref().unwrap_or("__key"))),
+            is_mirror,
+            opening: format!("{{{}:", quoted(key_name)),
             members: columns
                 .filter(|(_, column)| !column.is_internal())
                 .map(|(index, column)| (index, format!(",{}:", quoted(&column.name))))
@@ -65,13 +78,7 @@ impl Encoder {
 
     pub(super) fn encode(&mut self, change: &Change) -> Result<Message<'_>> {
         let key = Key::from_packed(change.row.key())?;
-        self.key.clear();
-        match (key.affinity(), key.payload()) {
-            (Some(_), key) if self.is_mirror => self.write_compound_key(key, change.row.value())?,
-            (Some(bytes), _) | (None, KeyRef::Bytes(bytes)) => self.key.extend_from_slice(bytes),
-            (None, KeyRef::Str(text)) => self.key.extend_from_slice(text.as_bytes()),
-            (None, KeyRef::I64(number)) => append(&mut self.key, &number)?,
-        }
+        self.write_key(&key, change.row.value())?;
         let has_value = change.op != Op::Delete;
         if has_value {
             self.write_value(key.payload(), change.row.value())?;
@@ -84,17 +91,30 @@ impl Encoder {
         Ok(Message { key: &self.key, value: has_value.then_some(&self.value[..]), headers })
     }
 
-    fn write_compound_key(&mut self, key: KeyRef<'_>, packed: &[u8]) -> Result<()> {
-        self.key.extend_from_slice(self.opening.as_bytes());
-        append(&mut self.key, &key)?;
-        if let Some(schema) = self.map.map.schema()
-            && let Some((index, name)) =
-                self.members.iter().find(|(index, _)| Some(*index) == schema.affinity())
-        {
-            self.key.extend_from_slice(name.as_bytes());
-            append(&mut self.key, &RowRef::trusted(schema, packed)?.value(*index))?;
+    /// One part is written as text, and several as a JSON object.
+    fn write_key(&mut self, key: &Key, packed: &[u8]) -> Result<()> {
+        let value = |column: Option<usize>| -> Result<Scalar<'_>> {
+            Ok(match (self.map.map.schema().zip(column), key.payload()) {
+                (Some((schema, index)), _) => RowRef::trusted(schema, packed)?.value(index),
+                (None, KeyRef::I64(number)) => Scalar::I64(number),
+                (None, KeyRef::Str(text)) => Scalar::Str(text),
+                (None, KeyRef::Bytes(bytes)) => Scalar::Bytes(bytes),
+            })
+        };
+        self.key.clear();
+        match (&self.key_parts[..], key.affinity()) {
+            ([], Some(affinity)) if !self.is_mirror => self.key.extend_from_slice(affinity),
+            ([], _) => append_text(&mut self.key, value(None)?)?,
+            ([(_, column)], _) => append_text(&mut self.key, value(*column)?)?,
+            (parts, _) => {
+                for (at, (name, column)) in parts.iter().enumerate() {
+                    self.key.push(if at == 0 { b'{' } else { b',' });
+                    self.key.extend_from_slice(name.as_bytes());
+                    append(&mut self.key, &value(*column)?)?;
+                }
+                self.key.push(b'}');
+            }
         }
-        self.key.push(b'}');
         Ok(())
     }
 
@@ -115,6 +135,18 @@ impl Encoder {
         self.value.push(b'}');
         Ok(())
     }
+}
+
+/// Null is empty, since a compacted topic refuses a record without a key.
+fn append_text(text: &mut Vec<u8>, value: Scalar<'_>) -> Result<()> {
+    match value {
+        Scalar::Null => {}
+        Scalar::Str(value) => text.extend_from_slice(value.as_bytes()),
+        Scalar::Bytes(value) => text.extend_from_slice(value),
+        Scalar::Timestamp(time) => text.extend_from_slice(time.to_string().as_bytes()),
+        other => append(text, &other)?,
+    }
+    Ok(())
 }
 
 fn append(json: &mut Vec<u8>, value: &impl serde::Serialize) -> Result<()> {

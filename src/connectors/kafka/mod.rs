@@ -19,7 +19,8 @@
 //! # Sink
 //!
 //! A change becomes a JSON object of the row's key and columns, or for a removal a tombstone. The record's key is the affinity;
-//! without one, or with `removals = "delete"`, it is the row's key. Keys are partitioned as by the Java client. The header `op`
+//! without one, or with `removals = "delete"`, it is the row's key; `key` chooses other columns.
+//! Keys are partitioned as by the Java client. The header `op`
 //! is `insert`, `update`, `delete` or `snapshot`; `position` is `PARTITION:POSITION` in the map, and absent in a snapshot.
 //! A record above the topic's `max.message.bytes` is a dead letter. The topic must exist.
 //!
@@ -39,6 +40,7 @@ mod avro;
 mod check;
 mod checkpoints;
 mod client;
+mod compaction;
 mod errors;
 mod ffi;
 mod http;

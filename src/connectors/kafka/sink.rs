@@ -10,11 +10,13 @@ use rdkafka::{
     error::{KafkaError, RDKafkaErrorCode as Code},
     producer::{BaseProducer, BaseRecord, Producer as _, PurgeConfig},
 };
+use tokio::task::JoinSet;
 
 use super::{
     admin::{Admin, End},
     checkpoints::{self, Checkpoints},
     client::{Callbacks, Client, Endpoint, POLL},
+    compaction::Compaction,
     message::{Encoder, Message},
 };
 use crate::{
@@ -47,7 +49,8 @@ pub(crate) async fn open_target(
     let admin = Admin::new(&endpoint, &topic, End::Stable)?;
     admin.require().await?;
     let configured = endpoint.setting("message.max.bytes").and_then(|bytes| bytes.parse().ok());
-    let limits = admin.max_message_bytes().await?.into_iter().chain(configured);
+    let of_topic = admin.setting(c"max.message.bytes").await?.and_then(|bytes| bytes.parse::<usize>().ok());
+    let limits = of_topic.into_iter().chain(configured);
     let max_bytes = limits.min().unwrap_or(DEFAULT_MAX_BYTES).clamp(1, 100_000_000);
     let checkpoints = (sink.entry.spec.delivery == Delivery::ExactlyOnce)
         .then(|| Checkpoints::new(endpoint.clone(), sink.external_name()));
@@ -56,7 +59,16 @@ pub(crate) async fn open_target(
     }
     let transactional_id = checkpoints.as_ref().map(|checkpoints| &*checkpoints.topic);
     let producer = Producer::new(&endpoint, transactional_id, max_bytes, status)?;
-    Ok(Box::new(KafkaTarget { producer, encoder: Encoder::new(sink), topic, max_bytes, checkpoints }))
+    let watch =
+        JoinSet::from_iter(Compaction::of(sink).map(|compaction| compaction.watch(admin, status.clone())));
+    Ok(Box::new(KafkaTarget {
+        producer,
+        encoder: Encoder::new(sink),
+        topic,
+        max_bytes,
+        checkpoints,
+        _watch: watch,
+    }))
 }
 
 struct KafkaTarget {
@@ -67,6 +79,7 @@ struct KafkaTarget {
     max_bytes: usize,
     /// None for at-least-once delivery.
     checkpoints: Option<Checkpoints>,
+    _watch: JoinSet<()>,
 }
 
 impl Target for KafkaTarget {
