@@ -18,6 +18,7 @@ mod queue;
 mod reader;
 mod record;
 mod record_ref;
+mod source_mark;
 mod table;
 mod table_reader;
 #[cfg(test)]
@@ -37,6 +38,7 @@ pub(crate) use prefetch::{RowPrefetch, prefetch_range, prefetch_value};
 pub use reader::{Cursor, NotServing, Reader};
 pub use record::{Parts, Record};
 pub use record_ref::RecordRef;
+pub use source_mark::SourceMark;
 pub use table::KeyHash;
 pub(crate) use table::SHARDS;
 pub use table_reader::TableReader;

@@ -13,7 +13,7 @@ use smallvec::SmallVec;
 use super::{
     Record,
     lineage::{self, Lineage, PackedLineage},
-    record::{BY_JOB, EXPIRES, LINEAGE, LONG_KEY, VERSION_BYTES},
+    record::{BY_JOB, EXPIRES, LINEAGE, MARK_AT, VERSION_BYTES, read_head},
 };
 use embergrid_base::types::KeyRef;
 
@@ -29,20 +29,15 @@ pub(super) fn check(bytes: &[u8]) -> Result<(), Malformed> {
 }
 
 fn is_record(bytes: &[u8]) -> Option<bool> {
-    let (&flags, rest) = bytes.split_first()?;
-    let (key_len, rest) = if flags & LONG_KEY == 0 {
-        let (&len, rest) = rest.split_first()?;
-        (usize::from(len), rest)
-    } else {
-        let (len, rest) = rest.split_first_chunk::<2>()?;
-        (usize::from(u16::from_le_bytes(*len)), rest)
-    };
+    let head @ [flags, ..] = *bytes.first_chunk::<3>()?;
+    let (key_len, version_at) = read_head(head);
+    let rest = bytes.get(version_at..)?;
     let (version, rest) = rest.split_at_checked(usize::from(flags & VERSION_BYTES) + 1)?;
     let (key, rest) = rest.split_at_checked(key_len)?;
     let by_job = flags & BY_JOB != 0;
     let rest = if flags & LINEAGE == 0 { rest } else { without_lineage(rest, by_job)? };
     let fits = flags & EXPIRES == 0 || rest.len() >= 8;
-    let is_shortest = (flags & LONG_KEY == 0 || key_len > usize::from(u8::MAX))
+    let is_shortest = (version_at != MARK_AT || key_len > usize::from(u8::MAX))
         && (version.len() == 1 || version.last() != Some(&0));
     let is_of_lineage = !by_job || flags & LINEAGE != 0;
     Some(is_of_lineage && fits && is_shortest && KeyRef::from_packed(key).is_ok())
@@ -99,7 +94,7 @@ mod tests {
     use smallvec::smallvec;
 
     use super::*;
-    use crate::store::Parts;
+    use crate::store::{Parts, SourceMark};
     use embergrid_base::types::{BindingId, JobId, Key, RowVersion, Timestamp};
 
     /// A record with everything that one can have.
@@ -115,6 +110,7 @@ mod tests {
             row_version: RowVersion(0x1_0203),
             expires_at: Some(Timestamp(-1)),
             unscored: true,
+            source_mark: job.map(|_| SourceMark::unpack([7; SourceMark::BYTES])),
             lineage: smallvec![kept, Lineage::refused(BindingId(2), "no")],
         })
     }

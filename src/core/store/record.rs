@@ -1,8 +1,9 @@
 //! A stored row, packed into a single allocation behind a handle of eight bytes.
 //!
 //! ```text
-//! flags (1)         bits 0..=2: bytes of the row version, less one; then UNSCORED, EXPIRES, LINEAGE, LONG_KEY, BY_JOB
-//! key length        1 byte, or 2 with LONG_KEY
+//! flags (1)         bits 0..=2: bytes of the row version, less one; then UNSCORED, EXPIRES, LINEAGE, LONG_HEAD, BY_JOB
+//! key length        1 byte, or 2 with LONG_HEAD, whose highest bit is MARKED
+//! source mark (8)   only with MARKED: see [`SourceMark`]
 //! row version       1 to 8 bytes, little-endian
 //! key               packed
 //! value             a packed row, or opaque bytes
@@ -22,7 +23,7 @@ use std::{
 use smallvec::SmallVec;
 
 use super::{
-    RecordRef,
+    RecordRef, SourceMark,
     counted::CountedBytes,
     lineage::{self, Lineage, MAX_LINEAGE, PackedLineage},
     packed::Malformed,
@@ -36,8 +37,22 @@ pub(super) const VERSION_BYTES: u8 = 0b0000_0111;
 const UNSCORED: u8 = 0b0000_1000;
 pub(super) const EXPIRES: u8 = 0b0001_0000;
 pub(super) const LINEAGE: u8 = 0b0010_0000;
-pub(super) const LONG_KEY: u8 = 0b0100_0000;
+const LONG_HEAD: u8 = 0b0100_0000;
 pub(super) const BY_JOB: u8 = 0b1000_0000;
+/// A flag in the second byte of the key's length, so that rows without a mark pay nothing for it.
+const MARKED: u8 = 0b1000_0000;
+/// The offset of the source mark.
+pub(super) const MARK_AT: usize = 3;
+
+/// The length of the key and the offset of the row version, from the first bytes of a record.
+#[inline(always)]
+pub(super) fn read_head([flags, low, high]: [u8; 3]) -> (usize, usize) {
+    if flags & LONG_HEAD == 0 {
+        return (low.into(), 2);
+    }
+    let mark_bytes = if high & MARKED == 0 { 0 } else { SourceMark::BYTES };
+    (u16::from_le_bytes([low, high & !MARKED]).into(), MARK_AT + mark_bytes)
+}
 
 /// The parts of a record.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -52,6 +67,8 @@ pub struct Parts<'a> {
     pub expires_at: Option<Timestamp>,
     /// Whether a score is missing and will be computed later.
     pub unscored: bool,
+    /// The source that has put the row, if a resync may remove it.
+    pub source_mark: Option<SourceMark>,
     /// The origin of each score in the row; at most [`MAX_LINEAGE`].
     pub lineage: SmallVec<[Lineage<'a>; 2]>,
 }
@@ -65,6 +82,7 @@ impl<'a> Parts<'a> {
             row_version: RowVersion(0),
             expires_at: None,
             unscored: false,
+            source_mark: None,
             lineage: SmallVec::new(),
         }
     }
@@ -98,8 +116,14 @@ impl Record {
         flags |= if kept.is_empty() { 0 } else { LINEAGE };
         flags |= if with_job { BY_JOB } else { 0 };
         let [low, high] = (parts.key.len() as u16).to_le_bytes();
-        let (mut head, version_at) = ([0; 11], if high == 0 { 2 } else { 3 });
-        head[..3].copy_from_slice(&[if high == 0 { flags } else { flags | LONG_KEY }, low, high]);
+        let high = if parts.source_mark.is_some() { high | MARKED } else { high };
+        let (mut head, mut version_at) =
+            ([0; MARK_AT + SourceMark::BYTES + 8], if high == 0 { 2 } else { MARK_AT });
+        head[..MARK_AT].copy_from_slice(&[if high == 0 { flags } else { flags | LONG_HEAD }, low, high]);
+        if let Some(mark) = parts.source_mark {
+            version_at = MARK_AT + SourceMark::BYTES;
+            head[MARK_AT..version_at].copy_from_slice(&mark.pack());
+        }
         head[version_at..][..8].copy_from_slice(&version);
         let expiry = parts.expires_at.map(|at| at.0.to_le_bytes());
         let (head, expiry) = (&head[..version_at + version_len], expiry.as_slice().as_flattened());
@@ -169,6 +193,13 @@ impl Record {
         self.flags() & UNSCORED != 0
     }
 
+    /// The source that has put the row, if a resync may remove it.
+    #[inline]
+    pub(crate) fn source_mark(&self) -> Option<SourceMark> {
+        let packed = self.bytes().get(MARK_AT..self.layout().version)?;
+        packed.try_into().ok().map(SourceMark::unpack)
+    }
+
     /// Whether a binding has yet to store reasons in the row.
     pub fn is_owed_reasons(&self) -> bool {
         let lineage = self.split_lineage().1;
@@ -201,6 +232,7 @@ impl Record {
             row_version: self.row_version(),
             expires_at: self.expires_at(),
             unscored: self.unscored(),
+            source_mark: self.source_mark(),
             lineage: self.lineage().collect(),
         }
     }
@@ -249,12 +281,9 @@ impl Record {
     #[inline(always)]
     fn layout(&self) -> Layout {
         let bytes = self.bytes();
-        let flags = bytes[0];
-        let (key_len, version) = if flags & LONG_KEY == 0 {
-            (usize::from(bytes[1]), 2)
-        } else {
-            (usize::from(u16::from_le_bytes([bytes[1], bytes[2]])), 3)
-        };
+        let head @ [flags, ..] =
+            *bytes.first_chunk::<3>().expect("a record has flags, a length and a version");
+        let (key_len, version) = read_head(head);
         let key = version + usize::from(flags & VERSION_BYTES) + 1;
         let mut end = self.split_lineage().0.len();
         if flags & EXPIRES != 0 {
@@ -314,6 +343,7 @@ mod tests {
             row_version: RowVersion(0x1_0000),
             expires_at: None,
             unscored: false,
+            source_mark: None,
             lineage: smallvec![],
         };
         assert_eq!(Record::new(&parts).size(), 3 + 5 + 2 + 3);
@@ -330,6 +360,7 @@ mod tests {
                 row_version: RowVersion(1),
                 expires_at: Some(Timestamp(5)),
                 unscored: false,
+                source_mark: None,
                 lineage: lineage.collect(),
             })
         };
@@ -357,6 +388,7 @@ mod tests {
             row_version in prop_oneof![any::<u64>(), 0..70_000_u64],
             expires_at in prop::option::of(any::<i64>()),
             unscored: bool,
+            source_mark: Option<[u8; SourceMark::BYTES]>,
             owed_reasons: Option<u32>,
             is_decisive: bool,
             lineage in prop::collection::vec(
@@ -370,6 +402,7 @@ mod tests {
                 row_version: RowVersion(row_version),
                 expires_at: expires_at.map(Timestamp),
                 unscored,
+                source_mark: source_mark.map(SourceMark::unpack),
                 lineage: lineage
                     .iter()
                     .map(|(binding, version, job, kept_from, reason)| match *version {
@@ -392,6 +425,7 @@ mod tests {
                 }
             }
             let read = record.parts();
+            prop_assert_eq!(read.source_mark, parts.source_mark);
             prop_assert_eq!((read.key, read.value, &read.lineage[..]), (parts.key, parts.value, &parts.lineage[..]));
             prop_assert_eq!((read.row_version, read.expires_at, read.unscored), (parts.row_version, parts.expires_at, unscored));
         }

@@ -4,7 +4,7 @@ use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
 use super::{
     Malformed, Record, packed,
-    record::{LONG_KEY, VERSION_BYTES},
+    record::{VERSION_BYTES, read_head},
 };
 
 /// The bytes of a valid record, and its handle if it has one.
@@ -23,11 +23,10 @@ impl<'a> RecordRef<'a> {
     /// The key in the bytes of a record that is not checked yet.
     #[inline]
     pub(crate) fn key_in(bytes: &[u8]) -> Option<&[u8]> {
-        let [flags, low, high] = *bytes.first_chunk()?;
-        let (len, version) =
-            if flags & LONG_KEY == 0 { (low.into(), 2) } else { (u16::from_le_bytes([low, high]), 3) };
+        let head @ [flags, ..] = *bytes.first_chunk::<3>()?;
+        let (len, version) = read_head(head);
         let start = version + usize::from(flags & VERSION_BYTES) + 1;
-        bytes.get(start..start + usize::from(len))
+        bytes.get(start..start + len)
     }
 
     /// The packed key.

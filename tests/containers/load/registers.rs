@@ -208,6 +208,7 @@ fn record(row_version: RowVersion) -> Record {
         row_version,
         expires_at: None,
         unscored: false,
+        source_mark: None,
         lineage: Default::default(),
     })
 }

@@ -266,6 +266,7 @@ mod tests {
             row_version: RowVersion(1),
             expires_at: None,
             unscored: false,
+            source_mark: None,
             lineage: Default::default(),
         });
         let event = Event {
