@@ -390,6 +390,14 @@ mutants! {
     OvertakesDeadLetters,
     /// Rule 99: a merge passes on events while another split has unread records.
     OvertakesUnreadSplit,
+    /// Rule 97: a replacement that creates its row is an event.
+    CountsReplacements,
+    /// Rule 98: a sweep removes rows without a mark too.
+    SweepsUnmarkedRows,
+    /// Rule 98: the row of a refused record keeps its old mark.
+    SweepsRefusedRows,
+    /// Rule 98: an update drops the mark of its row.
+    UpdateDropsMark,
     /// Rule 77: a sink commits to a table without comparing the checkpoint.
     CommitsWithoutCompare,
     /// Rule 77: a sink reads its checkpoint before it fences other tasks.

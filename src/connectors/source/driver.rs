@@ -195,18 +195,29 @@ impl Driver {
             && bytes < SourceReader::ROUND_BYTES
             && let Some((partition, batch)) = state.reader.next_batch(now_us)
         {
-            (records, bytes) = (records + batch.records.len(), bytes + batch_size(&batch));
+            (records, bytes) = (records + batch_weight(&batch), bytes + batch_size(&batch));
             round.entry(primaries.node(partition)).or_default().push((partition, batch));
         }
         round
+    }
+
+    fn count_effects(&self, replies: &Replies) {
+        self.status.update(|observed| {
+            for (_, reply) in replies {
+                let Ok(BatchReply::Taken { too_late, counts, .. }) = reply else { continue };
+                observed.has_too_late_event |= too_late;
+                observed.removals += u64::from(counts.removals + counts.replacements);
+                observed.unmatched += u64::from(counts.unmatched);
+                observed.overwrites += u64::from(counts.overwrites);
+            }
+        });
     }
 
     /// Returns false if there is a gap.
     fn handle_replies(&self, replies: Replies) -> bool {
         let (now_us, mut state) = (self.grid.mono_us(), self.state.lock());
         let (mut applied, mut repeated, mut failure) = (0, 0, None);
-        let too_late =
-            replies.iter().any(|(_, reply)| matches!(reply, Ok(BatchReply::Taken { too_late: true, .. })));
+        self.count_effects(&replies);
         for (partition, reply) in replies {
             match state.reader.handle_reply(partition, reply, now_us, fastrand::u64(..)) {
                 Progress::Committed { records, repeats } => {
@@ -226,7 +237,6 @@ impl Driver {
         self.status.update(|observed| {
             observed.records += u64::from(applied);
             observed.repeats += u64::from(repeated);
-            observed.has_too_late_event |= too_late;
             if failure.is_some() || observed.stall.is_some() {
                 observed.stall = failure.or(observed.stall.take()).filter(|_| state.reader.is_stalled());
             }
@@ -240,9 +250,8 @@ impl Driver {
             return payload.clone();
         }
         let packed = match &record.op {
-            RecordOp::Put(value) => &value[..],
-            RecordOp::Update(patch) => &patch.values,
-            RecordOp::Remove => &[],
+            RecordOp::Update(patch) => &patch.values[..],
+            other => other.row().map_or(&[][..], |row| &row[..]),
         };
         let mut members = self
             .map
@@ -276,6 +285,12 @@ impl Driver {
             .boxed()
         })
     }
+}
+
+/// The share of a round that a batch takes, in records. A sweep fills its round, so that few partitions scan in one tick.
+fn batch_weight(batch: &SourceBatch) -> usize {
+    let sweeps = batch.records.iter().any(|record| matches!(record.op, RecordOp::Sweep));
+    if sweeps { SourceReader::ROUND_RECORDS } else { batch.records.len() }
 }
 
 fn batch_size(batch: &SourceBatch) -> usize {

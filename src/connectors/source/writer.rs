@@ -32,8 +32,8 @@ pub(crate) struct Decoded {
 pub(crate) struct Item {
     /// Above that of the record before.
     pub(crate) offset: Offset,
-    /// An error makes it a dead letter.
-    pub(crate) decoded: Result<Decoded>,
+    /// An error makes it a dead letter. None if the source's `where` has dropped it.
+    pub(crate) decoded: Result<Option<Decoded>>,
     /// The record for its dead letter. If it is empty, the letter of a refused row shows that row.
     pub(crate) payload: Bytes,
 }
@@ -108,21 +108,22 @@ impl Driver {
                 && let Some((split, Item { offset, decoded, payload })) = items.next()
             {
                 match decoded {
-                    Ok(Decoded { key, op, absent, has_time_in_1970 }) => {
+                    Ok(Some(Decoded { key, op, absent, has_time_in_1970 })) => {
                         observed.has_time_in_1970 |= has_time_in_1970;
-                        if !matches!(op, RecordOp::Remove) {
+                        if !matches!(op, RecordOp::Remove | RecordOp::Keep) {
                             observed.note_absent(absent);
                         }
                         if let Some(entity) = key.affinity().filter(|_| *samples_entities) {
                             observed.sample_entity(xxh3_64(entity), split);
                         }
-                        let record = SourceRecord { split, offset, key, op, turns: Vec::new() };
+                        let record = SourceRecord::new(split, offset, key, op);
                         let (partition, event) =
                             (grid.partition_of(&record.key), RecordEvent::of(map, &record));
                         let is_new = state.reader.push(partition, record, event, payload);
                         queued += usize::from(is_new);
                         observed.repeats += u64::from(!is_new);
                     }
+                    Ok(None) => observed.filtered += u64::from(state.reader.skip(split, offset)),
                     Err(error) if state.reader.reject(split, offset) => {
                         let id = DeadLetter::id_of_rejected(split, offset);
                         state.add_letter(id, split, offset, &error, &payload);
@@ -146,6 +147,14 @@ impl Driver {
 }
 
 impl SplitWriter {
+    /// Ends a resync: every partition removes the rows that the source has put through older splits (protocol rule 98). It is a
+    /// record of this split, and needs an offset of its own.
+    #[cfg(feature = "postgres")]
+    pub(crate) fn sweep(&self, offset: Offset) {
+        self.driver.state.lock().reader.sweep(self.id, offset);
+        self.driver.pushed.notify_one();
+    }
+
     /// Notes that the split has no further records up to an offset: transaction markers, changes of other tables, blank lines.
     pub(crate) fn advance(&self, to: Offset) {
         self.driver.state.lock().reader.advance(self.id, to);

@@ -62,7 +62,7 @@ impl RowFilter {
         turn: &StepBudget,
         mut emit: impl FnMut(Event),
     ) -> Result<()> {
-        // A change of the expiry alone is no event.
+        // A change of the lifetime alone is no event.
         if matches!(change, Change::Ttl { .. }) {
             return Ok(());
         }

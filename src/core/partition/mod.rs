@@ -58,7 +58,10 @@ pub use jobs::{
 };
 pub use limits::{KeyAdmission, KeyLimit, Limits};
 pub use producers::{
-    source_batch::{BatchReply, RecordOp, SourceBatch, SourceRecord, SplitRange, SplitView, Watermark},
+    source_batch::{
+        BatchReply, RecordCounts, RecordOp, Replacement, SourceBatch, SourceRecord, SplitRange, SplitView,
+        Watermark,
+    },
     update_job::{JobPosition, UpdateJob, UpdatePlan},
 };
 pub use replica::{
@@ -92,3 +95,4 @@ pub(crate) use scores::{
     backfilled::{ReplayMode, with_features},
     kept::{is_blank, is_settled},
 };
+pub(crate) use view::sources::SourceRules;

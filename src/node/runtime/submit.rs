@@ -65,8 +65,8 @@ impl Grid {
         let mut replies = Vec::with_capacity(under_way.len());
         for call in under_way {
             let reply = call.answer().await.and_then(WorkReply::into_source);
-            if let Ok(BatchReply::Taken { records, repeats, .. }) = reply {
-                shared.metrics.ingested(records.saturating_sub(repeats).into());
+            if let Ok(BatchReply::Taken { records, repeats, counts, .. }) = reply {
+                shared.metrics.ingested(records.saturating_sub(repeats + counts.markers).into());
             }
             replies.push(reply);
         }

@@ -48,7 +48,8 @@ where
                     RowRef::new(schema, &row).and_then(|row| check(schema, row, Writer::Client))
                 }
                 RecordOp::Update(patch) => patch.check(schema),
-                RecordOp::Remove => Ok(()),
+                RecordOp::Replace(replacement) => RowRef::new(schema, &replacement.row).map(drop),
+                RecordOp::Remove | RecordOp::Keep | RecordOp::Sweep => Ok(()),
             };
             assert_eq!(checked.and(require_affinity(schema, &key)), Ok(()));
             count += 1;

@@ -11,10 +11,10 @@ use bytes::Bytes;
 
 pub use self::rounds::RecordEvent;
 use self::rounds::Rounds;
-use crate::partition::{BatchReply, SourceBatch, SourceRecord, SplitRange};
+use crate::partition::{BatchReply, RecordOp, SourceBatch, SourceRecord, SplitRange};
 use embergrid_base::{
     mutant::Mutant,
-    types::{Backoff, Class, Error, Offset, PartitionId, Result, SplitId},
+    types::{Backoff, Class, Error, Key, Offset, PartitionId, Result, SplitId},
 };
 
 /// The most records of a batch, and the bytes at which it is full. A primary admits all of them in one step.
@@ -60,6 +60,8 @@ struct SplitState {
     watermarks: Box<[Offset]>,
     /// All records up to here were pushed or rejected.
     read: Offset,
+    /// The greatest watermark when it was opened: an earlier reader has read that far.
+    furthest: Offset,
     /// The least watermark at recent times, oldest first.
     low_watermarks: VecDeque<(u64, Offset)>,
     released: Option<Offset>,
@@ -144,6 +146,7 @@ impl Queued {
         size_of::<Queued>()
             + self.record.key.packed().len()
             + self.record.op.size()
+            + size_of_val(&*self.record.absent)
             + self.payload.len()
             + size_of_val(&*self.event.windows)
     }
@@ -174,9 +177,12 @@ impl SourceReader {
 
     /// Adds a split, with its watermark in each partition. Returns the least one, after which it is to be read.
     pub fn open(&mut self, split: SplitId, watermarks: Box<[Offset]>) -> Offset {
+        let furthest = watermarks.iter().copied().max().unwrap_or_default();
         let read = watermarks.iter().copied().min().unwrap_or_default();
-        self.splits
-            .insert(split, SplitState { watermarks, read, low_watermarks: VecDeque::new(), released: None });
+        self.splits.insert(
+            split,
+            SplitState { watermarks, read, furthest, low_watermarks: VecDeque::new(), released: None },
+        );
         read
     }
 
@@ -193,10 +199,23 @@ impl SourceReader {
         event: RecordEvent,
         payload: Bytes,
     ) -> bool {
+        let (split, offset) = (record.split, record.offset);
+        let is_new = self.enqueue(partition, record, event, payload);
+        self.advance(split, offset);
+        is_new
+    }
+
+    #[inline]
+    fn enqueue(
+        &mut self,
+        partition: PartitionId,
+        record: SourceRecord,
+        event: RecordEvent,
+        payload: Bytes,
+    ) -> bool {
         let at = usize::from(partition.0);
-        let Some(split) = self.splits.get_mut(&record.split) else { return false };
+        let Some(split) = self.splits.get(&record.split) else { return false };
         let is_new = record.offset > split.read && record.offset > split.watermarks[at];
-        split.read = split.read.max(record.offset);
         if is_new {
             self.rounds.are_needed |= !event.windows.is_empty();
             let queued = Queued { record, payload, event, number: self.pushed };
@@ -208,12 +227,28 @@ impl SourceReader {
         is_new
     }
 
+    /// Takes the end of a resync as the next record of a split: every partition removes the source's rows of older splits (rule 98).
+    pub fn sweep(&mut self, split: SplitId, offset: Offset) {
+        let record = SourceRecord::new(split, offset, Key::from(0), RecordOp::Sweep);
+        for at in 0..self.lanes.len() {
+            self.enqueue(PartitionId(at as u16), record.clone(), RecordEvent::NONE, Default::default());
+        }
+        self.advance(split, offset);
+    }
+
     /// Takes the next record of a split, which cannot be decoded. If it returns true, store a dead letter, and then call
     /// [`letter_stored`](Self::letter_stored).
     pub fn reject(&mut self, split: SplitId, offset: Offset) -> bool {
         let is_new = self.splits.get(&split).is_some_and(|state| offset > state.read);
         self.advance(split, offset);
         is_new && self.letters.insert((split, offset))
+    }
+
+    /// Takes the next record of a split, which the source's filter has dropped. Returns false if it is known to be a repeat.
+    pub fn skip(&mut self, split: SplitId, offset: Offset) -> bool {
+        let is_new = self.splits.get(&split).is_some_and(|state| offset > state.read.max(state.furthest));
+        self.advance(split, offset);
+        is_new
     }
 
     /// Notes that a split has no further records up to an offset.
@@ -335,10 +370,16 @@ impl SourceReader {
         };
         let (taken, progress) = match reply {
             Ok(BatchReply::Gap) => return Progress::Gap,
-            Ok(BatchReply::Taken { records, repeats, .. }) => {
+            Ok(BatchReply::Taken { records, repeats, counts, .. }) => {
                 let taken = sent.min(records as usize);
                 self.commit(at, taken, if taken == sent { &ranges } else { &[] });
-                (taken, Progress::Committed { records: records.saturating_sub(repeats), repeats })
+                (
+                    taken,
+                    Progress::Committed {
+                        records: records.saturating_sub(repeats + counts.markers),
+                        repeats,
+                    },
+                )
             }
             Err(error) if sent > 0 && is_refusal(&error) => (0, self.refuse_first(at, error)),
             Err(error) => {

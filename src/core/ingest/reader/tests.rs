@@ -1,8 +1,8 @@
 //! Rules 72 to 74 and 93, on a reader of one split into two partitions.
 
 use super::*;
-use crate::partition::RecordOp;
-use embergrid_base::types::{Key, WindowKey};
+use crate::partition::RecordCounts;
+use embergrid_base::types::WindowKey;
 
 const SPLIT: SplitId = SplitId(1);
 const SECOND: u64 = 1_000_000;
@@ -15,7 +15,7 @@ fn reader(watermarks: [u64; 2]) -> SourceReader {
 
 fn record(split: SplitId, offset: u64) -> SourceRecord {
     let (key, offset) = (Key::from(offset as i64), Offset::new(offset));
-    SourceRecord { split, offset, key, op: RecordOp::Remove, turns: Vec::new() }
+    SourceRecord::new(split, offset, key, RecordOp::Remove)
 }
 
 fn push(reader: &mut SourceReader, partition: u16, offset: u64) -> bool {
@@ -34,7 +34,7 @@ fn sent(reader: &mut SourceReader, now_us: u64) -> Vec<String> {
 fn take(reader: &mut SourceReader, partition: u16, records: u32) {
     reader.handle_reply(
         PartitionId(partition),
-        Ok(BatchReply::Taken { records, repeats: 0, too_late: false }),
+        Ok(BatchReply::Taken { records, repeats: 0, too_late: false, counts: RecordCounts::default() }),
         0,
         0,
     );

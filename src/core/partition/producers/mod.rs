@@ -3,8 +3,10 @@
 
 mod client;
 pub(super) mod positions;
+mod record_counts;
 pub(super) mod source;
 pub(super) mod source_batch;
+pub(super) mod sweep;
 pub(super) mod update;
 pub(super) mod update_job;
 

@@ -4,26 +4,40 @@
 //! if it can wait in line behind them. An admitted event must be committed (rule 29), so none is admitted behind a record that
 //! may still be refused.
 
-use std::{collections::VecDeque, mem};
+use std::{
+    collections::{BTreeMap, VecDeque},
+    mem,
+    sync::Arc,
+};
 
 use embergrid_base::{
     mutant::Mutant,
-    types::{Error, MapId, Offset, Result},
+    types::{Error, Key, MapId, Offset, Result, SplitId},
 };
 use smallvec::{SmallVec, smallvec};
 
-use super::{DELIVERY_WAIT_US, positions::Positions};
+use super::{
+    DELIVERY_WAIT_US,
+    positions::Positions,
+    sweep::{Sweep, SweepAction, keep_row},
+};
 use crate::enrich::Incident;
+use crate::ingest::is_refusal;
 use crate::partition::{
-    BatchReply, Effect, Origin, RecordOp, Request, SourceBatch, SourceRecord, SplitRange, SplitView, View,
-    WorkReply,
+    BatchReply, Change, Effect, Origin, RecordCounts, RecordOp, Request, SourceBatch, SourceRecord,
+    SourceRules, SplitRange, SplitView, View, WorkReply,
     delivery::turns::skip_turns,
     primary::{
         log_writer::{LogWriter, NewEntry},
         pending::PendingReply,
     },
     write::{
-        WritePath, append::Completion, key_locks::OpId, operation::Operation, policy::Issuer, wake::Wake,
+        WritePath,
+        append::Completion,
+        key_locks::OpId,
+        operation::Operation,
+        policy::{Issuer, Novelty},
+        wake::Wake,
     },
 };
 
@@ -38,6 +52,8 @@ pub(crate) struct Ingestion {
     queued: VecDeque<(Origin, SourceBatch)>,
     /// Whether a record or a batch has ended, which may unblock another batch.
     has_progressed: bool,
+    /// The unfinished sweeps, which outlive their batches.
+    sweeps: BTreeMap<SplitId, Sweep>,
 }
 
 /// A batch in progress.
@@ -46,6 +62,7 @@ struct Run {
     origin: Origin,
     batch: SourceBatch,
     map: MapId,
+    rules: Arc<SourceRules>,
     has_turns: bool,
     /// The watermark of each range before the batch.
     watermarks: SmallVec<[Offset; 4]>,
@@ -55,10 +72,18 @@ struct Run {
     waiting: VecDeque<OpId>,
     /// The next record cannot wait in line, and is admitted when all before it are appended.
     is_postponed: bool,
-    /// The error that ends the batch before its record `next`.
-    stop: Option<Error>,
+    /// The reason why the batch ends before its record `next`.
+    stop: Option<Stop>,
     /// Whether a record has come too late to get its rolling features.
     too_late: bool,
+    counts: RecordCounts,
+}
+
+#[derive(Debug)]
+enum Stop {
+    Failed(Error),
+    /// A sweep has taken its step, and goes on when its record is sent again.
+    Yielded,
 }
 
 impl Ingestion {
@@ -69,6 +94,33 @@ impl Ingestion {
     /// The parked records, in order.
     pub(crate) fn line(&self) -> impl Iterator<Item = OpId> {
         self.running.iter().flat_map(|run| run.waiting.iter().copied())
+    }
+
+    /// Drops the sweeps of the splits that take no batches any more.
+    pub(crate) fn cut_over(&mut self, view: &View) {
+        self.sweeps.retain(|id, _| view.splits.get(id).is_some_and(|split| split.resource_version.is_some()));
+    }
+
+    /// The record with this index in the batch of an operation, and the rules of its source.
+    pub(crate) fn record(&self, op: &Operation, index: u32) -> (&SourceRecord, &SourceRules) {
+        let run = self.running.iter().find(|run| run.origin == op.request.origin);
+        let run = run.expect("a batch outlives its records");
+        (&run.batch.records[index as usize], &run.rules)
+    }
+
+    /// The next action of the sweep that a running batch has reached.
+    fn sweep_action(&mut self, at: usize, log: &LogWriter<'_>) -> Result<SweepAction> {
+        let run = &self.running[at];
+        let split = run.next_record().split;
+        let Some(mark) = run.rules.mark(split) else { return Ok(SweepAction::Finish) };
+        if self
+            .running
+            .iter()
+            .any(|other| other.origin != run.origin && other.rules.marks_as == run.rules.marks_as)
+        {
+            return Err(Error::unavailable("the resync waits for earlier records of its source"));
+        }
+        Ok(self.sweeps.entry(split).or_insert_with(|| Sweep::new(run.map, mark, log)).next_action(log))
     }
 
     fn run_of(&mut self, record: &Operation) -> &mut Run {
@@ -133,16 +185,30 @@ impl Run {
             && !Mutant::AppliesRepeats.is_on()
     }
 
-    /// The request of the next record to admit, past the repeats.
-    fn next_request(&mut self, log: &LogWriter<'_>, effects: &mut Vec<Effect>) -> Option<Box<Request>> {
-        while self.stop.is_none() && self.is_repeat(self.batch.records.get(self.next as usize)?) {
+    /// Moves past the repeats. Returns whether a record is left to admit.
+    fn skip_repeats(&mut self, log: &LogWriter<'_>, effects: &mut Vec<Effect>) -> bool {
+        while self.stop.is_none()
+            && let Some(record) = self.batch.records.get(self.next as usize)
+        {
+            if !self.is_repeat(record) {
+                return true;
+            }
             skip_turns(&mut self.batch.records[self.next as usize].turns, |_| false, log.env, effects);
             self.next += 1;
         }
-        let record = self.batch.records.get(self.next as usize).filter(|_| self.stop.is_none())?;
-        let mut request = Request::internal(self.origin, self.map, record.key.clone(), record.op.to_op());
+        false
+    }
+
+    fn next_record(&self) -> &SourceRecord {
+        &self.batch.records[self.next as usize]
+    }
+
+    /// The operation of the next record on a key.
+    fn request(&self, key: Key) -> (Box<Request>, Issuer) {
+        let record = self.next_record();
+        let mut request = Request::internal(self.origin, self.map, key, record.op.to_op());
         request.turns.clone_from(&record.turns);
-        Some(request)
+        (request, Issuer::Source(self.next, Novelty::of(&record.op)))
     }
 
     /// Takes a record out of the line. Returns the one behind it.
@@ -153,12 +219,17 @@ impl Run {
     }
 
     fn reply(&self) -> Result<WorkReply> {
-        if let Some(error) = self.stop.as_ref().filter(|_| self.next == 0) {
+        if let Some(Stop::Failed(error)) = self.stop.as_ref().filter(|_| self.next == 0) {
             return Err(error.clone());
         }
         let taken = self.batch.records.iter().take(self.next as usize);
         let repeats = taken.filter(|record| self.is_repeat(record)).count() as u32;
-        Ok(WorkReply::Source(BatchReply::Taken { records: self.next, repeats, too_late: self.too_late }))
+        Ok(WorkReply::Source(BatchReply::Taken {
+            records: self.next,
+            repeats,
+            too_late: self.too_late,
+            counts: self.counts,
+        }))
     }
 }
 
@@ -203,7 +274,8 @@ impl WritePath<'_> {
                     let watermark = |(range, split): (&SplitRange, &SplitView)| {
                         split.start.max(Positions(log).get(MapId::WATERMARKS, range.split.0))
                     };
-                    let watermarks: SmallVec<_> = batch.ranges.iter().zip(&splits).map(watermark).collect();
+                    let watermarks: SmallVec<_> =
+                        batch.ranges.iter().zip(splits.iter().copied()).map(watermark).collect();
                     let has_gap = batch.ranges.iter().zip(&watermarks).any(|(range, at)| *at < range.after);
                     if !has_gap || Mutant::IgnoresGaps.is_on() {
                         let (map, waiting) =
@@ -213,12 +285,14 @@ impl WritePath<'_> {
                             has_turns: has_turns(&batch),
                             batch,
                             map,
+                            rules: splits.first().map(|split| split.rules.clone()).unwrap_or_default(),
                             watermarks,
                             next: 0,
                             waiting,
                             is_postponed: false,
                             stop: None,
                             too_late: false,
+                            counts: RecordCounts::default(),
                         };
                         table.ingestion.running.push(run);
                         continue;
@@ -247,17 +321,44 @@ impl WritePath<'_> {
         let mut is_checked = false;
         while self.may_admit(&self.table.ingestion.running[at])
             && let Some(run) = self.table.ingestion.running.get_mut(at)
-            && let Some(request) = run.next_request(&self.log, effects)
+            && run.skip_repeats(&self.log, effects)
         {
             if !mem::replace(&mut is_checked, true)
                 && let Err(error) = check_batch(&self.log, self.view, &run.batch)
             {
-                run.stop = Some(error);
+                run.stop = Some(Stop::Failed(error));
                 return;
             }
-            let issuer = Issuer::Source(run.next);
-            (run.next, run.is_postponed) = (run.next + 1, false);
-            self.start(request, issuer, effects);
+            if !matches!(run.next_record().op, RecordOp::Sweep) {
+                let (request, issuer) = run.request(run.next_record().key.clone());
+                (run.next, run.is_postponed) = (run.next + 1, false);
+                self.start(request, issuer, effects);
+            } else if run.waiting.is_empty() {
+                self.advance_sweep(at, effects);
+            } else {
+                return;
+            }
+        }
+    }
+
+    /// Takes one action of a sweep. Its record stays the next one until the scan ends, and only then raises the watermark.
+    fn advance_sweep(&mut self, at: usize, effects: &mut Vec<Effect>) {
+        let action = self.table.ingestion.sweep_action(at, &self.log);
+        let Ingestion { running, sweeps, .. } = &mut self.table.ingestion;
+        let run = &mut running[at];
+        match action {
+            Ok(SweepAction::Remove(key)) => {
+                let (request, issuer) = run.request(key);
+                self.start(request, issuer, effects);
+            }
+            Ok(SweepAction::Finish) => {
+                sweeps.remove(&run.next_record().split);
+                append_record(&mut self.log, run.next_record(), SmallVec::new(), effects);
+                run.next += 1;
+                run.counts.markers += 1;
+            }
+            Ok(SweepAction::Yield) => run.stop = Some(Stop::Yielded),
+            Err(error) => run.stop = Some(Stop::Failed(error)),
         }
     }
 
@@ -279,12 +380,16 @@ impl WritePath<'_> {
         if self.table.ingestion.postpone_if_behind(op) {
             return;
         }
-        let Completion { answer, mut changes, .. } = completion;
+        let Completion { answer, changes, .. } = completion;
         self.table.ingestion.has_progressed = true;
         let run = self.table.ingestion.run_of(op);
         let successor = op.id.and_then(|id| run.leave(id));
         let record = &run.batch.records[index as usize];
-        run.too_late |= answer.as_ref().is_ok_and(|outcome| outcome.too_late);
+        if matches!(record.op, RecordOp::Sweep) {
+            // A removal fails only if its map was dropped.
+            return changes.into_iter().for_each(|removal| self.log.append(NewEntry::of(removal), effects));
+        }
+        run.too_late |= matches!((&record.op, &answer), (RecordOp::Put(_), Ok(outcome)) if outcome.too_late);
         let refusal = match answer {
             Ok(outcome) if !outcome.applied && matches!(record.op, RecordOp::Update(_)) => Some(
                 Error::not_found("there is no row to update").hint("the record may have come before its row"),
@@ -292,13 +397,20 @@ impl WritePath<'_> {
             answer => answer.err().map(|error| *error),
         };
         let Some(error) = refusal.filter(|_| !Mutant::GoesOnAfterRefusal.is_on()) else {
-            let raised = Positions(&self.log).raise(MapId::WATERMARKS, record.split.0, &record.offset);
-            changes.extend(raised.map(|(change, _)| change));
-            let entry = NewEntry { changes, delivery_wait_us: DELIVERY_WAIT_US, ..NewEntry::default() };
-            return self.log.append(entry, effects);
+            if let Some(map) = self.view.maps.get(&run.map) {
+                run.counts.note(&record.op, changes.first(), map);
+            }
+            return append_record(&mut self.log, record, changes, effects);
         };
+        // The origin still has the row of a dead letter (rule 98).
+        if is_refusal(&error)
+            && let Some(mark) = run.rules.mark(record.split).filter(|_| !Mutant::SweepsRefusedRows.is_on())
+            && let Some(kept) = keep_row(run.map, self.log.latest_by_key(run.map, record.key.packed()), mark)
+        {
+            self.log.append(NewEntry::of(kept), effects);
+        }
         if index < run.next {
-            (run.next, run.stop) = (index, Some(error.clone()));
+            (run.next, run.stop) = (index, Some(Stop::Failed(error.clone())));
         }
         // The later records fail in turn. None of them is an event.
         if let Some(successor) = successor {
@@ -335,15 +447,32 @@ impl WritePath<'_> {
     }
 }
 
+/// Appends the changes of a record, together with its watermark.
+#[inline]
+fn append_record(
+    log: &mut LogWriter<'_>,
+    record: &SourceRecord,
+    mut changes: SmallVec<[Change; 1]>,
+    effects: &mut Vec<Effect>,
+) {
+    let raised = Positions(log).raise(MapId::WATERMARKS, record.split.0, &record.offset);
+    changes.extend(raised.map(|(change, _)| change));
+    log.append(NewEntry { changes, delivery_wait_us: DELIVERY_WAIT_US, ..NewEntry::default() }, effects);
+}
+
 /// The splits of a batch, if its records may be written now. No error is about a record.
-fn check_batch(log: &LogWriter<'_>, view: &View, batch: &SourceBatch) -> Result<SmallVec<[SplitView; 4]>> {
+fn check_batch<'v>(
+    log: &LogWriter<'_>,
+    view: &'v View,
+    batch: &SourceBatch,
+) -> Result<SmallVec<[&'v SplitView; 4]>> {
     log.check_writable(view)?;
     let open = |range: &SplitRange| {
         let split = view
             .splits
             .get(&range.split)
             .filter(|split| split.resource_version == Some(batch.resource_version));
-        split.copied().ok_or_else(|| {
+        split.ok_or_else(|| {
             let partition = log.env.partition;
             Error::unavailable(format!("partition {partition} has another definition of the source"))
         })

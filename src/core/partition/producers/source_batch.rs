@@ -3,6 +3,8 @@
 //! A *watermark* is the offset of the last record of a split that a partition has applied. It is a row of the hidden table
 //! [`MapId::WATERMARKS`], and changes in the entry that writes the record's row.
 
+use std::sync::Arc;
+
 use bytes::Bytes;
 use embergrid_base::{
     row::Patch,
@@ -12,7 +14,7 @@ use serde::{Deserialize, Serialize};
 
 use super::positions::{Monotonic, id_of, key_of};
 use crate::{
-    partition::{Op, PutMode},
+    partition::{Op, PutMode, SourceRules},
     store::Record,
 };
 
@@ -51,8 +53,17 @@ pub struct SourceRecord {
     pub key: Key,
     /// Its effect.
     pub op: RecordOp,
+    /// The columns whose fields it lacks, by their indices in the schema that has packed its row.
+    pub absent: Vec<u16>,
     /// The record's turns in its round, which the reader fills in (rule 93).
     pub turns: Vec<Turn>,
+}
+
+impl SourceRecord {
+    /// A record that has all of its fields, and no turns yet.
+    pub fn new(split: SplitId, offset: Offset, key: Key, op: RecordOp) -> Self {
+        SourceRecord { split, offset, key, op, absent: Vec::new(), turns: Vec::new() }
+    }
 }
 
 /// The effect of a record on its row.
@@ -60,29 +71,63 @@ pub struct SourceRecord {
 pub enum RecordOp {
     /// Writes this packed row, which was checked against the map's schema; or the bytes of a plain map.
     Put(Bytes),
+    /// Writes a row that the origin has changed. It is never an event (protocol rule 97).
+    Replace(Box<Replacement>),
     /// Sets columns. It is refused if there is no row.
     Update(Box<Patch>),
     /// Removes the row, if there is one.
     Remove,
+    /// Saves the row from the sweep of this split: the origin still has it, but its values could not be read (rule 98).
+    Keep,
+    /// Removes the rows that the source has put through older splits (rule 98). The record's key is ignored.
+    Sweep,
+}
+
+/// A row after an `UPDATE` at the origin. Columns are given by their indices in the schema that has packed it.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Replacement {
+    /// As in [`RecordOp::Put`], but the `unchanged` columns are null, even if they are not nullable.
+    pub row: Bytes,
+    /// The columns that the origin has left out. They keep their stored values.
+    pub unchanged: Vec<u16>,
+    /// The `bool` labels that were true at the origin before, and no longer are.
+    pub revoked: Vec<u16>,
+    /// Whether the row had another key or affinity before.
+    pub has_new_key: bool,
 }
 
 impl RecordOp {
-    /// The bytes of its values.
-    pub fn size(&self) -> usize {
+    /// The whole row that it writes.
+    pub fn row(&self) -> Option<&Bytes> {
         match self {
-            RecordOp::Put(value) => value.len(),
-            RecordOp::Update(patch) => patch.size(),
-            RecordOp::Remove => 0,
+            RecordOp::Put(row) => Some(row),
+            RecordOp::Replace(replacement) => Some(&replacement.row),
+            RecordOp::Update(_) | RecordOp::Remove | RecordOp::Keep | RecordOp::Sweep => None,
         }
     }
 
-    pub(crate) fn to_op(&self) -> Op {
+    /// Whether it only serves a resync, and so does not count among the source's records.
+    pub fn is_marker(&self) -> bool {
+        matches!(self, RecordOp::Keep | RecordOp::Sweep)
+    }
+
+    /// The bytes of its values.
+    pub fn size(&self) -> usize {
         match self {
-            RecordOp::Put(value) => {
-                Op::Put { value: value.clone(), mode: PutMode::Always, want_old: false, ttl: None }
+            RecordOp::Update(patch) => patch.size(),
+            other => other.row().map_or(0, Bytes::len),
+        }
+    }
+
+    /// The nearest operation of a client, which the stage `Resolve` refines.
+    pub(crate) fn to_op(&self) -> Op {
+        match (self, self.row()) {
+            (_, Some(row)) => {
+                Op::Put { value: row.clone(), mode: PutMode::Always, want_old: false, ttl: None }
             }
-            RecordOp::Update(patch) => Op::Patch(Patch::clone(patch)),
-            RecordOp::Remove => Op::Remove { expected: None, want_old: false },
+            (RecordOp::Update(patch), _) => Op::Patch(Patch::clone(patch)),
+            (RecordOp::Keep, _) => Op::SetTtl { ttl: None },
+            _ => Op::Remove { expected: None, want_old: false },
         }
     }
 }
@@ -98,13 +143,30 @@ pub enum BatchReply {
         repeats: u32,
         /// Whether any of them came too late to get its rolling features.
         too_late: bool,
+        /// The effects of those that were applied now.
+        counts: RecordCounts,
     },
     /// A watermark is below the start of its range: the partition has lost records. Nothing was done.
     Gap,
 }
 
+/// Counts of the applied records of a batch, for the source's status.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RecordCounts {
+    /// The removals.
+    pub removals: u32,
+    /// The replacements under the same key, in a map with rolling features.
+    pub replacements: u32,
+    /// Those of both that found no row.
+    pub unmatched: u32,
+    /// The puts over an event of another time, which were therefore not counted.
+    pub overwrites: u32,
+    /// The [markers](RecordOp::is_marker).
+    pub markers: u32,
+}
+
 /// An open split, as partitions know it.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct SplitView {
     /// The map of its source.
     pub map: MapId,
@@ -112,6 +174,7 @@ pub struct SplitView {
     pub start: Offset,
     /// The resource version whose batches are taken; none while the source should not run.
     pub resource_version: Option<u64>,
+    pub(crate) rules: Arc<SourceRules>,
 }
 
 /// The encoding of the rows of [`MapId::WATERMARKS`].

@@ -78,7 +78,7 @@ pub enum Change {
         /// The row after.
         new: Record,
     },
-    /// The expiry of a row changes. Its version stays.
+    /// The lifetime of a row changes: its expiry, or its source's mark. Its version stays.
     Ttl {
         /// The map.
         map: MapId,

@@ -5,6 +5,7 @@ pub(super) mod drift;
 pub(super) mod entities;
 mod loads;
 pub(super) mod redaction;
+pub(super) mod sources;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -22,9 +23,7 @@ use self::dependencies::Dependencies;
 use super::{CandidateView, SplitView, UpdateJob, UpdatePlan};
 use crate::{
     binding::{Compiled, Decider, compile_all},
-    catalog::{
-        Catalog, Connector, Map, Processors, Purge, RESTORING, RunState, Source, WHILE_RESTORING, WhenFull,
-    },
+    catalog::{Catalog, Map, Processors, Purge, RESTORING, WHILE_RESTORING, WhenFull},
     enrich::{Enricher, Incident, Section, WindowInputs},
     rolling::{Layout, Plan},
 };
@@ -206,7 +205,11 @@ impl View {
             layouts,
             max_idle_ms,
             caches: catalog.maps().filter(|map| map.when_full == WhenFull::Evict).map(|map| map.id).collect(),
-            splits: catalog.sources().values().flat_map(|source| split_views(source)).collect(),
+            splits: catalog
+                .sources()
+                .values()
+                .flat_map(|source| sources::split_views(catalog, source))
+                .collect(),
             processors: catalog.processors().clone(),
             updates: catalog
                 .jobs()
@@ -288,15 +291,6 @@ fn retired_columns(catalog: &Catalog, map: &Map) -> Vec<usize> {
         .filter(|(_, column)| column.is_generated() && !column.is_hidden() && !filled.contains(&column.name))
         .map(|(at, _)| at)
         .collect()
-}
-
-fn split_views(source: &Source) -> impl Iterator<Item = (SplitId, SplitView)> {
-    let Connector { map, resource_version, ref state, .. } = source.connector;
-    let resource_version = (*state == RunState::Running && source.seek.is_none()).then_some(resource_version);
-    source
-        .splits
-        .iter()
-        .map(move |(id, split)| (*id, SplitView { map, start: split.start, resource_version }))
 }
 
 impl Cutover {

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use embergrid_base::{
+    mutant::Mutant,
     row::{Patch, RowRef},
     types::{Error, Key, Result, RowVersion, Timestamp},
 };
@@ -14,30 +15,35 @@ use crate::{
     catalog::Invocation,
     expr::Update,
     partition::{Answer, MapView, Op, Outcome, PutMode, RowEdit, Ttl, primary::log_writer::LogWriter},
-    store::{Parts, Record},
+    store::{Parts, Record, SourceMark},
 };
 
-/// The time to live of a written row.
+/// The time to live of a written row, and the mark by which a resync may remove it earlier.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Lifetime {
     /// Counted from the write; for ever if none.
-    New(Option<Ttl>),
+    New(Option<Ttl>, Option<SourceMark>),
     /// Until the same time as before; for ever if none.
-    Kept(Option<Timestamp>),
+    Kept(Option<Timestamp>, Option<SourceMark>),
 }
 
 impl Lifetime {
     /// The lifetime of a put with this time to live, or else with the map's.
-    fn of_put(ttl: Option<Ttl>, map: &MapView) -> Self {
-        Lifetime::New(ttl.or(map.map.expiry.ttl_ms.map(|ms| Ttl { ms })))
+    pub(super) fn of_put(ttl: Option<Ttl>, mark: Option<SourceMark>, map: &MapView) -> Self {
+        Lifetime::New(ttl.or(map.map.expiry.ttl_ms.map(|ms| Ttl { ms })), mark)
     }
 
-    /// Gives a row the version and the expiry with which the next entry writes it.
+    /// The lifetime of an update of this row.
+    pub(super) fn of_update(old: &Record) -> Self {
+        Lifetime::Kept(old.expires_at(), old.source_mark().filter(|_| !Mutant::UpdateDropsMark.is_on()))
+    }
+
+    /// Gives a row the version, the expiry and the mark with which the next entry writes it.
     #[inline]
     pub(super) fn stamp(self, row: &mut Parts<'_>, log: &LogWriter<'_>) {
-        row.expires_at = match self {
-            Lifetime::New(ttl) => log.expires_at(ttl),
-            Lifetime::Kept(expires_at) => expires_at,
+        (row.expires_at, row.source_mark) = match self {
+            Lifetime::New(ttl, mark) => (log.expires_at(ttl), mark),
+            Lifetime::Kept(expires_at, mark) => (expires_at, mark),
         };
         row.row_version = RowVersion(log.next_seq().0);
     }
@@ -68,7 +74,7 @@ pub(super) enum RowAction<'a> {
 pub(super) fn choose_action<'a>(op: &'a Operation, current: Option<&Record>, map: &MapView) -> RowAction<'a> {
     match &op.request.op {
         Op::Put { value, mode, want_old, ttl } => match condition(*mode, current) {
-            Condition::Met => RowAction::Write(value, Lifetime::of_put(*ttl, map)),
+            Condition::Met => RowAction::Write(value, Lifetime::of_put(*ttl, None, map)),
             Condition::NotMet => RowAction::Answer(Ok(not_applied(current, *want_old))),
             Condition::Conflict(error) => RowAction::Answer(Err(error)),
         },
@@ -110,8 +116,8 @@ pub(super) fn choose_action<'a>(op: &'a Operation, current: Option<&Record>, map
 /// A processor creates a row as a put does, and changes one as an update does.
 fn action_of_edit<'a>(edit: &'a RowEdit, current: Option<&Record>, map: &MapView) -> RowAction<'a> {
     match (edit, current) {
-        (RowEdit::Write(value), Some(old)) => RowAction::Write(value, Lifetime::Kept(old.expires_at())),
-        (RowEdit::Write(value), None) => RowAction::Write(value, Lifetime::of_put(None, map)),
+        (RowEdit::Write(value), Some(old)) => RowAction::Write(value, Lifetime::of_update(old)),
+        (RowEdit::Write(value), None) => RowAction::Write(value, Lifetime::of_put(None, None, map)),
         (RowEdit::Remove, Some(old)) => RowAction::Remove(old.clone()),
         (RowEdit::Remove, None) | (RowEdit::Keep, _) => RowAction::Answer(Ok(not_applied(current, false))),
     }

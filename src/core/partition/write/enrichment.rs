@@ -11,7 +11,7 @@ use super::{
     context::section_names,
     events::report_window_error,
     operation::{Operation, Write},
-    policy::Issuer,
+    policy::{Issuer, Novelty},
     reads::{OpenRead, OpenReads, Reads, announce},
     refresh::Refresh,
 };
@@ -77,10 +77,15 @@ impl<'a, 'b> Enrichment<'a, 'b> {
             Op::Patch(patch) => patch.assigns(schema, column),
             _ => true,
         })?;
-        let unread = match rewrite.old.zip(refresh.filter(|refresh| !refresh.starts_over)) {
+        let mut unread = match rewrite.old.zip(refresh.filter(|refresh| !refresh.starts_over)) {
             Some((old, refresh)) => self.inherit_context(&mut editor, old, refresh)?,
             None => self.begin_context(&mut editor, &rewrite)?,
         };
+        let novelty = replaced.is_none().then(|| op.issuer.novelty());
+        if matches!(novelty, Some(Novelty::Changed | Novelty::Moved)) {
+            // The windows may hold the row's own event, so their features stay missing (rule 97).
+            unread.retain(|section| section.windows().is_none());
+        }
         let steps = StepBudget::for_row();
         let mut keys = find_keys(
             &mut editor,
@@ -93,14 +98,14 @@ impl<'a, 'b> Enrichment<'a, 'b> {
         let labels = enricher.relabel(&request.key, &rewrite, &mut value, failed)?;
         let row = RowRef::trusted(schema, &value)?;
         let source = Source::row(row, request.key.payload(), &steps);
-        let mut events = match rewrite.time.filter(|_| replaced.is_none()) {
+        let mut events = match rewrite.time.filter(|_| novelty == Some(Novelty::New)) {
             Some(time) => {
                 enricher.events(&source, SchemaId(0)..enricher.progress_of(row).sent, time, failed)?
             }
             None => Vec::new(),
         };
         events.extend(labels);
-        if !op.policy.stores {
+        if !op.policy.stores || novelty == Some(Novelty::Moved) {
             events.clear();
         }
         check_targets(self.log.env, &events)?;
@@ -140,7 +145,7 @@ impl<'a, 'b> Enrichment<'a, 'b> {
         let is_pending = old.is_some_and(|old| self.enricher.status(old) == Some(ContextStatus::Pending));
         let is_put = matches!(op.request.op, Op::Put { .. });
         let is_job = matches!(op.issuer, Issuer::Job(_));
-        let is_source = matches!(op.issuer, Issuer::Source(_));
+        let is_source = matches!(op.issuer, Issuer::Source(..));
         Ok(Rewrite { new, old, is_put, is_history, is_pending, is_job, is_source, time, now })
     }
 

@@ -9,6 +9,7 @@ use embergrid_base::{
 
 use super::{
     operation::{Operation, Write},
+    policy::Novelty,
     refresh::Refresh,
 };
 use crate::{
@@ -43,7 +44,7 @@ impl<'a, 'b> Events<'a, 'b> {
         Some(Events { log, view, plan: view.rolling.as_ref()? })
     }
 
-    /// Puts the features into a new row. Unless it is a dry run, its event is admitted, and the write must be committed from here on.
+    /// Puts the features into a new row. Unless it is a dry run or a replacement, its event is admitted, and the write must be committed from here on.
     pub(super) fn add_features(
         &mut self,
         op: &Operation,
@@ -54,7 +55,20 @@ impl<'a, 'b> Events<'a, 'b> {
             write.value = with_known(&self.plan.schema, &write.value, self.plan.columns(), &[])?.into();
             return Ok(());
         }
-        self.admit(op, write, false, effects)
+        match op.issuer.novelty() {
+            Novelty::New => self.admit(op, write, false, effects),
+            Novelty::Changed | Novelty::Moved => self.leave_uncounted(write),
+        }
+    }
+
+    /// Checks the time of a new row that is no event. Its features stay missing, since the windows may hold its own event (rule 97).
+    #[cold]
+    fn leave_uncounted(&self, write: &mut Write) -> Result<()> {
+        let plan = self.plan;
+        let stated = plan.stated_time(RowRef::trusted(&plan.schema, &write.value)?);
+        let time = (plan.time, Scalar::Timestamp(plan.event_time(stated, self.log.partition_time())?));
+        write.value = with_known(&plan.schema, &write.value, plan.columns(), &[time])?.into();
+        Ok(())
     }
 
     /// An overwrite keeps the features of the first write. A time that it changes is checked as that of an event; where that

@@ -148,4 +148,5 @@ pub(super) mod operation;
 pub(super) mod policy;
 mod predecessors;
 mod reads;
+mod record;
 mod refresh;

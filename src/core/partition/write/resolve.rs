@@ -17,10 +17,16 @@ use super::{
     append::Completion,
     features::read_features,
     operation::{Operation, Write},
+    policy::Issuer,
     process::ProcessorCall,
+    record::row_to_write,
 };
 use crate::{
-    partition::{Change, Effect, MapView, Outcome, primary::log_writer::memory_limit_error},
+    partition::{
+        Change, Effect, MapView, Op, Outcome, RecordOp,
+        primary::log_writer::memory_limit_error,
+        producers::sweep::{is_stale, keep_row},
+    },
     store::{Parts, Record},
 };
 
@@ -56,6 +62,11 @@ impl WritePath<'_> {
             // Also a write that is not applied has read the row.
             log.state.store.touch(map, op.hash);
         }
+        if let Issuer::Source(index, _) = op.issuer
+            && !matches!(request.op, Op::Patch(_))
+        {
+            return self.take_record(op, index, view, current);
+        }
         let completion = match choose_action(op, current.as_ref(), view) {
             RowAction::Write(value, lifetime) => {
                 check_schema(view, value)?;
@@ -63,12 +74,12 @@ impl WritePath<'_> {
             }
             RowAction::Update(old, update) => {
                 let value = updated(&update, view, &request.key, &old)?;
-                return self.write_row(op, view, current, &value, Lifetime::Kept(old.expires_at()));
+                return self.write_row(op, view, current, &value, Lifetime::of_update(&old));
             }
             RowAction::Patch(old, patch) => {
                 check_schema(view, &patch.values)?;
                 let value = patched(patch, view, &old)?;
-                return self.write_row(op, view, current, &value, Lifetime::Kept(old.expires_at()));
+                return self.write_row(op, view, current, &value, Lifetime::of_update(&old));
             }
             RowAction::Invoke(invocation) => {
                 let processor = self.view.processors.select(&invocation.processor)?.clone();
@@ -91,6 +102,36 @@ impl WritePath<'_> {
             }
         };
         Ok(Break(completion))
+    }
+
+    /// Resolves a source's record other than an update (protocol rules 97 and 98).
+    #[inline(never)]
+    fn take_record(
+        &self,
+        op: &Operation,
+        index: u32,
+        view: &Arc<MapView>,
+        current: Option<Record>,
+    ) -> Result<ControlFlow<Completion, Stage>> {
+        let (record, rules) = self.table.ingestion.record(op, index);
+        let (map, mark) = (op.request.map, rules.mark(record.split));
+        if let Some(row) = record.op.row() {
+            check_schema(view, row)?;
+            if let Some(row) = row_to_write(record, row, current.as_ref(), rules, view)? {
+                return self.write_row(op, view, current, &row, Lifetime::of_put(None, mark, view));
+            }
+        }
+        let remove = |old| Change::Remove { map, old };
+        let change = match (&record.op, mark) {
+            (RecordOp::Remove, _) => current.map(remove),
+            (RecordOp::Sweep, Some(mark)) => current.filter(|row| is_stale(row, mark)).map(remove),
+            (RecordOp::Keep, Some(mark)) => keep_row(map, current, mark),
+            _ => None,
+        };
+        Ok(Break(match change {
+            Some(change) => Completion::change(&op.request.op, change),
+            None => Completion::answer(Ok(Outcome::default())),
+        }))
     }
 
     /// Writes a row, if memory allows: as it is, unless the map adds values to it.

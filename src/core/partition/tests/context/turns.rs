@@ -142,8 +142,8 @@ impl Payments {
         let mut map = Payments::new(&[ROLLING, SALES]);
         map.bench.catalog.version = CatalogVersion(map.bench.catalog.version.0 + 1);
         let mut view = View::compile(&map.bench.catalog).unwrap();
-        let open = SplitView { map: PAYMENTS, start: Offset::ZERO, resource_version: Some(1) };
-        view.splits.extend([1, 2].map(|split| (SplitId(split), open)));
+        let open = SplitView { map: PAYMENTS, resource_version: Some(1), ..SplitView::default() };
+        view.splits.extend([1, 2].map(|split| (SplitId(split), open.clone())));
         map.input(Input::View(Arc::new(view)));
         map
     }
@@ -153,7 +153,14 @@ impl Payments {
         let (origin, split) = (Origin { connection: 0, tag: split.into() }, SplitId(split.into()));
         let record = |(Request { key, op, turns, .. }, offset)| {
             let Op::Put { value, .. } = op else { unreachable!() };
-            SourceRecord { split, offset: Offset::new(offset), key, op: RecordOp::Put(value), turns }
+            SourceRecord {
+                split,
+                offset: Offset::new(offset),
+                key,
+                op: RecordOp::Put(value),
+                absent: Vec::new(),
+                turns,
+            }
         };
         let ranges = vec![SplitRange { split, after: Offset::ZERO, upto: Offset::new(N as u64) }];
         let records = puts.into_iter().zip(1..).map(record).collect();

@@ -1,6 +1,7 @@
 //! Rolling features on the bench. Rules 34 and 35, which take several replicas, are tested with the worker's cluster.
 
 mod backfill;
+mod changes;
 mod definitions;
 mod events;
 mod forget;

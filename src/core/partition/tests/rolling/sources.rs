@@ -10,7 +10,8 @@ use super::{
     *,
 };
 use crate::partition::{
-    BatchReply, Origin, RecordOp, SourceBatch, SourceRecord, SplitRange, SplitView, Watermark, WorkReply,
+    BatchReply, Origin, RecordCounts, RecordOp, SourceBatch, SourceRecord, SplitRange, SplitView, Watermark,
+    WorkReply,
 };
 
 const SPLIT: SplitId = SplitId(9);
@@ -20,7 +21,7 @@ fn view_with(bench: &mut Bench, map: Option<MapId>) -> Input {
     bench.catalog.version = CatalogVersion(bench.catalog.version.0 + 1);
     let mut view = View::compile(&bench.catalog).unwrap();
     view.splits
-        .extend(map.map(|map| (SPLIT, SplitView { map, start: Offset::ZERO, resource_version: Some(1) })));
+        .extend(map.map(|map| (SPLIT, SplitView { map, resource_version: Some(1), ..SplitView::default() })));
     Input::View(Arc::new(view))
 }
 
@@ -28,7 +29,14 @@ fn view_with(bench: &mut Bench, map: Option<MapId>) -> Input {
 fn batch(after: u64, upto: u64, requests: Vec<Request>) -> Input {
     let record = |(request, offset): (Request, u64)| {
         let op = if let Op::Put { value, .. } = request.op { RecordOp::Put(value) } else { RecordOp::Remove };
-        SourceRecord { split: SPLIT, offset: Offset::new(offset), key: request.key, op, turns: request.turns }
+        SourceRecord {
+            split: SPLIT,
+            offset: Offset::new(offset),
+            key: request.key,
+            op,
+            absent: Vec::new(),
+            turns: request.turns,
+        }
     };
     let ranges = vec![SplitRange { split: SPLIT, after: Offset::new(after), upto: Offset::new(upto) }];
     let records = requests.into_iter().zip(after + 1..).map(record).collect();
@@ -41,7 +49,7 @@ fn watermark(bench: &Bench) -> u64 {
 }
 
 /// The replies to an input.
-fn replies(bench: &mut Bench, input: Input) -> Vec<Result<BatchReply>> {
+pub(super) fn replies(bench: &mut Bench, input: Input) -> Vec<Result<BatchReply>> {
     let mut effects = Vec::new();
     bench.core.handle(bench.now(), input, &mut effects);
     let reply = |effect| match effect {
@@ -52,7 +60,7 @@ fn replies(bench: &mut Bench, input: Input) -> Vec<Result<BatchReply>> {
 }
 
 fn taken(records: u32, repeats: u32) -> [Result<BatchReply>; 1] {
-    [Ok(BatchReply::Taken { records, repeats, too_late: false })]
+    [Ok(BatchReply::Taken { records, repeats, too_late: false, counts: RecordCounts::default() })]
 }
 
 fn scored(nonce: u64, result: Result<()>) -> Input {
@@ -129,7 +137,10 @@ fn a_second_record_of_a_key_and_a_removal_wait_for_their_turn() {
     let requests = vec![bench::card(0, "a", 1.0), bench::card(0, "a", 2.0), bench::remove(0, "a", None)];
     assert_eq!(replies(&mut bench, batch(0, 3, requests)), []);
     assert_eq!((replies(&mut bench, scored(1, Ok(()))), watermark(&bench)), (vec![], 1));
-    assert_eq!(replies(&mut bench, scored(2, Ok(()))), taken(3, 0));
+    assert!(matches!(
+        replies(&mut bench, scored(2, Ok(())))[..],
+        [Ok(BatchReply::Taken { records: 3, repeats: 0, .. })]
+    ));
     assert_eq!((bench.row(SCORED, "a").as_str(), watermark(&bench)), ("none", 3));
 }
 

@@ -211,13 +211,7 @@ impl World {
                 match content {
                     Content::Valid(write) | Content::Refused(write) => {
                         let Write { partition, key, op } = write;
-                        let record = SourceRecord {
-                            split: id,
-                            offset,
-                            key: key.clone(),
-                            op: op.clone(),
-                            turns: Vec::new(),
-                        };
+                        let record = SourceRecord::new(id, offset, key.clone(), op.clone());
                         let event = RecordEvent::of(&self.view.maps[&grid::map_id(&self.view, MAP)], &record);
                         reader.push(*partition, record, event, Bytes::new());
                     }

@@ -1,0 +1,55 @@
+//! Sources, as partitions know them.
+
+use std::{collections::BTreeSet, sync::Arc};
+
+use embergrid_api::resource::{connection::ConnectionSpec, source::WriteMode};
+use embergrid_base::types::{ConnectorId, SplitId};
+
+use crate::{
+    catalog::{Catalog, Connector, RunState, Source},
+    partition::SplitView,
+    store::SourceMark,
+};
+
+/// The treatment of the rows that a source puts.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub(crate) struct SourceRules {
+    /// The source's id, if it can resync, and so marks its rows (protocol rule 98).
+    pub(crate) marks_as: Option<ConnectorId>,
+    /// The columns in the `set` of the map's other sources. As with a label, a null leaves the stored value (rule 97).
+    pub(crate) set_by_others: BTreeSet<String>,
+    /// Whether another source updates the map without `set`. It may set any column, so every absent field leaves the stored value.
+    pub(crate) keeps_absent: bool,
+}
+
+impl SourceRules {
+    fn compile(catalog: &Catalog, Source { connector, spec, .. }: &Source) -> Self {
+        if spec.write == WriteMode::Update {
+            return SourceRules::default();
+        }
+        let of_map = catalog.sources().values().filter(|other| other.connector.map == connector.map);
+        let mut sets =
+            of_map.filter(|other| other.spec.write == WriteMode::Update).map(|other| &other.spec.set);
+        let can_resync =
+            catalog.connection(&spec.connection).is_ok_and(|to| matches!(**to, ConnectionSpec::Postgres(_)));
+        SourceRules {
+            marks_as: can_resync.then_some(connector.id),
+            set_by_others: sets.clone().flatten().flatten().cloned().collect(),
+            keeps_absent: sets.any(Option::is_none),
+        }
+    }
+
+    /// The mark of the rows that are put through a split.
+    pub(crate) fn mark(&self, split: SplitId) -> Option<SourceMark> {
+        self.marks_as.map(|source| SourceMark::new(source, split))
+    }
+}
+
+pub(super) fn split_views(catalog: &Catalog, source: &Source) -> impl Iterator<Item = (SplitId, SplitView)> {
+    let Connector { map, resource_version, ref state, .. } = source.connector;
+    let resource_version = (*state == RunState::Running && source.seek.is_none()).then_some(resource_version);
+    let rules = Arc::new(SourceRules::compile(catalog, source));
+    source.splits.iter().map(move |(id, split)| {
+        (*id, SplitView { map, start: split.start, resource_version, rules: rules.clone() })
+    })
+}
