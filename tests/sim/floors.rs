@@ -104,7 +104,7 @@ const CONTEXT: [(&str, u64); 21] = [
 ];
 
 /// The same with connectors. The first is for runs without disks, and the last for those with disks.
-const CONNECTORS: [(&str, u64); 19] = [
+const CONNECTORS: [(&str, u64); 20] = [
     ("reread_after_reset", 15_000),
     ("promotions", 250),
     ("handed_over", 300),
@@ -116,6 +116,7 @@ const CONNECTORS: [(&str, u64); 19] = [
     ("overloaded_batches", 1_000),
     ("refused_records", 2_000),
     ("rejected_records", 2_000),
+    ("swept_rows", 2_000),
     ("gaps", 1),
     ("sink_changes", 250_000),
     ("sink_overruns", 150),

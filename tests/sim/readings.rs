@@ -6,7 +6,7 @@ use embergrid_api::{resource::Source, resource::map::MapSpec};
 use embergrid_base::row::{Builder, Patcher, RowRef, Scalar, Schema, schema_file::MapFile};
 use embergrid_base::types::{Key, KeyRef, Timestamp};
 use embergrid_core::catalog::{ChangeSet, Command, ConnectorSupport};
-use embergrid_core::partition::RecordOp;
+use embergrid_core::partition::{RecordOp, Replacement};
 
 use crate::dice::Dice;
 use crate::grid;
@@ -21,6 +21,8 @@ pub(crate) const SINKS: [&str; 2] = ["to-table", "to-topic"];
 pub(crate) const EARLIER: &str = "earlier";
 /// The most splits of the source.
 pub(crate) const MAX_SPLITS: usize = 4;
+/// The amount by which the oracle knows a replacement. No other write has it.
+pub(crate) const REPLACED: i64 = 1_000;
 
 /// Sensors in use at a time, and for how long. Each has few enough events for exact windows.
 const SENSORS: u64 = 8;
@@ -78,10 +80,22 @@ impl Reading {
         RecordOp::Update(Box::new(patcher.patch(self.key(), &[3, 4], values).unwrap().1))
     }
 
+    /// A replacement of the row. A partial one leaves out the time.
+    pub(crate) fn replace(&self, schema: &Schema, is_partial: bool) -> RecordOp {
+        let mut row = Builder::new(schema);
+        row.set(0, Scalar::I64(REPLACED)).unwrap();
+        row.set(1, Scalar::I64(self.sensor)).unwrap();
+        if !is_partial {
+            row.set(2, Scalar::Timestamp(self.time)).unwrap();
+        }
+        let (row, unchanged) = (self.finish(row).into(), Vec::from_iter(is_partial.then_some(2)));
+        RecordOp::Replace(Box::new(Replacement { row, unchanged, ..Replacement::default() }))
+    }
+
     fn finish(&self, mut row: Builder<'_>) -> Vec<u8> {
         row.set(3, Scalar::I64(self.serial as i64)).unwrap();
         row.set(4, Scalar::I64(self.previous as i64)).unwrap();
-        row.finish().unwrap()
+        row.finish_partial().unwrap()
     }
 }
 
@@ -100,15 +114,20 @@ pub(crate) fn support() -> ConnectorSupport {
 }
 
 /// The map, its binding and its connectors. Without rolling features the binding is strict, so that a record may be refused while
-/// later ones are being scored. With windows of another entity, the records take turns.
+/// later ones are being scored. With windows of another entity, the records take turns. A quarter of the sources read a table.
 pub(crate) fn birth(dice: &mut Dice) -> [Command; 3] {
     let percentile = dice.below(100);
     let (is_rolling, has_context) = (percentile < 70, percentile < 20);
+    let origin = match percentile % 4 {
+        1 => "connection = 'broker'\ntopic = 'readings'\norder = 'split'",
+        3 => "connection = 'database'\ntable = 'origin'",
+        _ => "connection = 'broker'\ntopic = 'readings'\norder = 'time'",
+    };
     let binding = grid::binding(MAP, if is_rolling { "store_unscored" } else { "reject" });
     [
         Command::apply_map(&map(is_rolling, has_context)),
         Command::apply_binding(&binding),
-        Command::Apply(connectors(has_context, if percentile.is_multiple_of(2) { "time" } else { "split" })),
+        Command::Apply(connectors(has_context, origin)),
     ]
 }
 
@@ -144,7 +163,7 @@ fn map(is_rolling: bool, has_context: bool) -> MapFile {
     MapSpec::parse_file("readings.toml", &text).unwrap()
 }
 
-fn connectors(is_live: bool, order: &str) -> ChangeSet {
+fn connectors(is_live: bool, origin: &str) -> ChangeSet {
     let [table, topic] = SINKS;
     let sink = format!("map = '{MAP}'\nsnapshot = true\nremovals = 'delete'");
     let text = format!(
@@ -157,12 +176,10 @@ fn connectors(is_live: bool, order: &str) -> ChangeSet {
         database = 'grid'
         user = 'grid'
         [source.{SOURCE}]
-        connection = 'broker'
-        topic = 'readings'
+        {origin}
         map = '{MAP}'
         start = 'earliest'
         live = {is_live}
-        order = '{order}'
         [sink.{table}]
         connection = 'database'
         table = 'readings'

@@ -173,6 +173,8 @@ pub(crate) struct Seen {
     /// Dead letters of records that a partition refused, and of those that could not be decoded.
     pub(crate) refused_records: u64,
     pub(crate) rejected_records: u64,
+    /// Rows that a resync has removed.
+    pub(crate) swept_rows: u64,
     /// Batches that found a gap.
     pub(crate) gaps: u64,
     /// Applied records that a new generation lacked.
@@ -197,7 +199,7 @@ impl Seen {
     }
 
     /// All counts by name, without the trace.
-    pub(crate) fn each(&mut self) -> [(&'static str, &mut u64); 113] {
+    pub(crate) fn each(&mut self) -> [(&'static str, &mut u64); 114] {
         [
             ("steps", &mut self.steps),
             ("operations", &mut self.operations),
@@ -301,6 +303,7 @@ impl Seen {
             ("stale_batches", &mut self.stale_batches),
             ("lost_source_replies", &mut self.lost_source_replies),
             ("overloaded_batches", &mut self.overloaded_batches),
+            ("swept_rows", &mut self.swept_rows),
             ("refused_records", &mut self.refused_records),
             ("rejected_records", &mut self.rejected_records),
             ("gaps", &mut self.gaps),

@@ -1,5 +1,8 @@
 //! The upstream of the source: a topic whose splits grow, and never lose a record.
+//!
+//! It may be the change log of a table. Then only its last split grows, and each new split begins with a resync.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use embergrid_base::row::Schema;
@@ -15,6 +18,8 @@ use crate::readings::{MAX_SPLITS, Reading};
 
 /// Updates and removals are about so many of the latest rows of their split.
 const RECENT_ROWS: usize = 8;
+/// The least records of a split before a resync ends it.
+const RESYNC_RECORDS: usize = 300;
 
 /// A record of a split.
 pub(crate) struct Record {
@@ -37,8 +42,12 @@ pub(crate) enum Content {
     Refused(Write),
     /// It cannot be decoded.
     Garbled,
-    /// It only takes an offset, like the end of a transaction.
+    /// It only takes an offset, like the end of a transaction or a record that `where` drops.
     Marker,
+    /// A row of a snapshot of which only the key can be read.
+    Kept(Write),
+    /// The end of a snapshot that had these keys.
+    Sweep(BTreeSet<Key>),
 }
 
 /// A decoded record.
@@ -46,6 +55,12 @@ pub(crate) struct Write {
     pub(crate) partition: PartitionId,
     pub(crate) key: Key,
     pub(crate) op: RecordOp,
+}
+
+impl Write {
+    fn new(key: Key, op: RecordOp) -> Self {
+        Write { partition: partition_of(&key, PARTITIONS), key, op }
+    }
 }
 
 /// The records of one split.
@@ -56,6 +71,8 @@ pub(crate) struct Log {
     pub(crate) last_valid: [u64; PARTITIONS as usize],
     /// The latest rows that it has written and not removed.
     recent: Vec<Reading>,
+    /// All rows that it has written or kept, and not removed.
+    rows: BTreeMap<Key, Reading>,
 }
 
 /// All splits. The name and the identity of each is its index.
@@ -96,6 +113,24 @@ impl Topic {
             self.logs[split].append(dice, schema, reading, now_us);
         }
     }
+
+    /// Appends a burst of a table's changes to the last split, or begins another with a resync.
+    pub(crate) fn change_table(&mut self, dice: &mut Dice, schema: &Arc<Schema>, now_us: u64) {
+        let has_room = self.logs.len() < MAX_SPLITS;
+        let log = self.logs.last_mut().unwrap();
+        if has_room && log.records.len() > RESYNC_RECORDS && dice.percent(2) {
+            let next = log.resync(dice, schema, now_us);
+            return self.logs.push(next);
+        }
+        for _ in 0..dice.between(1, 9) {
+            let ids = dice.below(MAX_SPLITS as u64) as usize;
+            let reading = Reading::any(dice, ids, now_us, clock::elapsed(0));
+            match dice.percent(15) {
+                true => log.replace(schema, reading, now_us),
+                false => log.append(dice, schema, reading, now_us),
+            }
+        }
+    }
 }
 
 impl Log {
@@ -108,6 +143,15 @@ impl Log {
         &self.records[self.records.partition_point(|record| record.offset <= offset)..]
     }
 
+    /// The offset of the last record that raises the watermark of a partition by itself.
+    pub(crate) fn last_effect(&self, partition: PartitionId) -> Offset {
+        let last = self.records.iter().rfind(|record| match &record.content {
+            Content::Valid(write) | Content::Kept(write) => write.partition == partition,
+            content => matches!(content, Content::Sweep(_)),
+        });
+        last.map_or(Offset::ZERO, |record| record.offset)
+    }
+
     /// The record at an offset.
     pub(crate) fn at(&self, offset: Offset) -> Option<&Record> {
         self.records.binary_search_by_key(&offset, |record| record.offset).ok().map(|at| &self.records[at])
@@ -118,8 +162,7 @@ impl Log {
         let put = |reading: &Reading| RecordOp::Put(reading.pack(schema).into());
         let update = |reading: &Reading| reading.update(schema);
         let refused = |op: &dyn Fn(&Reading) -> RecordOp| {
-            let (key, op) = (new.spoiled().key(), op(&new.spoiled()));
-            Content::Refused(Write { partition: partition_of(&key, PARTITIONS), key, op })
+            Content::Refused(Write::new(new.spoiled().key(), op(&new.spoiled())))
         };
         let old = (!self.recent.is_empty()).then(|| dice.one_of(&self.recent));
         let content = match (dice.below(200), old) {
@@ -141,11 +184,46 @@ impl Log {
         self.records.push(Record { offset, content, produced_us });
     }
 
+    fn next_offset(&self) -> Offset {
+        Offset::new(self.end().major + 1)
+    }
+
+    fn replace(&mut self, schema: &Schema, reading: Reading, produced_us: u64) {
+        let (offset, exists) = (self.next_offset(), self.rows.contains_key(&reading.key()));
+        let content = self.valid(offset, reading, |reading| reading.replace(schema, exists));
+        self.records.push(Record { offset, content, produced_us });
+    }
+
+    /// The split after this one: a snapshot that lacks most rows, and its sweep.
+    fn resync(&self, dice: &mut Dice, schema: &Schema, produced_us: u64) -> Log {
+        let mut next = Log::default();
+        let put = |reading: &Reading| RecordOp::Put(reading.pack(schema).into());
+        for (key, row) in &self.rows {
+            let offset = next.next_offset();
+            let content = match dice.below(100) {
+                0..1 => Content::Refused(Write::new(key.clone(), put(&row.spoiled()))),
+                1..4 => Content::Kept(Write::new(key.clone(), RecordOp::Keep)),
+                4..25 => next.valid(offset, *row, put),
+                _ => continue,
+            };
+            next.rows.insert(key.clone(), *row);
+            next.records.push(Record { offset, content, produced_us });
+        }
+        let (offset, content) = (next.next_offset(), Content::Sweep(next.rows.keys().cloned().collect()));
+        next.records.push(Record { offset, content, produced_us });
+        next
+    }
+
     /// Links a record to the one before it in its partition.
     fn valid(&mut self, offset: Offset, reading: Reading, op: impl Fn(&Reading) -> RecordOp) -> Content {
         let (key, serial) = (reading.key(), offset.major);
         let partition = partition_of(&key, PARTITIONS);
         let previous = std::mem::replace(&mut self.last_valid[usize::from(partition.0)], serial);
-        Content::Valid(Write { partition, key, op: op(&Reading { serial, previous, ..reading }) })
+        let op = op(&Reading { serial, previous, ..reading });
+        match op {
+            RecordOp::Remove => self.rows.remove(&key),
+            _ => self.rows.insert(key.clone(), reading),
+        };
+        Content::Valid(Write { partition, key, op })
     }
 }

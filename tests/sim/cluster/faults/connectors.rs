@@ -14,7 +14,7 @@ impl World {
             0..10 => self.upgrade(),
             10..20 => Some(self.reach_memory_limit(dice)),
             20..25 => self.pause_connector(dice),
-            25..30 => {
+            25..30 if !self.reads_table() => {
                 self.connectors.topic.grow().map(|splits| format!("the topic grows to {splits} splits"))
             }
             _ if self.plan.only_moves => None,

@@ -2,19 +2,21 @@
 //!
 //! Each valid record names the one before it in its split and partition, so a repeat, a gap or a swap breaks the chain at once. A
 //! generation has a chain of its own: what it has not inherited must be read again.
+//!
+//! A replacement is no event (rule 97), and a resync leaves exactly those rows of the source that its snapshot had (rule 98).
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use embergrid_base::row::{RowRef, Scalar};
-use embergrid_base::types::{MapId, Offset, PartitionId, SplitId};
+use embergrid_base::types::{Key, MapId, Offset, PartitionId, SplitId};
 use embergrid_core::catalog::{Catalog, Command, Source, Split};
 use embergrid_core::partition::{Change, Entry, View, Watermark, WindowChange};
-use embergrid_core::store::Record;
+use embergrid_core::store::{Parts, Record};
 
 use super::{History, Oracles, Timeline, Verdict, ensure};
 use crate::cluster::topic::{self, Content, Topic};
 use crate::payments::number;
-use crate::readings::{self, EARLIER, LETTERS, SOURCE};
+use crate::readings::{self, EARLIER, LETTERS, REPLACED, SOURCE};
 
 /// The name of a split, and an offset.
 type Letter = (String, String);
@@ -27,6 +29,10 @@ pub(crate) struct Ledger {
     /// By sensor.
     events: BTreeMap<i64, u64>,
     letters: BTreeSet<Letter>,
+    /// For each row, the records that have written it since a client last did.
+    writers: BTreeMap<Key, Vec<(SplitId, Offset)>>,
+    /// The rows that a sweep has removed, with their writers, until the source writes them again.
+    swept: BTreeMap<Key, Vec<(SplitId, Offset)>>,
     /// The number of records that were applied.
     pub(crate) applied: u64,
 }
@@ -41,17 +47,47 @@ impl Ledger {
             let letter = (text(row, "split"), text(row, "offset"));
             return ensure(self.letters.insert(letter), || format!("a second dead letter: {row:?}"));
         }
-        if entry.answered.is_none() {
+        self.note_writer(entry, old, new);
+        if entry.answered.is_none() && !is_sweep(entry) {
             self.follow(entry, row)?;
         }
         let Some(event) = row.filter(|_| old.is_none() && view.maps[&map].rolling.is_some()) else {
             return Ok(());
         };
+        if event.i64(0) == Some(REPLACED) {
+            let is_uncounted = number(event, EARLIER).is_none() && entry.changes.len() == 2;
+            return ensure(is_uncounted, || format!("a replacement is an event: {entry:?}"));
+        }
         let count = self.events.entry(readings::sensor(event)).or_default();
         *count += 1;
         ensure(number(event, EARLIER) == Some((*count - 1) as f64), || {
             format!("wrong features of event {count} of its sensor: {event:?}")
         })
+    }
+
+    fn note_writer(&mut self, entry: &Entry, old: Option<&Record>, new: Option<&Record>) {
+        let key = Key::from_packed(new.or(old).unwrap().key()).unwrap();
+        if let Some((split, _, offset)) = watermarks(entry).next().filter(|_| new.is_some()) {
+            self.swept.remove(&key);
+            self.writers.entry(key).or_default().push((split, offset));
+        } else {
+            let writers = self.writers.remove(&key).unwrap_or_default();
+            self.swept.extend(is_sweep(entry).then_some((key, writers)));
+        }
+    }
+
+    /// A sweep has ended, after a snapshot with these keys.
+    fn check_sweep(&self, topic: &Topic, source: &Source, snapshot: &BTreeSet<Key>) -> Verdict {
+        let is_put = |(split, offset): &(SplitId, Offset)| {
+            let record = topic.log(&source.splits[split]).at(*offset).unwrap();
+            matches!(&record.content, Content::Valid(write) if write.op.row().is_some())
+        };
+        let is_stale =
+            |key: &Key, writers: &[(SplitId, Offset)]| writers.iter().any(is_put) && !snapshot.contains(key);
+        let left = self.writers.iter().find(|(key, writers)| is_stale(key, writers));
+        ensure(left.is_none(), || format!("a sweep leaves a row that its origin lacks: {left:?}"))?;
+        let lost = self.swept.iter().find(|(key, writers)| !is_stale(key, writers));
+        ensure(lost.is_none(), || format!("a sweep removes a row of its snapshot or of a client: {lost:?}"))
     }
 
     /// A record has written this row, or removed one.
@@ -70,13 +106,27 @@ impl Ledger {
     }
 }
 
+/// Whether an entry is one removal of a sweep.
+pub(crate) fn is_sweep(entry: &Entry) -> bool {
+    entry.answered.is_none()
+        && matches!(entry.changes[..], [Change::Remove { map, .. }] if map < MapId::HIDDEN)
+}
+
+/// Whether a change gives a row another source mark, and nothing else.
+fn renews_mark(change: &Change) -> bool {
+    let Change::Ttl { old, new, .. } = change else { return false };
+    let renewed = Record::new(&Parts { source_mark: new.parts().source_mark, ..old.parts() });
+    old != new && *new == renewed
+}
+
 /// Whether an entry writes one reading or dead letter, and does nothing else that a user sees.
 pub(super) fn explains(view: &View, entry: &Entry) -> bool {
     let is_beside = |change: &Change| {
         super::effects::is_hidden(change)
             || matches!(change, Change::Window { change: WindowChange::Event(_), .. })
     };
-    written(view, entry).is_some() && entry.changes[1..].iter().all(is_beside)
+    (written(view, entry).is_some() || entry.changes.first().is_some_and(renews_mark))
+        && entry.changes[1..].iter().all(is_beside)
 }
 
 /// The reading or the dead letter that an entry writes or removes.
@@ -126,7 +176,7 @@ impl Oracles {
         (0..).map(PartitionId).zip(&self.partitions)
     }
 
-    /// No watermark passes a bad record before its dead letter is committed.
+    /// No watermark passes a bad record before its dead letter is committed, or a sweep before it is complete.
     pub(crate) fn check_passed(
         &self,
         topic: &Topic,
@@ -140,7 +190,12 @@ impl Oracles {
                 let is_bad = match &record.content {
                     Content::Refused(write) => write.partition == partition,
                     Content::Garbled => true,
-                    Content::Valid(_) | Content::Marker => false,
+                    Content::Valid(_) | Content::Kept(_) | Content::Marker => false,
+                    Content::Sweep(snapshot) => {
+                        let timeline = self.of(partition).of(entry.position.generation).unwrap();
+                        timeline.sources.check_sweep(topic, source, snapshot)?;
+                        false
+                    }
                 };
                 let is_stored = || {
                     let letter = letter(split, record.offset);

@@ -22,12 +22,13 @@ impl World {
 
     /// Whether the source merges its splits.
     pub(super) fn is_merged(&self) -> bool {
-        self.source().is_some_and(|source| source.merges(&self.view.maps[&self.readings()].map))
+        self.source()
+            .is_some_and(|source| !self.reads_table() && source.merges(&self.view.maps[&self.readings()].map))
     }
 
     /// An entry is committed for the first time.
     pub(in crate::cluster::world) fn check_watermarks(
-        &self,
+        &mut self,
         partition: PartitionId,
         entry: &Entry,
     ) -> Verdict {
@@ -35,7 +36,9 @@ impl World {
         if self.is_merged() {
             self.oracles.check_merged(&self.connectors.topic, source, partition, entry)?;
         }
-        self.oracles.check_passed(&self.connectors.topic, source, partition, entry)
+        self.oracles.check_passed(&self.connectors.topic, source, partition, entry)?;
+        self.seen.swept_rows += u64::from(sources::is_sweep(entry));
+        Ok(())
     }
 
     /// A command is applied. Counts the records that new generations lack.

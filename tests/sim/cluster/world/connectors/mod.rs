@@ -70,13 +70,21 @@ struct Host {
 }
 
 impl World {
+    /// Whether the topic is the change log of a table.
+    pub(in crate::cluster) fn reads_table(&self) -> bool {
+        self.control.latest().sources()[SOURCE].spec.table.is_some()
+    }
+
     /// The topic gets records until the storm is over.
     pub(super) fn produce(&mut self) {
         if self.is_calm {
             return;
         }
         let schema = grid::schema(&self.view, grid::map_id(&self.view, readings::MAP)).unwrap();
-        self.connectors.topic.produce(&mut self.dice, schema, self.now_us);
+        match self.reads_table() {
+            true => self.connectors.topic.change_table(&mut self.dice, schema, self.now_us),
+            false => self.connectors.topic.produce(&mut self.dice, schema, self.now_us),
+        }
         let pause_us = self.dice.between(self.plan.pause_us / 4, self.plan.pause_us * 3 / 2);
         self.after(pause_us, Event::Produce);
     }

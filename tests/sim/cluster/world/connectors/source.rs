@@ -10,7 +10,7 @@ use embergrid_core::catalog::{
     Catalog, Command, ConnectorCommand, RunState, Source, Split, SplitChange, TaskId,
 };
 use embergrid_core::ingest::{DeadLetter, Held, Merge, Progress, RecordEvent, Refused, SourceReader, Tail};
-use embergrid_core::partition::{Op, PutMode, Request, SourceRecord, WorkReply};
+use embergrid_core::partition::{Op, PutMode, Request, SourceBatch, SourceRecord, SplitRange, WorkReply};
 use embergrid_core::worker::Input;
 
 use super::RETRY_US;
@@ -180,13 +180,19 @@ impl World {
         }
     }
 
-    /// Hands the next records of each open split to the merge.
-    fn fetch(&mut self, Attempt { merge, splits, .. }: &mut Attempt) {
+    /// Hands the next records of each open split to the merge. Those of a table wait until the older splits are committed.
+    fn fetch(&mut self, Attempt { reader, merge, splits, .. }: &mut Attempt) {
         let (is_merged, seen_us) = (self.is_merged(), self.now_us);
+        let mut is_held_back = false;
         for (&id, (split, cursor)) in splits {
+            if std::mem::replace(&mut is_held_back, self.reads_table()) {
+                return;
+            }
             let Cursor::After(read) = cursor else { continue };
             let most = if merge.has_room(id) { self.dice.one_of(&[3, 30, 300]) } else { 0 };
             let unread = self.connectors.topic.log(split).after(*read);
+            is_held_back = is_held_back
+                && (!unread.is_empty() || merge.held_bytes(id) > 0 || reader.first_pending(id).is_some());
             let hold = |record: &Record| {
                 *read = record.offset;
                 Held {
@@ -209,7 +215,7 @@ impl World {
             let (split, _) = &splits[&id];
             if let Some(Record { content, .. }) = self.connectors.topic.log(split).at(offset) {
                 match content {
-                    Content::Valid(write) | Content::Refused(write) => {
+                    Content::Valid(write) | Content::Refused(write) | Content::Kept(write) => {
                         let Write { partition, key, op } = write;
                         let record = SourceRecord::new(id, offset, key.clone(), op.clone());
                         let event = RecordEvent::of(&self.view.maps[&grid::map_id(&self.view, MAP)], &record);
@@ -222,7 +228,8 @@ impl World {
                         letters.push(Letter::new(key, (id, &split.name), offset, &error));
                     }
                     Content::Garbled => {}
-                    Content::Marker => reader.advance(id, offset),
+                    Content::Marker => _ = reader.skip(id, offset),
+                    Content::Sweep(_) => reader.sweep(id, offset),
                 }
             }
         }
@@ -241,7 +248,10 @@ impl World {
     }
 
     fn send_calls(&mut self, node: NodeId, attempt: &mut Attempt) {
-        while let Some((partition, batch)) = attempt.reader.next_batch(self.mono_us(node)) {
+        while let Some((partition, mut batch)) = attempt.reader.next_batch(self.mono_us(node)) {
+            if self.reads_table() {
+                self.require_older_splits(attempt, partition, &mut batch);
+            }
             let (catalog, generation) =
                 (self.control.latest(), attempt.generations[usize::from(partition.0)]);
             let is_here = |split| catalog.split_node(&catalog.sources()[SOURCE], split) == Some(node);
@@ -253,6 +263,18 @@ impl World {
         for letter in std::mem::take(&mut attempt.letters) {
             let (tag, due_us) = self.send_letter(node, &letter.letter);
             attempt.calls.insert(tag, (Call::Letter(letter), due_us));
+        }
+    }
+
+    /// Has a partition that has lost records of older splits answer with a gap. A real source closes those splits; here they stay open,
+    /// so that the oracle can demand every record.
+    fn require_older_splits(&self, attempt: &Attempt, partition: PartitionId, batch: &mut SourceBatch) {
+        let Some(newest) = batch.records.iter().map(|record| record.split).max() else { return };
+        for (&split, (older, _)) in attempt.splits.range(..newest) {
+            let end = self.connectors.topic.log(older).last_effect(partition);
+            if batch.ranges.iter().all(|range| range.split != split) {
+                batch.ranges.push(SplitRange { split, after: end, upto: end });
+            }
         }
     }
 
