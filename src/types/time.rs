@@ -34,7 +34,7 @@ impl Timestamp {
     /// The last millisecond of the year 9999.
     pub const LATEST: Timestamp = Timestamp(253_402_300_799_999);
     /// The first millisecond of the year 1.
-    const EARLIEST: Timestamp = Timestamp(-62_135_596_800_000);
+    pub const EARLIEST: Timestamp = Timestamp(-62_135_596_800_000);
 
     /// Whether it lies in the years 1 to 9999.
     pub fn is_in_range(self) -> bool {

@@ -203,6 +203,8 @@ impl SourceSpec {
                 return Err(SpecError::at("encoding")(Error::invalid(format!("{setting} needs `{key}`"))));
             }
         }
+        needs("publication", self.publication.is_some(), "`table`", self.table.is_some())?;
+        expect("publication", self.publication.as_deref().is_none_or(is_text), "the name of a publication")?;
         needs("header", self.header.is_some(), "`encoding = \"csv\"`", is(Encoding::Csv))?;
         expect("header", self.header.as_ref().is_none_or(|names| !names.is_empty()), "at least one name")?;
         expect(

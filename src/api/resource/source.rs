@@ -25,6 +25,10 @@ pub struct SourceSpec {
     /// PostgreSQL: the table, as `name` or `schema.name`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub table: Option<String>,
+    /// PostgreSQL: an existing publication that has the table. The source never changes it, and its role then needs only
+    /// `REPLICATION` and `SELECT`. By default the source keeps a publication of its own.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub publication: Option<String>,
     /// Files and S3: a glob pattern, relative to the directory or the bucket.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub path: Option<String>,

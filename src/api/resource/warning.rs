@@ -60,9 +60,9 @@ pub enum WarningKind {
     /// A file was truncated or removed before it was read to its end.
     LostRecords,
 
-    /// PostgreSQL does not publish some changes of the table.
-    UnpublishedChanges,
-    /// The map may have rows that its origin no longer has.
+    /// A publication, a replica identity or a setting of PostgreSQL does not fit the source.
+    ReplicationSetup,
+    /// The map may differ from its table, and needs a reset.
     StaleRows,
 
     /// A sink's table lacks columns of the map.

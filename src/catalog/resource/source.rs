@@ -199,6 +199,7 @@ fn check_change(name: &str, old: &SourceSpec, new: &SourceSpec, map: &Map) -> Re
         ("`connection`", old.connection == new.connection),
         ("`topic`", old.topic == new.topic),
         ("`table`", old.table == new.table),
+        ("`publication`", old.publication == new.publication),
         ("`path`", old.path == new.path),
         ("whether `encoding` is `parquet`", is_parquet(old) == is_parquet(new)),
         ("whether its files have a header", has_header(old) == has_header(new)),

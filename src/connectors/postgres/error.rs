@@ -48,8 +48,8 @@ pub(super) fn from_server(code: &str, message: &str) -> Error {
         "3D000" => "check `database`, or create it",
         "3F000" => "check the schema in `table`, or create it",
         "42501" => {
-            "grant it to the connection's role: a source needs REPLICATION, CREATE on the database and to own the \
-             table; a sink needs SELECT, INSERT, UPDATE and DELETE, and CREATE on the schema"
+            "grant it to the connection's role: a source needs REPLICATION and SELECT and, without `publication`, CREATE on the \
+             database and to own the table; a sink needs SELECT, INSERT, UPDATE and DELETE, and CREATE on the schema"
         }
         "42P10" => "give the table a primary key or a unique index on the sink's `key`",
         "53400" => "raise `max_replication_slots`, or drop a slot that is no longer used",

@@ -5,21 +5,17 @@
 //!
 //! # Source
 //!
-//! It needs `wal_level = logical`, a table with `REPLICA IDENTITY FULL`, and a role that has `REPLICATION`, has `CREATE` on the
-//! database and owns the table. It creates a publication and a replication slot named `embergrid_CLUSTER_ID`, which waits for
-//! the open transactions that have written. A reset creates them again, and deleting the source drops them. **A slot keeps WAL
+//! It reads a table, with its partitions and children, through the replication slot `embergrid_CLUSTER_ID`. Unless its spec names a
+//! publication, it keeps one of that name too. A reset creates them again, and deleting the source drops them. **A slot keeps WAL
 //! while its source is paused or has failed**; otherwise it is confirmed about a minute after the rows are committed.
 //!
-//! - With `start = "earliest"` the present rows come first, sorted by event time for a rolling map. They are upserts, and an
-//!   interrupted snapshot is read again. In a rolling map with `ttl` or `max_idle` that would count events twice, so the source
-//!   fails instead. For these rows `@time` is the beginning of the snapshot, and there is no `@id`.
 //! - Changes are applied exactly once, in commit order per row and entity. `@time` is the time of the commit.
-//! - A delete removes the row, and an update of the key or the affinity removes the old row. With `write = "update"` no row is
-//!   removed.
-//! - `TRUNCATE`, also of a partition, a lost slot and a dropped table fail the source, until `resume --skip` or `reset`.
+//! - A snapshot comes first with `start = "earliest"`, and again whenever the table changes in a way that the stream does not carry.
+//!   For its rows `@time` is the time of the snapshot, and there is no `@id`.
 //! - `boolean`, `bytea` and timestamps keep their type; one without a zone is UTC. An array becomes JSON text, which fits a
-//!   vector. All else is parsed from its text by the map's column. `columns` may name a path into a `json` or `jsonb` column.
-//!   Generated columns are not replicated. A change above 4 MiB, old row included, is a dead letter.
+//!   vector. All else is parsed from its text by the map's column.
+//!
+//! The requirements and all cases are in `docs/reference/connectors.md`.
 //!
 //! # Sink
 //!

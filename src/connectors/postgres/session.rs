@@ -3,11 +3,12 @@
 use std::{ops::Deref, time::Duration};
 
 use rustls::ClientConfig;
+use serde::de::DeserializeOwned;
 use tokio::task::JoinSet;
-use tokio_postgres::{Client, Config, NoTls, config::SslMode};
+use tokio_postgres::{Client, Config, NoTls, config::SslMode, types::FromSqlOwned};
 use tokio_postgres_rustls::MakeRustlsConnect;
 
-use super::error::{failed, lost, pooled};
+use super::error::{failed, lost, pooled, unexpected};
 use crate::Options;
 use embergrid_api::resource::connection::PostgresConnection;
 use embergrid_base::types::Result;
@@ -18,9 +19,10 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 pub(super) const SILENCE: Duration = Duration::from_secs(30);
 /// The name of our sessions in `pg_stat_activity`.
 pub(super) const APPLICATION: &str = "embergrid";
-/// Fixes the text form of values, whatever the defaults of the database and the role are.
+/// Fixes the text form of values, whatever the defaults of the database and the role are. Compiling a query of the catalog
+/// would take far longer than running it.
 pub(super) const SETTINGS: &str = "-c TimeZone=UTC -c DateStyle=ISO,YMD -c IntervalStyle=iso_8601 \
-     -c extra_float_digits=3 -c bytea_output=hex -c standard_conforming_strings=on";
+     -c extra_float_digits=3 -c bytea_output=hex -c standard_conforming_strings=on -c jit=off";
 
 /// The address and the credentials of a server, with the values of its secrets.
 pub(super) struct Server<'a> {
@@ -120,6 +122,24 @@ impl Session {
         let parameters: Vec<_> =
             parameters.iter().map(|text| (text as _, tokio_postgres::types::Type::TEXT)).collect();
         self.client.query_typed(sql, &parameters).await.map_err(failed)
+    }
+
+    /// The first column of a query's rows.
+    pub(super) async fn values<T: FromSqlOwned>(&self, sql: &str, parameters: &[&str]) -> Result<Vec<T>> {
+        self.rows(sql, parameters).await?.iter().map(|row| row.try_get(0).map_err(failed)).collect()
+    }
+
+    /// The rows of a query, as structs with the names of its columns.
+    pub(super) async fn records<T: DeserializeOwned>(
+        &self,
+        sql: &str,
+        parameters: &[&str],
+    ) -> Result<Vec<T>> {
+        let rows: Vec<String> =
+            self.values(&format!("SELECT to_json(found)::text FROM ({sql}) AS found"), parameters).await?;
+        rows.iter()
+            .map(|row| serde_json::from_str(row).map_err(|_| unexpected("a malformed description")))
+            .collect()
     }
 
     /// Whether a query has any rows.

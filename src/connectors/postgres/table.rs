@@ -45,6 +45,8 @@ pub(super) struct Table {
 /// A column of a table.
 pub(super) struct TableColumn {
     pub(super) name: String,
+    /// Its `attnum`, which a later column of the same name does not have.
+    pub(super) number: i16,
     pub(super) type_id: u32,
     /// Its type in SQL, without a length or a domain: a cast to `varchar(5)` would cut a value that an assignment refuses.
     pub(super) type_name: String,
@@ -56,7 +58,7 @@ impl Table {
         const TABLE: &str = "SELECT relkind::text, obj_description(oid, 'pg_class'), oid FROM pg_class WHERE oid = to_regclass($1)";
         const COLUMNS: &str = "SELECT attname::text, atttypid, format_type((\
                WITH RECURSIVE bases(id) AS (SELECT atttypid UNION SELECT typbasetype FROM pg_type JOIN bases ON oid = id) \
-               SELECT id FROM bases JOIN pg_type ON oid = id WHERE typtype <> 'd'), -1) FROM pg_attribute \
+               SELECT id FROM bases JOIN pg_type ON oid = id WHERE typtype <> 'd'), -1), attnum FROM pg_attribute \
              WHERE attrelid = to_regclass($1)";
         let name = qualified(location)?;
         let Some(table) = session.rows(TABLE, &[&name]).await?.pop() else { return Ok(None) };
@@ -70,7 +72,12 @@ impl Table {
             }
         };
         let column = |row: &tokio_postgres::Row| {
-            Ok(TableColumn { name: row.try_get(0)?, type_id: row.try_get(1)?, type_name: row.try_get(2)? })
+            Ok(TableColumn {
+                name: row.try_get(0)?,
+                type_id: row.try_get(1)?,
+                type_name: row.try_get(2)?,
+                number: row.try_get(3)?,
+            })
         };
         let rows =
             session.rows(&format!("{COLUMNS} AND {WRITABLE_COLUMN} ORDER BY attnum"), &[&name]).await?;
@@ -86,11 +93,6 @@ impl Table {
 
     pub(super) fn column(&self, name: &str) -> Option<&TableColumn> {
         self.columns.iter().find(|column| column.name == name)
-    }
-
-    /// The table after `FROM`: with its partitions, and without the tables that inherit from it.
-    pub(super) fn own_rows(&self) -> String {
-        if self.is_partitioned { self.name.clone() } else { format!("ONLY {}", self.name) }
     }
 }
 

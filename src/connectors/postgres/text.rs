@@ -16,10 +16,17 @@ pub(super) fn parse_bytes(text: &str) -> Option<Vec<u8>> {
     pairs.map(|pair| u8::try_from(digit(pair.first()?)? * 16 + digit(pair.get(1)?)?).ok()).collect()
 }
 
-/// Parses a `timestamptz`, or a `timestamp` as UTC. None for `infinity` and for years outside 1 to 9999.
+/// Parses a `timestamptz`, or a `timestamp` or `date` as UTC. The infinities are the latest and the earliest time. None for years
+/// outside 1 to 9999.
 pub(super) fn parse_time(text: &str) -> Option<Timestamp> {
-    let (date, time) = text.strip_suffix("+00").unwrap_or(text).split_once(' ')?;
-    Timestamp::from_rfc3339(&format!("{date}T{time}Z"))
+    match text.strip_suffix("+00").unwrap_or(text) {
+        "infinity" => Some(Timestamp::LATEST),
+        "-infinity" => Some(Timestamp::EARLIEST),
+        text => {
+            let (date, time) = text.split_once(' ').unwrap_or((text, "00:00:00"));
+            Timestamp::from_rfc3339(&format!("{date}T{time}Z"))
+        }
+    }
 }
 
 /// Parses an array, such as `{{1,NULL},{"a b",c}}`.
@@ -112,6 +119,7 @@ mod tests {
         assert_eq!(parse_bytes("\\x0"), None);
         assert_eq!(parse_time("1970-01-01 00:00:01.5+00"), Some(Timestamp(1_500)));
         assert_eq!(parse_time("1970-01-01 00:00:02"), Some(Timestamp(2_000)));
-        assert_eq!(parse_time("infinity"), None);
+        assert_eq!(parse_time("infinity"), Some(Timestamp::LATEST));
+        assert_eq!(parse_time("0044-03-15 BC"), None);
     }
 }

@@ -1,70 +1,75 @@
-//! From the messages of `pgoutput` to records. It does no I/O.
+//! From the messages of `pgoutput` to records. Its only I/O is the spilling of [`Deletes`].
 
-use std::collections::BTreeMap;
+use std::io;
 
-use bytes::Bytes;
+use bytes::{Buf, Bytes};
 use pg_walstream::protocol::{LogicalReplicationMessage as Message, LogicalReplicationParser, TupleData};
 
 use super::{
-    Reading,
-    overlap::Overlap,
+    deletes::Deletes,
     position::{self, Step},
+    reading::Reading,
+    relations::{Relation, Relations, Role, Scope},
     replication::Event,
-    rows::{Layout, Row},
+    snapshot,
 };
 use crate::{
-    decode::{Metadata, too_long},
+    decode::{Change, Metadata, Old, Writes, too_long},
     postgres::error::unexpected,
     source::{Decoded, Item},
 };
-use embergrid_api::resource::source::WriteMode;
 use embergrid_base::types::{Error, Offset, Result, Timestamp};
+use embergrid_core::partition::RecordOp;
 
 /// PostgreSQL counts microseconds from the year 2000.
 const EPOCH_MS: i64 = 946_684_800_000;
+/// The most deletes that are released at once.
+const RELEASED_DELETES: usize = 1024;
 
 /// The decoder of one replication stream.
 pub(super) struct Changes<'a> {
     reading: &'a Reading<'a>,
     parser: LogicalReplicationParser,
-    relations: BTreeMap<u32, Relation>,
+    pub(super) relations: Relations<'a>,
     transaction: Option<Transaction>,
-    overlap: Option<Overlap>,
+    deletes: Deletes,
+    /// The tables that the transaction has truncated, if refilling them is an [`Obstacle::Reload`].
+    truncated: Vec<u32>,
     /// The records that were decoded and not yet taken.
     pub(super) items: Vec<Item>,
+    /// The ids of the transactions that have begun and were not yet taken.
+    pub(super) begun: Vec<u32>,
     /// The stream has no further records up to here.
     pub(super) reached: Offset,
     /// The commit time of the latest transaction.
     pub(super) time: Option<Timestamp>,
-    /// The end of the WAL after the table was described. Earlier changes may have other columns.
-    described_lsn: u64,
-    /// Once it is set, no event may follow.
+    /// Whether a change was passed that only a resync can apply. That must be recorded before any watermark passes it.
+    pub(super) is_stale: bool,
+    /// While it is set, no event may follow.
     pub(super) obstacle: Option<Obstacle>,
 }
 
-/// The table, or a partition of it, as the stream has last described it.
-struct Relation {
-    layout: Layout,
-    /// A field that its rows lack, and probably have under an earlier name.
-    renamed: Option<String>,
-}
-
-/// A change of the table that needs a user's intervention.
+/// A reason why decoding cannot go on by itself.
 pub(super) enum Obstacle {
-    /// A `TRUNCATE` that was not skipped.
-    Truncate,
+    /// This table has no [role](Relations::set_role) yet.
+    UnknownTable(u32),
+    /// A transaction inserts after a `TRUNCATE`, and its rows may be events that were counted and have expired.
+    Reload,
     /// The column of this field was renamed or dropped.
     LostField(String),
+    /// An update or a delete lacks the old key.
+    NoIdentity,
 }
 
 /// The transaction that is being received.
-#[derive(Clone, Copy)]
+#[derive(Clone, Copy, Default)]
 struct Transaction {
+    id: u32,
     commit_lsn: u64,
     /// The number of its present change.
     change: u64,
-    /// Whether the snapshot had its rows.
-    is_known: bool,
+    /// Set from its commit until its deletes are released.
+    end_lsn: Option<u64>,
 }
 
 impl Transaction {
@@ -73,26 +78,45 @@ impl Transaction {
     }
 }
 
+/// The tuples of a change.
+#[derive(Clone, Copy)]
+enum Tuples<'a> {
+    Insert(&'a TupleData),
+    /// `old` is absent if the replica identity is an index, and its columns are unchanged.
+    Update {
+        old: Option<&'a TupleData>,
+        new: &'a TupleData,
+    },
+    Delete(&'a TupleData),
+}
+
 impl<'a> Changes<'a> {
-    /// Decodes the records after `start`, without those of the `overlap`.
-    pub(super) fn new(
-        reading: &'a Reading<'a>,
-        start: Offset,
-        overlap: Option<Overlap>,
-        described_lsn: u64,
-    ) -> Self {
+    /// Decodes the records after `start`.
+    pub(super) fn new(reading: &'a Reading<'a>, start: Offset, scope: Scope) -> Self {
         Changes {
             reading,
             parser: LogicalReplicationParser::with_protocol_version(1),
-            relations: BTreeMap::new(),
+            relations: Relations::new(reading, scope),
             transaction: None,
-            overlap,
+            deletes: Deletes::default(),
+            truncated: Vec::new(),
             items: Vec::new(),
+            begun: Vec::new(),
             reached: start,
             time: None,
-            described_lsn,
+            is_stale: false,
             obstacle: None,
         }
+    }
+
+    /// Whether all transactions before an LSN are decoded, and none is under way.
+    pub(super) fn has_passed(&self, lsn: u64) -> bool {
+        self.transaction.is_none() && self.reached.major >= lsn
+    }
+
+    /// Whether [`release_deletes`](Self::release_deletes) has to be called before the next event.
+    pub(super) fn is_committing(&self) -> bool {
+        self.transaction.is_some_and(|transaction| transaction.end_lsn.is_some())
     }
 
     pub(super) fn handle(&mut self, event: Event) -> Result<()> {
@@ -100,8 +124,10 @@ impl<'a> Changes<'a> {
             Event::Keepalive(lsn) if self.transaction.is_none() => self.reach(Offset::new(lsn)),
             Event::Keepalive(_) => {}
             Event::Oversized(payload) => {
-                let offset = self.next_change()?.offset(Step::Write);
-                self.push(Item { offset, decoded: Err(too_long()), payload });
+                let (at, table) = (self.next_change()?, payload.get(1..5).map_or(0, |mut id| id.get_u32()));
+                if self.role(table, at).is_applied() {
+                    self.push(Item { offset: at.offset(Step::Write), decoded: Err(too_long()), payload });
+                }
             }
             Event::Data(data) => {
                 // The parser's own error might quote a row.
@@ -115,99 +141,148 @@ impl<'a> Changes<'a> {
     fn handle_message(&mut self, message: Message) -> Result<()> {
         match message {
             Message::Begin { final_lsn, timestamp, xid, .. } => {
-                let is_known = self.overlap.as_ref().is_some_and(|overlap| overlap.contains(xid, final_lsn));
-                self.transaction = Some(Transaction { commit_lsn: final_lsn, change: 0, is_known });
+                self.transaction =
+                    Some(Transaction { id: xid, commit_lsn: final_lsn, ..Transaction::default() });
                 self.time = Some(Timestamp(timestamp.div_euclid(1_000) + EPOCH_MS));
+                self.begun.push(xid);
+                self.truncated.clear();
             }
             Message::Commit { end_lsn, .. } => {
-                self.transaction = None;
-                self.reach(Offset::new(end_lsn));
+                self.transaction = Some(Transaction { end_lsn: Some(end_lsn), ..self.next_change()? });
+                self.release_deletes()?;
             }
-            Message::Relation { relation_id, columns, .. } => {
-                let columns: Vec<_> = columns.iter().map(|column| (&*column.name, column.type_id)).collect();
-                let layout = self.reading.layout(&columns);
-                self.obstacle = self.lost_field(relation_id, &layout).map(Obstacle::LostField);
-                let has_former_name =
-                    columns.iter().any(|(name, _)| self.reading.table.column(name).is_none());
-                let renamed =
-                    self.lacked_field(&self.reading.table_layout(), &layout).filter(|_| has_former_name);
-                self.relations.insert(relation_id, Relation { layout, renamed });
-            }
-            Message::Insert { relation_id, tuple } => self.change(relation_id, None, Some(&tuple))?,
-            Message::Update { relation_id, old_tuple: Some(old), new_tuple, key_type: Some('O') } => {
-                self.change(relation_id, Some(&old), Some(&new_tuple))?;
-            }
-            Message::Delete { relation_id, old_tuple, key_type: 'O' } => {
-                self.change(relation_id, Some(&old_tuple), None)?;
-            }
-            Message::Update { relation_id, new_tuple: tuple, .. }
-            | Message::Delete { relation_id, old_tuple: tuple, .. } => {
-                let offset = self.next_change()?.offset(Step::Write);
-                let payload = row(&self.relation(relation_id)?.layout, &tuple, None).to_json();
-                let error =
-                    Error::invalid("the change lacks the old row: the table's REPLICA IDENTITY was not FULL");
-                self.push(Item { offset, decoded: Err(error), payload });
-            }
-            Message::Truncate { .. } => {
-                let at = self.next_change()?;
+            Message::Relation { relation_id, replica_identity, columns, .. } => {
+                let commit_lsn = self.transaction.unwrap_or_default().commit_lsn;
                 self.obstacle =
-                    (!at.is_known && at.offset(Step::Truncate) > self.reached).then_some(Obstacle::Truncate);
-                self.reach(at.offset(Step::BeforeTruncate));
+                    self.relations.describe(relation_id, replica_identity == b'f', &columns, commit_lsn);
             }
+            Message::Insert { relation_id, tuple } => self.change(relation_id, Tuples::Insert(&tuple))?,
+            Message::Update { relation_id, old_tuple, new_tuple, .. } => {
+                self.change(relation_id, Tuples::Update { old: old_tuple.as_ref(), new: &new_tuple })?;
+            }
+            Message::Delete { relation_id, old_tuple, .. } => {
+                self.change(relation_id, Tuples::Delete(&old_tuple))?
+            }
+            Message::Truncate { relation_ids, .. } => self.truncate(&relation_ids)?,
             _ => {}
         }
         Ok(())
     }
 
-    /// A field that a transaction after the table's description lacks, and that the description or the previous change had.
-    fn lost_field(&self, relation: u32, layout: &Layout) -> Option<String> {
-        self.transaction.filter(|transaction| transaction.commit_lsn >= self.described_lsn)?;
-        self.lacked_field(&self.reading.table_layout(), layout)
-            .or_else(|| self.lacked_field(&self.relations.get(&relation)?.layout, layout))
-    }
-
-    fn lacked_field(&self, known: &Layout, layout: &Layout) -> Option<String> {
-        let mut inputs = self.reading.mapping.inputs().iter();
-        inputs.find(|input| known.has(input) && !layout.has(input)).map(|input| input.name.clone())
-    }
-
-    /// Decodes an insert, an update or a delete.
-    fn change(&mut self, relation: u32, old: Option<&TupleData>, new: Option<&TupleData>) -> Result<()> {
-        let at = self.next_change()?;
-        let Reading { source, mapping, .. } = self.reading;
-        let (Relation { layout, renamed }, spec) = (self.relation(relation)?, &source.entry.spec);
-        let id = Id { table: spec.location(), offset: at.offset(Step::Write) };
-        let metadata = Metadata { key: None, time: self.time, topic: spec.location(), id: Some(&id) };
-        let write = new.map(|new| {
-            let row = row(layout, new, old);
-            let decoded = match renamed {
-                Some(field) => Err(predates(field)),
-                None => mapping.write(&metadata, &row),
-            };
-            item(at.offset(Step::Write), decoded, &row)
-        });
-        // A source that only sets columns does not own the rows, and removes none.
-        let removal = old.filter(|_| spec.write == WriteMode::Put).map(|old| {
-            let row = row(layout, old, None);
-            item(at.offset(Step::Remove), mapping.remove(&metadata, &row), &row)
-        });
-        let removal = removal.filter(|removal| match (&removal.decoded, new) {
-            (_, None) => true,
-            // The old row never was in the map.
-            (Err(_), Some(_)) => false,
-            (Ok(removal), Some(new)) => match &write {
-                Some(Item { decoded: Ok(written), .. }) => written.key != removal.key,
-                _ => {
-                    !mapping.remove(&metadata, &row(layout, new, old)).is_ok_and(|new| new.key == removal.key)
-                }
-            },
-        });
-        removal.into_iter().chain(write).for_each(|item| self.push(item));
+    /// Turns the next deletes of a committed transaction into records. After the last, the transaction is over.
+    pub(super) fn release_deletes(&mut self) -> Result<()> {
+        let Some(Transaction { commit_lsn, end_lsn: Some(end_lsn), .. }) = self.transaction else {
+            return Ok(());
+        };
+        for _ in 0..RELEASED_DELETES {
+            if self.deletes.is_drained() {
+                (self.transaction, self.deletes) = (None, Deletes::default());
+                self.reach(Offset::new(end_lsn));
+                break;
+            }
+            if let Some((change, key)) = self.deletes.pop().map_err(spill_failed)? {
+                let removal =
+                    Decoded { key, op: RecordOp::Remove, absent: Vec::new(), has_time_in_1970: false };
+                let offset = position::held_offset(commit_lsn, change);
+                self.push(Item { offset, decoded: Ok(Some(removal)), payload: Bytes::new() });
+            }
+        }
         Ok(())
     }
 
-    fn relation(&self, id: u32) -> Result<&Relation> {
-        self.relations.get(&id).ok_or_else(|| unexpected("a change of a table that it has not described"))
+    fn truncate(&mut self, tables: &[u32]) -> Result<()> {
+        let at = self.next_change()?;
+        for &table in tables {
+            if self.reading.owns_rows() && self.role(table, at).is_applied() {
+                self.is_stale |= at.offset(Step::Write) > self.reached;
+                self.truncated.extend((!snapshot::may_repeat(self.reading.source)).then_some(table));
+            }
+        }
+        Ok(())
+    }
+
+    fn change(&mut self, table: u32, tuples: Tuples<'_>) -> Result<()> {
+        let at = self.next_change()?;
+        let role = self.role(table, at);
+        if role == Role::Foreign || (role.is_applied() && !self.admit(table, at, tuples)?) {
+            return Ok(());
+        }
+        self.is_stale |=
+            matches!(role, Role::Unread | Role::Dropped) && at.offset(Step::Write) > self.reached;
+        let relation = self.relations.get(table)?;
+        let [mut removal, mut write] = self.decode(relation, at, tuples);
+        match (tuples, written(removal.as_ref()), written(write.as_ref())) {
+            (Tuples::Delete(_), Some(Decoded { key, .. }), _) if role.is_applied() => {
+                return self.deletes.hold(key, table, at.change).map_err(spill_failed);
+            }
+            // An insert that a snapshot applies cancels a delete too, which would remove the snapshot's row.
+            (Tuples::Insert(new), _, Some(Decoded { key, .. })) => {
+                if self.deletes.cancel(key, table).map_err(spill_failed)? {
+                    [removal, write] = self.decode(relation, at, Tuples::Update { old: None, new });
+                } else if self.reading.has_children() {
+                    self.deletes.note_insert(key, table, at.change).map_err(spill_failed)?;
+                }
+            }
+            (Tuples::Update { .. }, _, Some(Decoded { key, .. })) => {
+                self.deletes.cancel(key, table).map_err(spill_failed)?;
+            }
+            _ => {}
+        }
+        removal.into_iter().chain(write).filter(|_| role.is_applied()).for_each(|item| self.push(item));
+        Ok(())
+    }
+
+    /// Whether a change can be applied. If not, it is an obstacle, or is left to a resync.
+    fn admit(&mut self, table: u32, at: Transaction, tuples: Tuples<'_>) -> Result<bool> {
+        match tuples {
+            Tuples::Insert(_) if self.truncated.contains(&table) => {
+                self.truncated.clear();
+                self.obstacle = (at.offset(Step::Reload) > self.reached).then_some(Obstacle::Reload);
+                self.reach(at.offset(Step::BeforeReload));
+                Ok(self.obstacle.is_none())
+            }
+            Tuples::Update { .. } | Tuples::Delete(_) if !self.relations.get(table)?.has_old_key => {
+                if at.offset(Step::Write) > self.reached {
+                    self.is_stale = true;
+                    self.obstacle = (!self.relations.identifies_rows).then_some(Obstacle::NoIdentity);
+                }
+                Ok(false)
+            }
+            _ => Ok(true),
+        }
+    }
+
+    /// The removal and the write of a change.
+    fn decode(&self, relation: &Relation, at: Transaction, tuples: Tuples<'_>) -> [Option<Item>; 2] {
+        let (layout, location) = (&relation.layout, self.reading.location());
+        let id = Id { table: location, offset: at.offset(Step::Write) };
+        let metadata = Metadata { time: self.time, id: Some(&id), ..Metadata::of(location) };
+        let (row, before) = match tuples {
+            Tuples::Insert(tuple) | Tuples::Delete(tuple) => (layout.tuple(tuple, None), None),
+            Tuples::Update { old, new } => (layout.tuple(new, old), old.map(|old| layout.tuple(old, None))),
+        };
+        let change = match tuples {
+            Tuples::Insert(_) => Change::Insert(&row),
+            Tuples::Update { .. } => Change::Update {
+                old: before.as_ref().map_or(Old::Unknown, |old| relation.old(old)),
+                new: &row,
+            },
+            Tuples::Delete(_) => Change::Delete(relation.old(&row)),
+        };
+        let Writes { removal, mut write } = self.reading.mapping.change(&metadata, change);
+        if let (Some(field), Some(write)) = (&relation.renamed, &mut write) {
+            *write = Err(predates(field));
+        }
+        [
+            removal.map(|removal| {
+                before.as_ref().unwrap_or(&row).item(at.offset(Step::Remove), removal.map(Some))
+            }),
+            write.map(|write| row.item(at.offset(Step::Write), write)),
+        ]
+    }
+
+    fn role(&self, table: u32, at: Transaction) -> Role {
+        self.relations.role(table, at.id, at.commit_lsn)
     }
 
     fn next_change(&mut self) -> Result<Transaction> {
@@ -219,7 +294,7 @@ impl<'a> Changes<'a> {
     }
 
     fn push(&mut self, item: Item) {
-        if item.offset > self.reached && !self.transaction.is_some_and(|transaction| transaction.is_known) {
+        if item.offset > self.reached {
             self.reached = item.offset;
             self.items.push(item);
         }
@@ -228,6 +303,16 @@ impl<'a> Changes<'a> {
     fn reach(&mut self, offset: Offset) {
         self.reached = self.reached.max(offset);
     }
+}
+
+/// The effect of a record, unless it is dropped or a dead letter.
+fn written(item: Option<&Item>) -> Option<&Decoded> {
+    item?.decoded.as_ref().ok()?.as_ref()
+}
+
+fn spill_failed(error: io::Error) -> Error {
+    Error::unavailable(format!("failed to keep the keys of a large transaction in a temporary file: {error}"))
+        .hint("set the node's `TMPDIR` to a writable directory with free space")
 }
 
 /// The reason for the dead letter of a change that would overwrite the value of a renamed column with null.
@@ -246,18 +331,4 @@ impl std::fmt::Display for Id<'_> {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         write!(f, "{}:{}", self.table, self.offset)
     }
-}
-
-/// The row of a tuple. An update leaves out the TOAST values that it has not changed, and `old` has them.
-fn row<'a>(layout: &'a Layout, tuple: &'a TupleData, old: Option<&'a TupleData>) -> Row<'a> {
-    layout.row(tuple.columns.iter().enumerate().map(|(at, column)| {
-        let column = if column.is_unchanged() { old?.get_column(at)? } else { column };
-        column.is_text().then(|| column.as_bytes())
-    }))
-}
-
-/// A record. Only one that cannot be decoded needs its text.
-pub(super) fn item(offset: Offset, decoded: Result<Decoded>, row: &Row<'_>) -> Item {
-    let payload = if decoded.is_ok() { Bytes::new() } else { row.to_json() };
-    Item { offset, decoded, payload }
 }

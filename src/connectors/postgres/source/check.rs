@@ -1,13 +1,31 @@
 //! The requirements of a source on the server, the role and the table.
 
-use super::Reading;
-use crate::postgres::{error::failed, session::Session, table::quote};
-use embergrid_api::resource::source::WriteMode;
+use super::{
+    members::{self, Member},
+    publication,
+    reading::Reading,
+};
+use crate::postgres::{
+    session::{APPLICATION, Session},
+    table::quote,
+};
+use embergrid_api::resource::source::Start;
 use embergrid_base::types::{Error, Result};
 
 /// Refuses a server or a role with which no slot can be made.
 pub(super) async fn server(session: &Session, reading: &Reading<'_>, user: &str) -> Result<()> {
     let (role, table, slot) = (quote(user), &reading.table.name, reading.source.external_name());
+    let (is_named, members) = (
+        !publication::is_own(reading.source),
+        members::array(reading.members.iter().map(|member| member.id)),
+    );
+    let may_create = format!("{is_named} OR has_database_privilege(current_database(), 'CREATE')");
+    let owns = format!(
+        "{is_named} OR (SELECT bool_and(pg_has_role(relowner, 'USAGE')) FROM pg_class WHERE oid = ANY({members}))"
+    );
+    let name_one = format!(
+        "let the owner run `CREATE PUBLICATION NAME FOR TABLE {table}`, and set `publication = \"NAME\"`"
+    );
     let requirements = [
         (
             "current_setting('wal_level') = 'logical'",
@@ -22,44 +40,57 @@ pub(super) async fn server(session: &Session, reading: &Reading<'_>, user: &str)
             format!("run `ALTER ROLE {role} REPLICATION`"),
         ),
         (
-            "has_database_privilege(current_database(), 'CREATE')",
+            may_create.as_str(),
             "the role may not create a publication",
-            format!("run `GRANT CREATE ON DATABASE ... TO {role}`"),
+            format!("{name_one}; or run `GRANT CREATE ON DATABASE ... TO {role}`"),
         ),
         (
-            "EXISTS (SELECT FROM pg_class WHERE oid = to_regclass($1) AND pg_has_role(relowner, 'USAGE'))",
+            owns.as_str(),
             "only the owner of the table may publish it",
-            format!("run `ALTER TABLE {table} OWNER TO {role}`, or make the role a member of the owner"),
+            format!("{name_one}; or make the role a member of the owner"),
         ),
         (
-            "NOT EXISTS (SELECT FROM pg_class WHERE relpersistence <> 'p' \
-             AND (oid = to_regclass($1) OR oid IN (SELECT relid FROM pg_partition_tree(to_regclass($1)))))",
-            "the table, or one of its partitions, is not written to the WAL",
-            format!("run `ALTER TABLE {table} SET LOGGED`, and the same for its partitions"),
-        ),
-        (
-            "(SELECT count(*) FROM pg_replication_slots WHERE slot_name <> $2) \
+            "(SELECT count(*) FROM pg_replication_slots WHERE slot_name <> $1) \
              < current_setting('max_replication_slots')::int",
             "all replication slots of the server are taken",
             "raise `max_replication_slots`, or drop a slot that is no longer used".to_owned(),
         ),
     ];
     for (condition, problem, remedy) in requirements {
-        if !session.exists(&format!("SELECT 1 WHERE {condition}"), &[table, &slot]).await? {
+        if !session.exists(&format!("SELECT 1 WHERE {condition}"), &[&slot]).await? {
             return Err(Error::invalid(problem).hint(remedy));
         }
     }
     Ok(())
 }
 
-/// Refuses a table whose changes would lack the old row, or that lacks a column which is required or named in `columns`.
+/// Refuses a snapshot for a mapping that cannot decode its rows.
+pub(super) fn start(reading: &Reading<'_>, start: Start) -> Result<()> {
+    if start == Start::Earliest && reading.mapping.reads_id() {
+        return Err(Error::invalid("the rows of a snapshot have no `@id`")
+            .hint("take the key from a column of the table, or set `start = \"latest\"`"));
+    }
+    Ok(())
+}
+
+/// Refuses a table of which rows, or columns that are required or named in `columns`, would not arrive.
 pub(super) async fn table(session: &Session, reading: &Reading<'_>) -> Result<()> {
-    const NOT_FULL: &str = "SELECT oid::regclass::text FROM pg_class WHERE relreplident <> 'f' \
-         AND (oid = to_regclass($1) OR oid IN (SELECT relid FROM pg_partition_tree(to_regclass($1)))) LIMIT 1";
-    if let Some(row) = session.rows(NOT_FULL, &[&reading.table.name]).await?.first() {
-        let name: &str = row.try_get(0).map_err(failed)?;
-        return Err(Error::invalid(format!("the changes of the table `{name}` lack the old row"))
-            .hint(format!("run `ALTER TABLE {name} REPLICA IDENTITY FULL`")));
+    let (name, table) = (publication::name(reading.source), &reading.table.name);
+    if !publication::is_own(reading.source) && !reading.publication.exists() {
+        return Err(Error::invalid(format!("the publication `{name}` does not exist")).hint(format!(
+            "let the table's owner run `CREATE PUBLICATION {} FOR TABLE {table}`",
+            quote(&name)
+        )));
+    }
+    reading.members.iter().filter(|member| member.is_leaf).try_for_each(|member| leaf(reading, member))?;
+    if session.exists("SELECT 1 WHERE row_security_active($1)", &[table]).await? {
+        return Err(Error::invalid(format!(
+            "row-level security applies to the role's queries of `{}`, but not to replication",
+            reading.location()
+        ))
+        .hint(
+            "run `ALTER ROLE ... BYPASSRLS`, and select rows with `where` or a row filter of the publication",
+        ));
     }
     let (mapping, layout) = (&reading.mapping, reading.table_layout());
     let Some(input) = mapping.inputs().iter().find(|input| mapping.expects(input) && !layout.has(input))
@@ -67,20 +98,98 @@ pub(super) async fn table(session: &Session, reading: &Reading<'_>) -> Result<()
         return Ok(());
     };
     Err(Error::invalid(format!("the table `{}` has no column `{}`", reading.location(), input.name))
-        .hint("name another one in `columns`; generated columns are not replicated"))
+        .hint("name another one in `columns`; generated columns, and those that the publication omits, are not replicated"))
+}
+
+/// Refuses a member whose changes are not streamed.
+fn leaf(reading: &Reading<'_>, member: &Member) -> Result<()> {
+    let (table, name, is_own) =
+        (&member.name, publication::name(reading.source), publication::is_own(reading.source));
+    let subject = subject(reading, member);
+    let (problem, remedy) = match member.published_as {
+        _ if !member.is_logged => (
+            format!("{subject} is not written to the WAL"),
+            format!("run `ALTER TABLE {table} SET LOGGED`; a foreign table cannot be read"),
+        ),
+        _ if is_own && !member.has_identity() => (
+            format!(
+                "{subject} has no replica identity, so publishing it would make its updates and deletes fail"
+            ),
+            format!("give it a primary key, or run `ALTER TABLE {table} REPLICA IDENTITY FULL`"),
+        ),
+        None if !is_own => (
+            format!("the publication `{name}` lacks {subject}"),
+            format!("let its owner run `ALTER PUBLICATION {} ADD TABLE {table}`", quote(&name)),
+        ),
+        Some(id) if reading.members.iter().all(|member| member.id != id) => (
+            format!("the publication `{name}` has the changes of `{table}` under the name of its parent"),
+            "read the parent, or use a publication without `publish_via_partition_root`".to_owned(),
+        ),
+        _ => return Ok(()),
+    };
+    Err(Error::invalid(problem).hint(remedy))
+}
+
+fn subject(reading: &Reading<'_>, member: &Member) -> String {
+    let kind = match reading.table.is_partitioned {
+        _ if member.id == reading.table.id => "table",
+        true => "partition",
+        false => "child table",
+    };
+    format!("the {kind} `{}`", member.name)
+}
+
+/// Refuses a table whose updates and deletes would not identify their row in the map.
+pub(super) fn identity(reading: &Reading<'_>) -> Result<()> {
+    let (publication, keys) = (&reading.publication, reading.key_columns(&reading.table_layout()));
+    if publication.omits("update") && publication.omits("delete") {
+        return Ok(());
+    }
+    let is_streamed = |member: &&Member| {
+        member.is_leaf || (publication.is_via_root && member.published_as == Some(member.id))
+    };
+    for member in reading.members.iter().filter(is_streamed).filter(|member| !member.has_full_identity) {
+        let mut columns = keys.iter().map(|at| &reading.table.columns[*at].name);
+        if let Some(column) = columns.find(|column| !member.identity.contains(column)) {
+            let subject = subject(reading, member);
+            return Err(Error::invalid(format!(
+                "the updates and deletes of {subject} lack the old `{column}`, which identifies a row of the map"
+            ))
+            .hint(format!("run `ALTER TABLE {} REPLICA IDENTITY FULL`", member.name)));
+        }
+    }
+    Ok(())
+}
+
+/// Warns of the settings of publication and server that can do harm.
+pub(super) async fn setup(session: &Session, reading: &Reading<'_>) -> Result<Vec<String>> {
+    const STANDBY: &str =
+        r"SELECT 1 WHERE current_setting('synchronous_standby_names') ~* ('\*|\m' || $1 || '\M')";
+    let name = publication::name(reading.source);
+    let omitted =
+        ["insert", "update", "delete"].into_iter().filter(|operation| reading.publication.omits(operation));
+    let mut warnings: Vec<_> = omitted
+        .map(|operation| format!("the publication `{name}` omits {operation}s, so the map misses them: add `{operation}` to its `publish`"))
+        .collect();
+    if session.exists(STANDBY, &[APPLICATION]).await? {
+        let warning = "`synchronous_standby_names` matches the source, so a commit that has waited 30 s for a standby may return without \
+             one: list the standbys by name";
+        warnings.push(warning.to_owned());
+    }
+    Ok(warnings)
 }
 
 /// Warns if two rows of the table can have the key of one row of the map, even only within a statement.
 pub(super) async fn unique_key(session: &Session, reading: &Reading<'_>) -> Result<Option<String>> {
     const UNIQUE: &str = "SELECT 1 FROM pg_index WHERE indrelid = to_regclass($1) AND indisunique AND indimmediate \
          AND indpred IS NULL AND (indkey::int2[])[0:indnkeyatts - 1] \
-         <@ ARRAY(SELECT attnum FROM pg_attribute WHERE attrelid = indrelid AND attname::text IN ($2, $3))";
-    if reading.source.entry.spec.write == WriteMode::Update || !reading.mapping.is_key_a_field() {
+         <@ ARRAY(SELECT attnum FROM pg_attribute WHERE attrelid = indrelid AND $2::jsonb ? attname::text)";
+    if !reading.owns_rows() || !reading.mapping.is_key_a_field() {
         return Ok(None);
     }
-    let mut fields = reading.mapping.key_fields();
-    let (key, affinity) = (fields.next().unwrap_or_default(), fields.next().unwrap_or_default());
-    let is_unique = session.exists(UNIQUE, &[&reading.table.name, key, affinity]).await?;
+    let fields: Vec<_> = reading.mapping.key_inputs().map(|input| input.name.as_str()).collect();
+    let (key, all) = (fields.first().copied().unwrap_or_default(), serde_json::json!(fields).to_string());
+    let is_unique = session.exists(UNIQUE, &[&reading.table.name, &all]).await?;
     Ok((!is_unique).then(|| format!(
         "`{key}` has no unique index, or only a deferrable one: rows with one key overwrite and remove each other in the map"
     )))
@@ -91,6 +200,11 @@ pub(super) fn absent_columns(reading: &Reading<'_>) -> Option<String> {
     let (mapping, layout) = (&reading.mapping, reading.table_layout());
     let absent = mapping.inputs().iter().filter(|input| mapping.warns_without(input) && !layout.has(input));
     let names: Vec<_> = absent.map(|input| input.name.as_str()).collect();
-    (!names.is_empty())
-        .then(|| format!("the table `{}` has no column for `{}`", reading.location(), names.join("`, `")))
+    (!names.is_empty()).then(|| {
+        format!(
+            "the table `{}` has no column for `{}`, or only one that is generated or not in the publication",
+            reading.location(),
+            names.join("`, `")
+        )
+    })
 }

@@ -1,15 +1,11 @@
-//! The overlap of snapshot and stream: the transactions that commit after the slot is created, and before the table is read.
+//! The overlap of snapshot and stream: the transactions that commit after the stream's position, and before the table is read.
 //!
 //! Their rows come twice. That is harmless while the first copy exists, but after it has expired the second is a new event.
 
-use crate::postgres::{
-    error::{failed, unexpected},
-    session::Session,
-    table::Table,
-};
-use embergrid_base::types::Result;
+use serde::{Deserialize, Serialize};
 
 /// The transactions that are visible in a snapshot. Ids have the 32 bits of the stream.
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Overlap {
     /// All have committed before this LSN, so ids that have wrapped around since are not mistaken for theirs.
     end_lsn: u64,
@@ -20,15 +16,9 @@ pub(super) struct Overlap {
 }
 
 impl Overlap {
-    /// Begins a transaction whose queries all see one snapshot. Returns its description, `LSN:xmin:xmax:running,...`.
-    pub(super) async fn begin(session: &Session, table: &Table) -> Result<String> {
-        const DESCRIBE: &str = "SELECT (pg_current_wal_insert_lsn() - '0/0'::pg_lsn)::text || ':' || pg_current_snapshot()::text";
-        session.run("BEGIN ISOLATION LEVEL REPEATABLE READ READ ONLY").await?;
-        // A table that `ALTER TABLE` has rewritten looks empty to an earlier snapshot. `LOCK` takes no snapshot.
-        session.run(&format!("LOCK TABLE {} IN ACCESS SHARE MODE", table.own_rows())).await?;
-        let row = session.rows(DESCRIBE, &[]).await?.pop().ok_or_else(|| unexpected("no snapshot"))?;
-        row.try_get(0).map_err(failed)
-    }
+    /// Selects the description of the present transaction's snapshot, `LSN:xmin:xmax:running,...`.
+    pub(super) const DESCRIBE: &str =
+        "SELECT (pg_current_wal_insert_lsn() - '0/0'::pg_lsn)::text || ':' || pg_current_snapshot()::text";
 
     /// Reads a description.
     pub(super) fn parse(text: &str) -> Option<Self> {

@@ -2,7 +2,14 @@
 
 use bytes::Bytes;
 
-use super::{Reading, changes::Changes, replication::Event, rows::Domains};
+use super::{
+    changes::{Changes, Obstacle},
+    publication::Publication,
+    reading::Reading,
+    relations::{Role, Scope},
+    replication::Event,
+    rows::Domains,
+};
 use crate::{
     decode::{Mapping, Probe},
     postgres::table::Table,
@@ -11,20 +18,31 @@ use embergrid_base::types::{Key, Offset, Result};
 use embergrid_core::partition::RecordOp;
 
 impl Probe {
-    /// Decodes messages of `pgoutput`, up to a `TRUNCATE` or the first that is malformed.
+    /// Decodes messages of `pgoutput`, up to the first that is malformed. All tables count as members.
     pub fn pgoutput(&self, messages: &[&[u8]]) -> Result<Vec<Result<(Key, RecordOp)>>> {
         let table =
             Table { id: 0, name: String::new(), is_partitioned: false, comment: None, columns: Vec::new() };
-        let reading =
-            Reading { source: &self.0, table, mapping: Mapping::new(&self.0)?, domains: Domains::default() };
-        let mut changes = Changes::new(&reading, Offset::new(0), None, 0);
+        let reading = Reading {
+            source: &self.0,
+            table,
+            members: Vec::new(),
+            publication: Publication::default(),
+            mapping: Mapping::new(&self.0)?,
+            domains: Domains::default(),
+        };
+        let mut changes = Changes::new(&reading, Offset::new(0), Scope::default());
         for message in messages {
-            if changes.obstacle.is_some()
-                || changes.handle(Event::Data(Bytes::copy_from_slice(message))).is_err()
-            {
+            if changes.handle(Event::Data(Bytes::copy_from_slice(message))).is_err() {
                 break;
             }
+            while changes.is_committing() {
+                changes.release_deletes()?;
+            }
+            if let Some(Obstacle::UnknownTable(id)) = changes.obstacle.take() {
+                changes.relations.set_role(id, Role::Member);
+            }
         }
-        Ok(changes.items.into_iter().map(|item| item.decoded.map(Self::parts)).collect())
+        let decoded = changes.items.into_iter().filter_map(|item| item.decoded.transpose());
+        Ok(decoded.map(|decoded| decoded.map(Self::parts)).collect())
     }
 }

@@ -24,6 +24,7 @@ use crate::{
     postgres::{
         error::{from_network, from_server, lost, unexpected},
         session::{APPLICATION, SETTINGS, SILENCE, Server},
+        table::quote,
     },
 };
 use embergrid_base::types::{Error, Result};
@@ -57,11 +58,17 @@ pub(super) struct Receiver {
 /// The sending half.
 pub(super) struct Sender(WriteHalf<Box<dyn Socket>>);
 
-/// Streams the transactions that commit at or after `from`, from the slot and the publication `name`.
-pub(super) async fn start(server: &Server<'_>, name: &str, from: u64) -> Result<(Receiver, Sender)> {
+/// Streams the transactions that commit at or after `from`, from a slot and a publication.
+pub(super) async fn start(
+    server: &Server<'_>,
+    slot: &str,
+    publication: &str,
+    from: u64,
+) -> Result<(Receiver, Sender)> {
     let (mut receiver, mut sender) = server.in_time(log_in(server)).await?;
+    let name = quote(publication).replace('\'', "''");
     let command = format!(
-        "START_REPLICATION SLOT {name} LOGICAL {} (proto_version '1', publication_names '{name}')",
+        "START_REPLICATION SLOT {slot} LOGICAL {} (proto_version '1', publication_names '{name}')",
         PgLsn::from(from)
     );
     sender.send(|out| frontend::query(&command, out)).await?;
@@ -180,18 +187,28 @@ impl Receiver {
 
 impl Sender {
     /// Sends a standby status update. With `flushed`, the server may drop the WAL before that LSN.
+    ///
+    /// A second update in the same write takes that LSN back. A client that has one can become the synchronous standby, and commits
+    /// would wait for it.
     pub(super) async fn report(
         &mut self,
         received: u64,
         flushed: Option<u64>,
         wants_reply: bool,
     ) -> Result<()> {
-        let mut body = BytesMut::new();
-        body.put_u8(b'r');
-        // Written, flushed, applied, and the time. Zero stands for unknown.
-        [received, flushed.unwrap_or(0), 0, 0].into_iter().for_each(|field| body.put_u64(field));
-        body.put_u8(wants_reply.into());
-        self.send(|out| frontend::CopyData::new(body).map(|data| data.write(out))).await
+        let update = |written: u64, flushed: u64, out: &mut BytesMut| {
+            let mut body = BytesMut::new();
+            body.put_u8(b'r');
+            // Written, flushed, applied, and the time. Zero stands for unknown.
+            [written, flushed, 0, 0].into_iter().for_each(|field| body.put_u64(field));
+            body.put_u8((wants_reply && flushed == 0).into());
+            frontend::CopyData::new(body).map(|data| data.write(out))
+        };
+        self.send(|out| {
+            flushed.map_or(Ok(()), |flushed| update(flushed, flushed, out))?;
+            update(received, 0, out)
+        })
+        .await
     }
 
     async fn send(&mut self, encode: impl FnOnce(&mut BytesMut) -> io::Result<()>) -> Result<()> {

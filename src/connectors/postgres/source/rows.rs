@@ -3,16 +3,18 @@
 use std::{borrow::Cow, cell::OnceCell, collections::BTreeMap};
 
 use bytes::Bytes;
+use pg_walstream::protocol::TupleData;
 use serde_json::Value;
 use tokio_postgres::types::{Kind, Type};
 
 use crate::{
     decode::{Field, Fields, Input, Mapping},
     postgres::{error::failed, session::Session, text},
+    source::{Decoded, Item},
 };
 use embergrid_base::{
     row::{self, Scalar, parse_lossless},
-    types::{Error, Result},
+    types::{Error, Offset, Result},
 };
 use embergrid_core::ingest::DeadLetter;
 
@@ -37,14 +39,15 @@ impl Domains {
 /// The columns of a row, and the one that each input of a mapping reads.
 pub(super) struct Layout {
     columns: Vec<(String, Type)>,
-    by_input: Vec<Option<usize>>,
+    /// The column, and the number of steps of the input's path that its name takes up.
+    by_input: Vec<Option<(usize, usize)>>,
 }
 
 impl Layout {
     pub(super) fn new(mapping: &Mapping, domains: &Domains, columns: &[(&str, u32)]) -> Self {
         let mut columns: Vec<_> =
             columns.iter().map(|(name, id)| ((*name).to_owned(), domains.resolve(*id))).collect();
-        let by_input = mapping.inputs().iter().map(|input| locate(&columns, &input.name)).collect();
+        let by_input = mapping.inputs().iter().map(|input| locate(&columns, input)).collect();
         // A date stays text, unless a timestamp reads it.
         for (name, kind) in columns.iter_mut().filter(|(_, kind)| *kind == Type::DATE) {
             let mut readers = mapping
@@ -64,24 +67,47 @@ impl Layout {
         self.by_input[input.index].is_some()
     }
 
+    /// The column that an input reads.
+    pub(super) fn column(&self, input: &Input) -> Option<usize> {
+        self.by_input[input.index].map(|(column, _)| column)
+    }
+
     /// Whether any input reads a column.
     pub(super) fn reads(&self, column: usize) -> bool {
-        self.by_input.contains(&Some(column))
+        self.by_input.iter().flatten().any(|(read, _)| *read == column)
     }
 
     /// The row of these cells: the text of each column, or none for null.
     pub(super) fn row<'a>(&'a self, cells: impl Iterator<Item = Option<&'a [u8]>>) -> Row<'a> {
-        Row { layout: self, cells: cells.map(|text| Cell { text, bytes: OnceCell::new() }).collect() }
+        Row { layout: self, cells: cells.map(|text| Cell { text, ..Cell::default() }).collect() }
+    }
+
+    /// The row of a tuple. An update leaves out the TOAST values that it has not changed, and `old` has those of the replica identity.
+    pub(super) fn tuple<'a>(&'a self, tuple: &'a TupleData, old: Option<&'a TupleData>) -> Row<'a> {
+        let cells = tuple.columns.iter().enumerate().map(|(at, column)| {
+            let before = old.filter(|_| column.is_unchanged()).and_then(|old| old.get_column(at));
+            let column = before.filter(|before| before.is_text()).unwrap_or(column);
+            Cell {
+                text: column.is_text().then(|| column.as_bytes()),
+                is_unchanged: column.is_unchanged(),
+                ..Cell::default()
+            }
+        });
+        Row { layout: self, cells: cells.collect() }
     }
 }
 
-/// The column of this name, or else the JSON column with which this path begins.
-fn locate(columns: &[(String, Type)], field: &str) -> Option<usize> {
-    let holds = |(name, kind): &(String, Type)| {
-        matches!(*kind, Type::JSON | Type::JSONB)
-            && field.strip_prefix(name.as_str()).is_some_and(|path| path.starts_with('.'))
+/// The column of an input's name, or else the document or array with which its path begins.
+fn locate(columns: &[(String, Type)], input: &Input) -> Option<(usize, usize)> {
+    let has_parts = |kind: &Type| {
+        matches!(*kind, Type::JSON | Type::JSONB | Type::TEXT | Type::VARCHAR)
+            || matches!(kind.kind(), Kind::Array(_))
     };
-    columns.iter().position(|(name, _)| name == field).or_else(|| columns.iter().position(holds))
+    input.splits().find_map(|(prefix, rest)| {
+        let column =
+            columns.iter().position(|(name, kind)| name == prefix && (rest.is_empty() || has_parts(kind)))?;
+        Some((column, input.path.len() - rest.len()))
+    })
 }
 
 /// One row of a table.
@@ -90,13 +116,21 @@ pub(super) struct Row<'a> {
     cells: Vec<Cell<'a>>,
 }
 
+#[derive(Default)]
 struct Cell<'a> {
     text: Option<&'a [u8]>,
+    is_unchanged: bool,
     /// The value of a `bytea`, for a field to borrow.
     bytes: OnceCell<Option<Vec<u8>>>,
 }
 
 impl Row<'_> {
+    /// Its record. Only one that cannot be decoded needs its text.
+    pub(super) fn item(&self, offset: Offset, decoded: Result<Option<Decoded>>) -> Item {
+        let payload = if decoded.is_ok() { Bytes::new() } else { self.to_json() };
+        Item { offset, decoded, payload }
+    }
+
     /// The bytes of its text.
     pub(super) fn size(&self) -> usize {
         self.cells.iter().filter_map(|cell| cell.text).map(<[u8]>::len).sum()
@@ -105,32 +139,31 @@ impl Row<'_> {
     /// The columns that the mapping reads as a JSON object, for a dead letter.
     pub(super) fn to_json(&self) -> Bytes {
         let columns = self.layout.columns.iter().zip(&self.cells).enumerate();
-        let members = columns.filter(|(at, _)| self.layout.reads(*at)).map(|(_, ((name, _), cell))| {
-            let text = cell
-                .text
-                .map(|text| String::from_utf8_lossy(&text[..text.len().min(DeadLetter::RECORD_BYTES)]));
-            (name.clone(), Value::from(text))
-        });
+        let members = columns.filter(|(at, (_, cell))| self.layout.reads(*at) && !cell.is_unchanged).map(
+            |(_, ((name, _), cell))| {
+                let text = cell
+                    .text
+                    .map(|text| String::from_utf8_lossy(&text[..text.len().min(DeadLetter::RECORD_BYTES)]));
+                (name.clone(), Value::from(text))
+            },
+        );
         Value::Object(members.collect()).to_string().into()
     }
 }
 
 impl Fields for Row<'_> {
     fn get(&self, input: &Input) -> Result<Option<Field<'_>>> {
-        let Some(at) = self.layout.by_input[input.index] else { return Ok(None) };
+        let Some((at, steps)) = self.layout.by_input[input.index] else { return Ok(None) };
         let (name, kind) = &self.layout.columns[at];
         let invalid = || {
             Error::invalid(format!("the column `{name}` has a value of type {kind} that cannot be converted"))
         };
         let cell = self.cells.get(at).ok_or_else(invalid)?;
-        let Some(text) = cell.text else { return Ok(Some(Field::Scalar(Scalar::Null))) };
-        let text = str::from_utf8(text).map_err(|_| invalid())?;
-        let Some(path) = input.name.get(name.len() + 1..) else {
-            return convert(kind, text, &cell.bytes).map(Some).ok_or_else(invalid);
+        let Some(text) = cell.text else {
+            return Ok(Some(if cell.is_unchanged { Field::Unchanged } else { Field::Scalar(Scalar::Null) }));
         };
-        let mut document = parse_lossless(text).map_err(|_| invalid())?;
-        let member = path.split('.').try_fold(&mut document, |value, step| value.get_mut(step));
-        Ok(member.map(|member| Field::Json(member.take())))
+        let text = str::from_utf8(text).map_err(|_| invalid())?;
+        convert(kind, text, &cell.bytes).ok_or_else(invalid)?.follow(&input.path[steps..])
     }
 }
 
@@ -141,10 +174,9 @@ fn convert<'a>(kind: &Type, text: &'a str, bytes: &'a OnceCell<Option<Vec<u8>>>)
         (&Type::BYTEA, _) => {
             Field::Scalar(Scalar::Bytes(bytes.get_or_init(|| text::parse_bytes(text)).as_ref()?))
         }
-        (&Type::TIMESTAMP | &Type::TIMESTAMPTZ, _) => {
+        (&Type::TIMESTAMP | &Type::TIMESTAMPTZ | &Type::DATE, _) => {
             Field::Scalar(Scalar::Timestamp(text::parse_time(text)?))
         }
-        (&Type::DATE, _) => Field::Scalar(Scalar::Timestamp(text::parse_time(&format!("{text} 00:00:00"))?)),
         (_, Kind::Array(of)) => {
             Field::Text(text::parse_array(text, &|text| element(of, text))?.to_string().into())
         }
@@ -176,11 +208,13 @@ mod tests {
         let columns = [("doc", Type::JSONB), ("ok", Type::BOOL), ("v", Type::FLOAT4_ARRAY)];
         let columns = columns.map(|(name, kind)| (name.to_owned(), kind)).to_vec();
         let names = ["doc.a.b", "doc.c", "ok", "v", "ok.x"];
-        let layout = Layout { by_input: names.iter().map(|name| locate(&columns, name)).collect(), columns };
+        let layout = Layout {
+            by_input: names.iter().map(|name| locate(&columns, &Input::parse(0, name))).collect(),
+            columns,
+        };
         let row =
             layout.row([r#"{"a":{"b":7}}"#, "t", "{1.5,2}"].into_iter().map(|text| Some(text.as_bytes())));
-        let get =
-            |index: usize| row.get(&Input { index, name: names[index].into(), is_required: false }).unwrap();
+        let get = |index: usize| row.get(&Input::parse(index, names[index])).unwrap();
         assert!(matches!(get(0), Some(Field::Json(value)) if value == 7));
         assert!(matches!(get(2), Some(Field::Scalar(Scalar::Bool(true)))));
         assert!(matches!(get(3), Some(Field::Text(text)) if text == "[1.5,2]"));

@@ -1,15 +1,15 @@
-//! The replication slot and the publication of a source, which have the same name.
+//! The replication slot of a source.
 
 use std::time::Duration;
 
 use tokio_postgres::types::PgLsn;
 
+use super::publication;
 use crate::{
     definition::SourceDefinition,
     postgres::{
         error::{failed, unexpected},
         session::Session,
-        table::{Table, qualified},
     },
 };
 use embergrid_base::types::{Error, Result};
@@ -21,7 +21,7 @@ const EVICTION_PAUSE: Duration = Duration::from_millis(50);
 /// A slot, whether it exists or not.
 pub(super) struct Slot<'a> {
     session: &'a Session,
-    location: &'a str,
+    source: &'a SourceDefinition,
     pub(super) name: String,
 }
 
@@ -35,17 +35,15 @@ pub(super) struct SlotState {
 
 impl<'a> Slot<'a> {
     pub(super) fn new(session: &'a Session, source: &'a SourceDefinition) -> Self {
-        Slot { session, location: source.entry.spec.location(), name: source.external_name() }
+        Slot { session, source, name: source.external_name() }
     }
 
-    /// None if the slot is gone or invalidated, or its publication no longer has the table.
+    /// None if the slot is gone or invalidated.
     pub(super) async fn state(&self) -> Result<Option<SlotState>> {
         const STATE: &str = "SELECT confirmed_flush_lsn, pg_current_wal_flush_lsn() \
              FROM pg_replication_slots WHERE slot_name = $1 AND database = current_database() AND wal_status <> 'lost' \
-             AND confirmed_flush_lsn IS NOT NULL AND restart_lsn IS NOT NULL AND EXISTS ( \
-                 SELECT FROM pg_publication p JOIN pg_publication_rel r ON r.prpubid = p.oid \
-                 WHERE pubname = $1 AND prrelid = to_regclass($2))";
-        let rows = self.session.rows(STATE, &[&self.name, &qualified(self.location)?]).await?;
+             AND confirmed_flush_lsn IS NOT NULL AND restart_lsn IS NOT NULL";
+        let rows = self.session.rows(STATE, &[&self.name]).await?;
         let Some(row) = rows.first() else { return Ok(None) };
         let lsn = |at: usize| row.try_get::<_, PgLsn>(at).map(u64::from).map_err(failed);
         Ok(Some(SlotState { confirmed: lsn(0)?, end: lsn(1)? }))
@@ -59,26 +57,21 @@ impl<'a> Slot<'a> {
         Ok(Some(row.try_get::<_, i64>(0).map_err(failed)?.try_into().unwrap_or(0)))
     }
 
-    /// Creates both, in place of earlier ones, and returns the first LSN. The server waits for the open transactions that have
-    /// written.
-    pub(super) async fn create(&self, table: &Table) -> Result<u64> {
-        self.remove().await?;
-        // First, since changes are decoded with the catalog of their time. Not `publish_via_partition_root`, with which the server
-        // leaves out the `TRUNCATE` of a partition.
-        self.session.run(&format!("CREATE PUBLICATION {} FOR TABLE {}", self.name, table.own_rows())).await?;
+    /// Creates it, and returns its first LSN. The server waits for the open transactions that have written.
+    pub(super) async fn create(&self) -> Result<u64> {
         let create = "SELECT lsn FROM pg_create_logical_replication_slot($1::name, 'pgoutput')";
         let row =
             self.session.rows(create, &[&self.name]).await?.pop().ok_or_else(|| unexpected("no slot"))?;
         row.try_get::<_, PgLsn>(0).map(u64::from).map_err(failed)
     }
 
-    /// Drops both, if they exist.
+    /// Drops it and the source's own publication, if they exist.
     pub(super) async fn remove(&self) -> Result<()> {
         self.evict().await?;
         let drop =
             "SELECT pg_drop_replication_slot(slot_name) FROM pg_replication_slots WHERE slot_name = $1";
         self.session.rows(drop, &[&self.name]).await?;
-        self.session.run(&format!("DROP PUBLICATION IF EXISTS {}", self.name)).await
+        publication::remove(self.session, self.source).await
     }
 
     /// Terminates the process that holds the slot, which serves a stale task or one that is gone.

@@ -1,202 +1,186 @@
-//! The snapshot: the rows that the table has after the slot was created.
+//! A snapshot: the rows of the table, and then a sweep of the source's rows that were not among them.
 //!
 //! Its split counts the rows, and is replaced by each attempt. A complete snapshot is marked by the watermark [`COMPLETE`] and
 //! not in the catalog: a power loss that takes rows then takes the mark too, and the snapshot is read again.
 
-use std::pin::Pin;
+use std::collections::BTreeSet;
 
-use futures_util::TryStreamExt;
-use tokio_postgres::{SimpleQueryMessage, SimpleQueryStream};
+use serde::{Deserialize, Serialize};
 
-use super::{Reading, changes::item, overlap::Overlap, rows::Layout};
-use crate::{
-    decode::{MAX_RECORD_BYTES, Metadata, too_long},
-    definition::SourceDefinition,
-    fault::{Fallible, Fault},
-    postgres::{
-        error::failed,
-        session::Session,
-        table::{Table, quote},
-    },
-    source::{Item, SourceTask, SplitWriter},
+use super::{
+    faults,
+    follow::Follower,
+    overlap::Overlap,
+    reading::Reading,
+    rows::Row,
+    scan::{Scan, Scanned},
+    splits::{self, Identity},
 };
-use embergrid_base::types::{Error, Offset, Result, SplitId, Timestamp};
-use embergrid_core::catalog::{Split, SplitChange};
+use crate::{
+    decode::{Metadata, too_long},
+    definition::SourceDefinition,
+    fault::Fallible,
+    source::{Decoded, Item, SplitWriter},
+};
+use embergrid_base::types::{Error, Offset, Result, Timestamp};
+use embergrid_core::partition::{RecordOp, Replacement};
 
-/// The watermark of a partition that has all its rows of the snapshot.
+/// The watermark of a partition that has all its rows of the snapshot, and is swept.
 pub(super) const COMPLETE: Offset = Offset::new(i64::MAX as u64);
-const IDENTITY: &str = "snapshot:";
 const BATCH_ROWS: usize = 1024;
 const BATCH_BYTES: usize = 256 << 10;
-/// The characters that are read of each column of an oversized row. The most columns that a table can have then fit a record.
-const HEAD_CHARS: usize = 512;
 
-/// The split of an attempt. That of attempt 0 never has records: it says that a snapshot is due. `visible` describes its
-/// [`Overlap`] with the stream.
-pub(super) fn split(location: &str, attempt: u64, visible: &str) -> Split {
-    Split {
-        name: format!("{location}/snapshot"),
-        identity: format!("{IDENTITY}{attempt}:{visible}"),
-        start: Offset::ZERO,
+/// One attempt of a snapshot.
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Snapshot {
+    /// Attempt 0 never has records: it says that a snapshot is due.
+    attempt: u64,
+    pub(super) inserts: Inserts,
+    /// None unless the attempt may create rows.
+    pub(super) overlap: Option<Overlap>,
+}
+
+/// The members whose rows a snapshot creates in the map. Other rows only replace those that the map has.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) enum Inserts {
+    All,
+    Of(BTreeSet<u32>),
+}
+
+impl Inserts {
+    pub(super) fn contains(&self, member: u32) -> bool {
+        match self {
+            Inserts::All => true,
+            Inserts::Of(members) => members.contains(&member),
+        }
     }
 }
 
-/// The number of a split's attempt; none if it is not a snapshot.
-pub(super) fn attempt(split: &Split) -> Option<u64> {
-    split.identity.strip_prefix(IDENTITY)?.split_once(':')?.0.parse().ok()
+impl Snapshot {
+    pub(super) fn due(inserts: Inserts) -> Self {
+        Snapshot { attempt: 0, inserts, overlap: None }
+    }
+
+    /// Whether another attempt counts no event twice.
+    pub(super) fn may_begin(&self, source: &SourceDefinition) -> bool {
+        self.overlap.is_none() || may_repeat(source)
+    }
 }
 
-/// The transactions that the stream must leave out. None if rows may repeat: it then has to remove those of earlier attempts.
-pub(super) fn overlap(task: &SourceTask) -> Option<Overlap> {
-    let (_, split, _) = find(task).filter(|_| !may_repeat(&task.definition))?;
-    Overlap::parse(split.identity.strip_prefix(IDENTITY)?.split_once(':')?.1)
+pub(super) fn rows_expire(source: &SourceDefinition) -> bool {
+    let expiry = &source.map.map.expiry;
+    expiry.ttl_ms.is_some() || expiry.max_idle_ms.is_some()
 }
 
 /// Whether rows may be read twice. In a rolling map, one that has expired in between would be a second event.
 pub(super) fn may_repeat(source: &SourceDefinition) -> bool {
-    let map = &source.map.map;
-    map.rolling.is_none() || (map.expiry.ttl_ms.is_none() && map.expiry.max_idle_ms.is_none())
+    source.map.map.rolling.is_none() || !rows_expire(source)
 }
 
-/// Commits the snapshot, unless it is complete. The writer has to be kept, so that its mark reaches all partitions.
-pub(super) async fn run(
-    task: &SourceTask,
-    session: &Session,
-    reading: &Reading<'_>,
-) -> Fallible<Option<SplitWriter>> {
-    let Some((id, earlier, attempts)) = find(task) else { return Ok(None) };
-    if task.open(id, &earlier).await?.start() == COMPLETE {
-        return Ok(None);
+/// Commits the snapshot, unless it is complete. Keep the writer: it notices a partition that loses the rows.
+pub(super) async fn run(follower: &Follower<'_>, reading: &Reading<'_>) -> Fallible<Option<SplitWriter>> {
+    let task = follower.task;
+    let Some((id, split, earlier)) = splits::snapshot(task) else { return Ok(None) };
+    if let Some(writer) = Some(task.open(id, &split).await?).filter(|writer| writer.start() == COMPLETE) {
+        return Ok(Some(writer));
     }
-    if attempts > 0 && !may_repeat(reading.source) {
-        let name = &reading.source.entry.connector.name;
-        let error = Error::conflict(
-            "the snapshot was interrupted, and its expired rows would count twice in rolling features",
-        );
-        return Err(Fault::Fatal(error.hint(format!(
-            "`embergrid connector reset {name} --to earliest --force` reads it again; `embergrid connector resume {name} --skip` goes on without the rest"
-        ))));
+    if !earlier.may_begin(reading.source) {
+        return Err(faults::interrupted(reading.source));
     }
-    let visible = Overlap::begin(session, &reading.table).await?;
-    let mut scan = Scan::begin(session, reading, None, Some(task.now())).await?;
-    let mut items = scan.next_batch().await?;
-    let open =
-        if items.is_empty() { Vec::new() } else { vec![split(reading.location(), attempts + 1, &visible)] };
-    task.change_splits(SplitChange { close: vec![id], open, ..SplitChange::default() }).await?;
-    if items.is_empty() {
-        session.run("COMMIT").await?;
-        return Ok(None);
-    }
-    let (id, split, _) = find(task)
-        .filter(|(_, _, attempt)| *attempt == attempts + 1)
+    let scan = Scan::begin(follower.server, follower.session, reading, None).await?;
+    let mut records = Records { reading, scan, inserts: &earlier.inserts, time: task.now(), count: 0 };
+    let mut items = records.next_batch().await?;
+    let creates_rows = !items.is_empty() && earlier.inserts != Inserts::Of(BTreeSet::new());
+    let overlap = creates_rows.then(|| records.scan.overlap.clone());
+    let snapshot = Snapshot { attempt: earlier.attempt + 1, inserts: earlier.inserts.clone(), overlap };
+    task.change_splits(splits::replacement(task, [Identity::Snapshot(snapshot.clone())])).await?;
+    let (id, split, _) = splits::snapshot(task)
+        .filter(|(.., open)| *open == snapshot)
         .ok_or_else(|| Error::unavailable("another node has taken over the snapshot"))?;
     let writer = task.open(id, &split).await?;
     while !items.is_empty() {
         writer.send(items).await;
-        items = scan.next_batch().await?;
+        items = records.next_batch().await?;
+    }
+    if reading.owns_rows() {
+        writer.sweep(COMPLETE);
     }
     writer.advance(COMPLETE);
-    // Splits have no order among each other, and no row of the snapshot may overwrite a change.
+    // Splits have no order among each other, and neither a row of the snapshot nor the sweep may undo a change.
     writer.settle(COMPLETE).await;
-    session.run("COMMIT").await?;
     Ok(Some(writer))
 }
 
-/// The open split of the snapshot, with its attempt.
-pub(super) fn find(task: &SourceTask) -> Option<(SplitId, Split, u64)> {
-    task.source().splits.iter().find_map(|(id, split)| Some((*id, split.clone(), attempt(split)?)))
+/// The records of a check, each with its text. Their `@time` is 0, since a check has no clock.
+pub(super) async fn preview(reading: &Reading<'_>, scan: Scan) -> Result<Vec<Item>> {
+    let mut records = Records { reading, scan, inserts: &Inserts::All, time: Timestamp(0), count: 0 };
+    let (layout, mut items, mut bytes) = (reading.table_layout(), Vec::new(), 0);
+    while bytes < BATCH_BYTES
+        && let Some(scanned) = records.scan.next().await?
+    {
+        let row = scanned.row(&layout);
+        bytes += row.size();
+        items.push(Item { payload: row.to_json(), ..records.decode(&scanned, &row) });
+    }
+    Ok(items)
 }
 
-/// A query of the table's rows. They are read from the socket as they are taken.
-pub(super) struct Scan<'a> {
+/// Decodes the rows of a scan.
+struct Records<'a> {
     reading: &'a Reading<'a>,
-    layout: Layout,
-    /// None after the last row.
-    rows: Option<Pin<Box<SimpleQueryStream>>>,
-    time: Option<Timestamp>,
+    scan: Scan,
+    inserts: &'a Inserts,
+    time: Timestamp,
     count: u64,
 }
 
-impl<'a> Scan<'a> {
-    /// Reads any `limit` rows, or else all, which for a rolling map are sorted by event time. `time` is their `@time`.
-    pub(super) async fn begin(
-        session: &Session,
-        reading: &'a Reading<'a>,
-        limit: Option<usize>,
-        time: Option<Timestamp>,
-    ) -> Result<Self> {
-        let layout = reading.table_layout();
-        let tail = match limit {
-            Some(limit) => format!("LIMIT {limit}"),
-            None => event_time(reading).map(|time| format!("ORDER BY {time}")).unwrap_or_default(),
-        };
-        // With a policy that hides rows, the query fails instead of leaving them out.
-        session.run("SET row_security = off; SET statement_timeout = 0").await?;
-        let query = format!("{} {tail}", select(&reading.table, &layout));
-        let rows = Some(Box::pin(session.simple_query_raw(&query).await.map_err(failed)?));
-        Ok(Scan { reading, layout, rows, time, count: 0 })
-    }
-
+impl Records<'_> {
     /// The next records; none at the end.
-    pub(super) async fn next_batch(&mut self) -> Result<Vec<Item>> {
-        let (mut items, mut bytes) = (Vec::new(), 0);
-        let (mapping, topic) = (&self.reading.mapping, self.reading.location());
+    async fn next_batch(&mut self) -> Result<Vec<Item>> {
+        let (layout, mut items, mut bytes) = (self.reading.table_layout(), Vec::new(), 0);
         while items.len() < BATCH_ROWS
             && bytes < BATCH_BYTES
-            && let Some(rows) = &mut self.rows
+            && let Some(scanned) = self.scan.next().await?
         {
-            match rows.try_next().await.map_err(failed)? {
-                Some(SimpleQueryMessage::Row(cells)) => {
-                    let is_oversized = matches!(cells.try_get(0), Ok(Some("t")));
-                    let cells =
-                        (1..cells.len()).map(|at| cells.try_get(at).ok().flatten().map(str::as_bytes));
-                    let row = self.layout.row(cells);
-                    let metadata = Metadata { key: None, time: self.time, topic, id: None };
-                    let decoded = if is_oversized { Err(too_long()) } else { mapping.write(&metadata, &row) };
-                    (self.count, bytes) = (self.count + 1, bytes + row.size());
-                    items.push(item(Offset::new(self.count), decoded, &row));
-                }
-                Some(_) => {}
-                None => self.rows = None,
-            }
+            let row = scanned.row(&layout);
+            bytes += row.size();
+            let item = self.decode(&scanned, &row);
+            let kept = if item.decoded.is_err() { self.keep(&row) } else { None };
+            items.push(item);
+            items.extend(kept);
         }
         Ok(items)
     }
-}
 
-/// Selects from the table, as `t`, whether a row is oversized, and then the text of each column, or null if no input reads it.
-/// The server cuts an oversized row, because the client would hold all of it in memory.
-fn select(table: &Table, layout: &Layout) -> String {
-    let (mut texts, mut size, mut cells) = (Vec::new(), String::from("0::bigint"), String::new());
-    for (at, column) in table.columns.iter().enumerate() {
-        if !layout.reads(at) {
-            cells.push_str(", NULL");
-            continue;
+    fn decode(&mut self, scanned: &Scanned, row: &Row<'_>) -> Item {
+        self.count += 1;
+        let mut decoded = if scanned.is_oversized() {
+            Err(too_long())
+        } else {
+            self.reading.mapping.write(&self.metadata(), row)
+        };
+        if !self.inserts.contains(scanned.member())
+            && let Ok(Some(Decoded { op, .. })) = &mut decoded
+            && let RecordOp::Put(packed) = op
+        {
+            let row = std::mem::take(packed);
+            *op =
+                RecordOp::Replace(Box::new(Replacement { row, if_present: true, ..Replacement::default() }));
         }
-        // `concat` gives the text that the stream has; a cast may not. `IS NULL` also holds for a composite of nulls.
-        let value = format!("t.{}", quote(&column.name));
-        texts.push(format!("CASE WHEN num_nulls({value}) = 0 THEN concat({value}) END AS c{at}"));
-        size += &format!(" + coalesce(octet_length(convert_to(texts.c{at}, 'UTF8')), 0)");
-        cells +=
-            &format!(", CASE WHEN size.is_over THEN left(texts.c{at}, {HEAD_CHARS}) ELSE texts.c{at} END");
+        row.item(Offset::new(self.count), decoded)
     }
-    // `OFFSET 0` keeps the planner from computing a text or the size again for each use.
-    format!(
-        "SELECT size.is_over{cells} FROM {} AS t, LATERAL (SELECT {} OFFSET 0) AS texts, \
-         LATERAL (SELECT {size} > {MAX_RECORD_BYTES} AS is_over OFFSET 0) AS size",
-        table.own_rows(),
-        texts.join(", ")
-    )
-}
 
-/// The SQL expression of a rolling map's event time, if the table has it in a column or in a document.
-fn event_time(reading: &Reading<'_>) -> Option<String> {
-    let time = &reading.source.map.map.rolling.as_ref()?.time;
-    let field = reading.source.entry.spec.columns.get(time).unwrap_or(time);
-    if reading.table.column(field).is_some() {
-        return Some(format!("t.{}", quote(field)));
+    /// The record that saves the earlier version of an undecodable row from the sweep.
+    fn keep(&self, row: &Row<'_>) -> Option<Item> {
+        let removal =
+            self.reading.mapping.remove(&self.metadata(), row).ok().filter(|_| self.reading.owns_rows())?;
+        Some(row.item(
+            Offset { major: self.count, minor: 1 },
+            Ok(Some(Decoded { op: RecordOp::Keep, ..removal })),
+        ))
     }
-    let (column, path) = field.split_once('.')?;
-    let document = format!("to_jsonb(t.{})", quote(&reading.table.column(column)?.name));
-    Some(path.split('.').fold(document, |value, step| format!("{value} -> '{}'", step.replace('\'', "''"))))
+
+    fn metadata(&self) -> Metadata<'_> {
+        Metadata { time: Some(self.time), ..Metadata::of(self.reading.location()) }
+    }
 }

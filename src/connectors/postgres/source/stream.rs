@@ -1,36 +1,56 @@
 //! Streams the changes of a slot, and tells the server what it may drop.
 
-use std::time::Duration;
+use std::{collections::VecDeque, time::Duration};
 
 use parking_lot::Mutex;
-use tokio::sync::Notify;
+use tokio::sync::{Notify, watch};
 
 use super::{
-    Reading,
+    baseline::Fingerprint,
     changes::{Changes, Obstacle},
-    missing,
+    faults,
+    follow::Follower,
+    members, publication,
+    reading::Reading,
+    relations::{Role, Scope},
     replication::{self, Event, Receiver, Sender},
-    slot::Slot,
-    slot_lost, snapshot,
+    splits, waits,
 };
 use crate::{
     fault::{Fallible, Fault},
-    postgres::session::Server,
-    source::{SourceTask, SplitWriter},
     status::Lag,
 };
-use embergrid_base::types::{Error, Offset, Timestamp};
+use embergrid_base::types::{Offset, Result, Timestamp};
 
-/// The interval of status updates and of measuring the lag.
+/// The interval of status updates, of measuring the lag, and at least of polling the catalog.
 const TICK: Duration = Duration::from_secs(1);
+/// The pause after a poll of the catalog is at least so many times its duration, which grows with the partitions.
+const POLL_PAUSE_FACTOR: u64 = 20;
+/// The length of [`Cursor::transactions`].
+const RECENT_TRANSACTIONS: usize = 1 << 16;
 
-/// The stream of one attempt.
-struct Stream<'a> {
-    task: &'a SourceTask,
-    writer: &'a SplitWriter,
+/// The position of a source's stream, which outlasts its connections.
+pub(super) struct Cursor {
+    pub(super) reached: Offset,
+    /// The ids of the latest transactions, which queries may not see yet.
+    pub(super) transactions: VecDeque<u32>,
+}
+
+impl Cursor {
+    pub(super) fn at(reached: Offset) -> Self {
+        Cursor { reached, transactions: VecDeque::new() }
+    }
+}
+
+/// The stream for one description of the table.
+pub(super) struct Stream<'a> {
+    follower: &'a Follower<'a>,
+    reading: &'a Reading<'a>,
     progress: Mutex<Progress>,
     /// Wakes the reporter, for the server may be waiting for an answer.
     keepalive: Notify,
+    /// The LSN after which the stream ends.
+    end: watch::Sender<u64>,
 }
 
 #[derive(Clone, Copy)]
@@ -41,78 +61,166 @@ struct Progress {
     time: Option<Timestamp>,
 }
 
-/// Runs until an error. Its three parts are concurrent, so back-pressure does not hold up the status updates.
-pub(super) async fn run(
-    task: &SourceTask,
-    server: &Server<'_>,
-    reading: &Reading<'_>,
-    slot: &Slot<'_>,
-    writer: &SplitWriter,
-    described_lsn: u64,
-) -> Fallible<()> {
-    task.require_lease()?;
-    slot.evict().await?;
-    let (receiver, sender) = replication::start(server, &slot.name, writer.start().major).await?;
-    // The server silently begins at the confirmed LSN if that is later. Now that the slot is ours, nobody can move it.
-    super::verify(task, slot, writer).await?;
-    task.status.connected();
-    let progress = Mutex::new(Progress { reached: writer.start(), time: None });
-    let stream = Stream { task, writer, progress, keepalive: Notify::new() };
-    tokio::select! {
-        ended = stream.receive(receiver, reading, described_lsn) => ended,
-        ended = stream.report(sender) => ended,
-        ended = stream.measure(slot) => ended,
-    }
-}
-
 impl Stream<'_> {
+    /// Runs until the table has to be described again or, if a new baseline `is_due`, until the present end of the WAL. Returns whether
+    /// it has caught up. Its parts are concurrent, so back-pressure does not hold up the status updates.
+    pub(super) async fn run(
+        follower: &Follower<'_>,
+        reading: &Reading<'_>,
+        cursor: &mut Cursor,
+        described_lsn: u64,
+        is_due: bool,
+    ) -> Fallible<bool> {
+        let (task, slot, reached) = (follower.task, follower.slot(), cursor.reached);
+        task.require_lease()?;
+        slot.evict().await?;
+        let (receiver, sender) = replication::start(
+            follower.server,
+            &slot.name,
+            &publication::name(reading.source),
+            reached.major,
+        )
+        .await?;
+        // The server silently begins at the confirmed LSN if that is later. Now that the slot is ours, nobody can move it.
+        follower.verify(cursor).await?;
+        let snapshot = splits::snapshot(task).map(|(.., snapshot)| snapshot);
+        let changes = Changes::new(
+            reading,
+            reached,
+            Scope { baseline: splits::baseline(task)?, snapshot, described_lsn },
+        );
+        let progress = Mutex::new(Progress { reached, time: None });
+        let stream = Stream {
+            follower,
+            reading,
+            progress,
+            keepalive: Notify::new(),
+            end: watch::Sender::new(u64::MAX),
+        };
+        let ended = tokio::select! {
+            ended = stream.receive(receiver, changes, cursor) => ended,
+            Err(fault) = stream.report(sender) => return Err(fault),
+            Err(fault) = stream.measure() => return Err(fault),
+            Err(fault) = stream.find_end(is_due) => return Err(fault),
+        };
+        if !matches!(ended, Err(Fault::Transient(_))) {
+            // No change may be applied after a snapshot that follows it, and `resume --skip` finds its place in the watermarks.
+            follower.writer.settle(cursor.reached).await;
+        }
+        ended
+    }
+
     async fn receive(
         &self,
         mut receiver: Receiver,
-        reading: &Reading<'_>,
-        described_lsn: u64,
-    ) -> Fallible<()> {
-        let mut changes =
-            Changes::new(reading, self.writer.start(), snapshot::overlap(self.task), described_lsn);
+        mut changes: Changes<'_>,
+        cursor: &mut Cursor,
+    ) -> Fallible<bool> {
+        let mut ends = self.end.subscribe();
         loop {
-            let mut is_idle = false;
+            let (end, mut is_idle) = (*ends.borrow_and_update(), false);
+            changes.release_deletes()?;
             while changes.obstacle.is_none()
+                && !changes.is_committing()
+                && !changes.has_passed(end)
                 && let Some(event) = receiver.buffered()?
             {
                 is_idle = matches!(event, Event::Keepalive(_));
                 changes.handle(event)?;
             }
-            let time = changes.time.filter(|_| !is_idle || !changes.items.is_empty());
-            self.progress.lock().time = time;
-            self.writer.send(std::mem::take(&mut changes.items)).await;
-            self.writer.advance(changes.reached);
-            self.progress.lock().reached = changes.reached;
-            if is_idle {
-                self.keepalive.notify_one();
+            self.forward(&mut changes, cursor, is_idle).await?;
+            match changes.obstacle.take() {
+                Some(Obstacle::UnknownTable(table)) => match self.role_of(table, cursor).await? {
+                    Role::Member => return Ok(false),
+                    // It stays unknown, since it may be attached later.
+                    Role::Foreign => {}
+                    role => changes.relations.set_role(table, role),
+                },
+                Some(Obstacle::NoIdentity) => return Ok(false),
+                Some(Obstacle::Reload) => return Err(faults::reloaded(self.reading.source)),
+                Some(Obstacle::LostField(field)) => {
+                    return Err(faults::lost_field(self.reading.source, &field));
+                }
+                None if changes.has_passed(end) => return Ok(true),
+                None if changes.is_committing() => tokio::task::yield_now().await,
+                None => tokio::select! {
+                    filled = receiver.fill() => filled?,
+                    _ = ends.changed() => {}
+                },
             }
-            if let Some(obstacle) = changes.obstacle {
-                // `resume --skip` finds the place in the watermarks.
-                self.writer.settle(changes.reached).await;
-                return Err(self.explain(obstacle, reading));
-            }
-            receiver.fill().await?;
         }
     }
 
-    fn explain(&self, obstacle: Obstacle, reading: &Reading<'_>) -> Fault {
-        let (name, table) = (&self.task.definition.entry.connector.name, reading.location());
-        match obstacle {
-            Obstacle::Truncate => {
-                let part = if reading.table.is_partitioned { " or a partition of it" } else { "" };
-                missing(self.task, &format!("the table `{table}`{part} was truncated"))
-            }
-            Obstacle::LostField(field) => Fault::Fatal(
-                Error::conflict(format!("the table `{table}` no longer has `{field}`")).hint(format!(
-                    "apply the source with the new name in `columns`; `embergrid connector resume {name}` goes on with nulls, \
-                     unless the field is required or the source names it"
-                )),
-            ),
+    /// Hands the decoded records to the writer.
+    async fn forward(&self, changes: &mut Changes<'_>, cursor: &mut Cursor, is_idle: bool) -> Result<()> {
+        if std::mem::take(&mut changes.is_stale) {
+            self.follower.mark_stale().await?;
         }
+        self.progress.lock().time = changes.time.filter(|_| !is_idle || !changes.items.is_empty());
+        self.follower.writer.send(std::mem::take(&mut changes.items)).await;
+        self.follower.writer.advance(changes.reached);
+        (cursor.reached, self.progress.lock().reached) = (changes.reached, changes.reached);
+        cursor.transactions.extend(changes.begun.drain(..));
+        cursor.transactions.drain(..cursor.transactions.len().saturating_sub(RECENT_TRANSACTIONS));
+        if is_idle {
+            self.keepalive.notify_one();
+        }
+        Ok(())
+    }
+
+    /// Looks up a table that was no member when the stream began. The present transaction may have created it.
+    async fn role_of(&self, table: u32, cursor: &Cursor) -> Result<Role> {
+        let session = self.follower.session;
+        waits::until_visible(session, cursor.transactions.back().copied().as_slice()).await?;
+        Ok(match members::includes(session, &self.reading.table, table).await? {
+            Some(true) => Role::Member,
+            None if publication::is_own(self.reading.source) => Role::Dropped,
+            _ => Role::Foreign,
+        })
+    }
+
+    /// Sets the stream's end, once there is a reason.
+    async fn find_end(&self, is_due: bool) -> Fallible<()> {
+        let Follower { task, session, .. } = self.follower;
+        if is_due {
+            let baseline = splits::baseline(task)?;
+            let gaps = self
+                .reading
+                .members
+                .iter()
+                .filter(|member| baseline.has_gap(member))
+                .map(|member| member.id)
+                .collect();
+            waits::for_writers(session, gaps).await?;
+            waits::until_flushed(session).await?;
+        } else {
+            self.until_changed().await?;
+        }
+        self.end.send_replace(self.wal_end().await?);
+        Ok(())
+    }
+
+    /// Polls the catalog, since the stream has no DDL.
+    async fn until_changed(&self) -> Result<()> {
+        let Follower { task, session, .. } = self.follower;
+        let (fingerprint, mut pause) = (Fingerprint::of(self.reading), TICK);
+        loop {
+            tokio::time::sleep(pause).await;
+            let started_us = task.mono_us();
+            let now = Reading::new(session, self.reading.source).await?;
+            let is_same = now.is_some_and(|now| {
+                now.members == self.reading.members && Fingerprint::of(&now) == fingerprint
+            });
+            if !is_same || splits::baseline(task)?.is_stale {
+                return Ok(());
+            }
+            pause = Duration::from_micros((task.mono_us() - started_us) * POLL_PAUSE_FACTOR)
+                .clamp(TICK, 30 * TICK);
+        }
+    }
+
+    async fn wal_end(&self) -> Fallible<u64> {
+        Ok(self.follower.slot().state().await?.ok_or_else(|| faults::slot_lost(self.reading.source))?.end)
     }
 
     /// Sends each flushed LSN only once. A server that shuts down waits until its client has flushed everything, or without a
@@ -126,26 +234,25 @@ impl Stream<'_> {
                 () = self.keepalive.notified() => false,
             };
             let flushed =
-                self.writer.released().map(|released| released.major).filter(|lsn| *lsn > confirmed);
+                self.follower.writer.released().map(|released| released.major).filter(|lsn| *lsn > confirmed);
             confirmed = flushed.unwrap_or(confirmed);
             let received = self.progress.lock().reached.major;
             sender.report(received, flushed, is_tick).await?;
         }
     }
 
-    /// Also notices a table that was dropped, of which the stream says nothing.
-    async fn measure(&self, slot: &Slot<'_>) -> Fallible<()> {
+    async fn measure(&self) -> Fallible<()> {
         loop {
-            let state = slot.state().await?.ok_or_else(|| slot_lost(self.task))?;
+            let end = self.wal_end().await?;
             let Progress { reached, time } = *self.progress.lock();
-            let pending = self.writer.first_pending();
-            let bytes = state.end.saturating_sub(pending.unwrap_or(reached).major);
-            let now = self.task.now().known().ok();
+            let pending = self.follower.writer.first_pending();
+            let bytes = end.saturating_sub(pending.unwrap_or(reached).major);
+            let now = self.follower.task.now().known().ok();
             let seconds = match time.filter(|_| bytes > 0) {
                 Some(time) => now.map(|now| now.0.saturating_sub(time.0).max(0) as f64 / 1e3),
                 None => pending.is_none().then_some(0.0),
             };
-            self.task.status.set_lag(Lag { records: None, bytes: Some(bytes), seconds });
+            self.follower.task.status.set_lag(Lag { records: None, bytes: Some(bytes), seconds });
             tokio::time::sleep(TICK).await;
         }
     }

@@ -1,0 +1,223 @@
+//! Decides on a resync: a new snapshot, for the changes of a table that the stream does not carry row by row. It does no I/O.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde::{Deserialize, Serialize};
+use xxhash_rust::xxh3::xxh3_64;
+
+use super::{
+    members::Member,
+    reading::Reading,
+    snapshot::{self, Inserts},
+};
+
+/// The state of the table that the map was last brought in line with. The stream has carried all row changes since.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Baseline {
+    pub(super) fingerprint: Fingerprint,
+    /// Whether the source began with the table's rows, and not at `latest`.
+    pub(super) has_history: bool,
+    /// Whether the stream has passed a change that only a resync can apply, such as `TRUNCATE`.
+    pub(super) is_stale: bool,
+    /// A difference between table and map that no resync could remove safely.
+    pub(super) divergence: Option<Divergence>,
+}
+
+/// The parts of the table's and the source's definitions that determine the map's rows.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Fingerprint {
+    pub(super) publication: u32,
+    publication_version: u32,
+    /// Whether the stream has every `TRUNCATE`.
+    streams_truncates: bool,
+    /// The hash of `where`.
+    filter: u64,
+    /// A hash of each column that is read, and of each entry of `columns`.
+    values: BTreeSet<u64>,
+    /// The `link`, `file` and `definition` of each [`Member`].
+    members: BTreeMap<u32, (i64, u32, i64)>,
+}
+
+/// The kinds of lasting difference between table and map.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) enum Divergence {
+    /// The table may have rows that never came in the stream.
+    MissingRows,
+    /// The table was not read again.
+    NoResync,
+}
+
+/// The ways in which a source may read its table again.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Policy {
+    /// The map should have every row of the table.
+    Copy,
+    /// A row that the map lacks may have expired, or be older than the source: only the others are written.
+    Refresh,
+    /// A snapshot would write wrong values, or dead letters.
+    Never,
+}
+
+/// The differences between a baseline and the table.
+#[derive(Debug, Default)]
+pub(super) struct Drift {
+    /// Rows of the map may be gone from the table, or have other values there.
+    has_outdated_rows: bool,
+    /// The table may have rows that did not come in the stream, and that cannot be told from those that did.
+    has_missed_rows: bool,
+    /// The members with rows that are all new to the map.
+    unread: BTreeSet<u32>,
+}
+
+impl Fingerprint {
+    pub(super) fn of(reading: &Reading<'_>) -> Self {
+        let (spec, publication) = (&reading.source.entry.spec, &reading.publication);
+        let columns = reading.columns().map(|column| {
+            let is_stored = reading.mapping.inputs_of(&column.name).next().is_some();
+            format!("{}:{}:{}:{is_stored}", column.number, column.type_id, column.name)
+        });
+        let expressions = spec.columns.iter().map(|(column, expression)| format!("{column}={expression}"));
+        Fingerprint {
+            publication: publication.id,
+            publication_version: publication.version,
+            streams_truncates: !publication.is_via_root && !publication.omits("truncate"),
+            filter: xxh3_64(spec.filter.as_deref().unwrap_or_default().as_bytes()),
+            values: columns.chain(expressions).map(|text| xxh3_64(text.as_bytes())).collect(),
+            members: reading
+                .members
+                .iter()
+                .map(|one| (one.id, (one.link, one.file, one.definition)))
+                .collect(),
+        }
+    }
+}
+
+impl Baseline {
+    /// The members, some of which may have left the table since.
+    pub(super) fn members(&self) -> impl Iterator<Item = u32> {
+        self.fingerprint.members.keys().copied()
+    }
+
+    /// Whether the stream may have missed changes of a member, because it was attached or published after the baseline.
+    pub(super) fn has_gap(&self, member: &Member) -> bool {
+        match self.fingerprint.members.get(&member.id) {
+            Some((link, ..)) => *link != member.link,
+            None => member.is_leaf && !(member.is_native && member.is_covered),
+        }
+    }
+
+    /// Whether a member was created after the baseline, and published later still. The stream leaves its rows to the resync.
+    pub(super) fn is_unread(&self, member: &Member) -> bool {
+        self.has_gap(member) && member.is_native && !self.fingerprint.members.contains_key(&member.id)
+    }
+
+    pub(super) fn policy(&self, reading: &Reading<'_>) -> Policy {
+        let (source, mapping) = (reading.source, &reading.mapping);
+        match reading.owns_rows() {
+            _ if mapping.reads_id() || mapping.reads_time() => Policy::Never,
+            true if self.has_history && snapshot::may_repeat(source) => Policy::Copy,
+            true => Policy::Refresh,
+            false if self.has_history && !snapshot::rows_expire(source) => Policy::Copy,
+            false => Policy::Never,
+        }
+    }
+
+    /// Compares it with the table. `occupied` are the members with a [gap](Self::has_gap) that have rows.
+    pub(super) fn drift(&self, now: &Fingerprint, occupied: &[&Member], owns_rows: bool) -> Drift {
+        let before = &self.fingerprint;
+        let is_refiltered = before.filter != now.filter;
+        // A column that is no longer read may have been renamed, and a resync would erase its values.
+        let mut has_new_values = is_refiltered || !now.values.is_subset(&before.values);
+        let mut has_lost_rows = self.is_stale;
+        for (id, (link, file, definition)) in &before.members {
+            match now.members.get(id).filter(|(new_link, ..)| new_link == link) {
+                None => has_lost_rows = true,
+                // With the same columns, a new file comes from `TRUNCATE`, or from a harmless `VACUUM FULL`.
+                Some((_, new_file, new_definition)) if new_file != file => {
+                    has_new_values |= new_definition != definition;
+                    has_lost_rows |= !now.streams_truncates;
+                }
+                Some(_) => {}
+            }
+        }
+        Drift {
+            has_outdated_rows: has_new_values || (has_lost_rows && owns_rows),
+            has_missed_rows: (is_refiltered && self.has_history)
+                || before.publication_version != now.publication_version
+                || occupied.iter().any(|member| !self.is_unread(member)),
+            unread: occupied.iter().filter(|member| self.is_unread(member)).map(|member| member.id).collect(),
+        }
+    }
+}
+
+impl Drift {
+    /// The snapshot that is due, and the difference that will remain.
+    pub(super) fn remedy(self, policy: Policy) -> (Option<Inserts>, Option<Divergence>) {
+        match policy {
+            _ if !self.has_outdated_rows && !self.has_missed_rows && self.unread.is_empty() => (None, None),
+            Policy::Copy => (Some(Inserts::All), None),
+            Policy::Refresh => {
+                (Some(Inserts::Of(self.unread)), self.has_missed_rows.then_some(Divergence::MissingRows))
+            }
+            Policy::Never => (None, Some(Divergence::NoResync)),
+        }
+    }
+}
+
+impl Divergence {
+    /// The warning of the source `name`.
+    pub(super) fn warning(self, name: &str) -> String {
+        let problem = match self {
+            Divergence::MissingRows => {
+                "the map may lack rows that never came as changes: a partition or child was attached, or the publication or `where` \
+                 has changed. They cannot be told from rows that have expired or are older than the source"
+            }
+            Divergence::NoResync => {
+                "the map may differ from the table after a TRUNCATE, or a change of partitions, columns or `where`. The source does \
+                 not resync by itself, since it reads `@id` or `@time`, or updates rows that the map may lack"
+            }
+        };
+        format!(
+            "{problem}: `embergrid connector reset {name} --to earliest` reads all rows; \
+             `embergrid connector resume {name} --skip` accepts the difference"
+        )
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn fingerprint(members: &[(u32, (i64, u32, i64))], values: &[u64]) -> Fingerprint {
+        let (members, values) = (members.iter().copied().collect(), values.iter().copied().collect());
+        Fingerprint { members, values, streams_truncates: true, ..Fingerprint::default() }
+    }
+
+    #[test]
+    fn only_changes_that_can_affect_rows_cause_a_resync() {
+        let baseline = Baseline { fingerprint: fingerprint(&[(1, (0, 0, 0))], &[7]), ..Baseline::default() };
+        for (change, now, of_puts, of_updates) in [
+            ("vacuum full", fingerprint(&[(1, (0, 1, 0))], &[7]), false, false),
+            ("set not null", fingerprint(&[(1, (0, 0, 1))], &[7]), false, false),
+            ("rename", fingerprint(&[(1, (0, 0, 1))], &[]), false, false),
+            ("new partition", fingerprint(&[(1, (0, 0, 0)), (2, (0, 0, 0))], &[7]), false, false),
+            ("rewrite", fingerprint(&[(1, (0, 1, 1))], &[7]), true, true),
+            ("new column", fingerprint(&[(1, (0, 0, 1))], &[7, 8]), true, true),
+            ("detach", fingerprint(&[], &[7]), true, false),
+            ("detach, empty and attach", fingerprint(&[(1, (1, 0, 0))], &[7]), true, false),
+        ] {
+            let resyncs = |owns_rows| baseline.drift(&now, &[], owns_rows).remedy(Policy::Copy).0.is_some();
+            assert_eq!([true, false].map(resyncs), [of_puts, of_updates], "{change}");
+        }
+    }
+
+    #[test]
+    fn a_refresh_inserts_the_rows_of_a_new_child_and_reports_those_of_an_attached_one() {
+        let remedy = |is_native| {
+            let child = Member { id: 2, is_leaf: true, is_native, ..Member::default() };
+            Baseline::default().drift(&Fingerprint::default(), &[&child], true).remedy(Policy::Refresh)
+        };
+        assert_eq!(remedy(true), (Some(Inserts::Of([2].into())), None));
+        assert_eq!(remedy(false), (Some(Inserts::Of([].into())), Some(Divergence::MissingRows)));
+    }
+}

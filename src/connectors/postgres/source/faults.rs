@@ -1,0 +1,53 @@
+//! The reasons why a source stops for its user, with their remedies.
+
+use crate::{definition::SourceDefinition, fault::Fault};
+use embergrid_base::types::Error;
+
+pub(super) fn no_table(source: &SourceDefinition) -> Error {
+    Error::invalid(format!("the table `{}` does not exist", source.entry.spec.location()))
+        .hint("check `table` and the connection's `database`; names are case-sensitive")
+}
+
+pub(super) fn slot_lost(source: &SourceDefinition) -> Fault {
+    let slot = source.external_name();
+    missing(
+        source,
+        &format!("the replication slot `{slot}` is lost, or its publication or its table was dropped"),
+    )
+}
+
+pub(super) fn missing(source: &SourceDefinition, problem: &str) -> Fault {
+    let name = &source.entry.connector.name;
+    Fault::Fatal(Error::conflict(problem.to_owned()).hint(format!(
+        "`embergrid connector reset {name} --to earliest` resyncs the map with the table, while reads go on; \
+         `embergrid connector resume {name} --skip` goes on with the next change, and leaves the map as it is"
+    )))
+}
+
+pub(super) fn lost_field(source: &SourceDefinition, field: &str) -> Fault {
+    let (name, table) = (&source.entry.connector.name, source.entry.spec.location());
+    Fault::Fatal(Error::conflict(format!("the table `{table}` no longer has `{field}`")).hint(format!(
+        "apply the source with the new name in `columns`; `embergrid connector resume {name}` goes on with nulls, \
+         unless the field is required or the source names it"
+    )))
+}
+
+pub(super) fn reloaded(source: &SourceDefinition) -> Fault {
+    let (name, table) = (&source.entry.connector.name, source.entry.spec.location());
+    let problem = format!(
+        "one transaction has truncated and refilled `{table}`, and rows that have expired would count twice in rolling features"
+    );
+    Fault::Fatal(Error::conflict(problem).hint(format!(
+        "`embergrid connector resume {name} --skip` takes the rows that the map lacks as new events; \
+         `embergrid connector reset {name} --to latest` leaves out all changes until now. Reload with DELETE to avoid this"
+    )))
+}
+
+pub(super) fn interrupted(source: &SourceDefinition) -> Fault {
+    let name = &source.entry.connector.name;
+    let problem = "the snapshot was interrupted, and its expired rows would count twice in rolling features";
+    Fault::Fatal(Error::conflict(problem).hint(format!(
+        "`embergrid connector reset {name} --to earliest --force` reads it again; \
+         `embergrid connector resume {name} --skip` goes on without the rest"
+    )))
+}

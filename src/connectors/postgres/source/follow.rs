@@ -1,0 +1,141 @@
+//! Follows a table: snapshot and stream take turns.
+//!
+//! A resync begins only when the stream has passed the change that caused it. Else the stream would bring back truncated rows, or
+//! rows that lack a new column. The stream then goes on from where it stopped, so it loses no event.
+
+use super::{
+    baseline::{Baseline, Fingerprint},
+    check, faults,
+    reading::Reading,
+    rows::Layout,
+    slot::Slot,
+    snapshot::{self, Snapshot},
+    splits::{self, Identity},
+    stream::{Cursor, Stream},
+    waits,
+};
+use crate::{
+    fault::Fallible,
+    postgres::session::{Server, Session},
+    source::{SourceTask, SplitWriter},
+};
+use embergrid_api::resource::warning::WarningKind;
+use embergrid_base::types::Result;
+
+/// One attempt of a source that has its position.
+pub(super) struct Follower<'a> {
+    pub(super) task: &'a SourceTask,
+    pub(super) server: &'a Server<'a>,
+    pub(super) session: &'a Session,
+    /// The writer of the stream's split.
+    pub(super) writer: SplitWriter,
+}
+
+impl Follower<'_> {
+    /// Runs until an error.
+    pub(super) async fn run(&self) -> Fallible<()> {
+        let (mut cursor, mut layout) = (Cursor::at(self.writer.start()), None);
+        loop {
+            let baseline = splits::baseline(self.task)?;
+            let reading = self.describe(&baseline, layout.as_ref()).await?;
+            layout = Some(reading.table_layout());
+            let described_lsn = self.verify(&cursor).await?;
+            self.task.status.connected();
+            let snapshot = snapshot::run(self, &reading).await?;
+            let is_due = baseline.is_stale || baseline.fingerprint != Fingerprint::of(&reading);
+            let has_caught_up = Stream::run(self, &reading, &mut cursor, described_lsn, is_due).await?;
+            drop(snapshot);
+            if is_due && has_caught_up {
+                waits::until_visible(self.session, cursor.transactions.make_contiguous()).await?;
+                self.renew_baseline(&reading).await?;
+            }
+        }
+    }
+
+    pub(super) fn slot(&self) -> Slot<'_> {
+        Slot::new(self.session, &self.task.definition)
+    }
+
+    /// Describes and checks the table, and renews the warnings. `known` is its layout in the turn before.
+    async fn describe(&self, baseline: &Baseline, known: Option<&Layout>) -> Fallible<Reading<'_>> {
+        let (source, status) = (&self.task.definition, &self.task.status);
+        let reading = Reading::published(self.session, source)
+            .await?
+            .filter(|reading| reading.publication.id == baseline.fingerprint.publication)
+            .ok_or_else(|| faults::slot_lost(source))?;
+        if let Some(field) = known.and_then(|known| reading.lacked_field(known, &reading.table_layout())) {
+            return Err(faults::lost_field(source, &field));
+        }
+        check::table(self.session, &reading).await?;
+        let identity = match check::identity(&reading) {
+            // Each further change without its old key would cause another resync.
+            Err(error) if baseline.is_stale => return Err(error.into()),
+            checked => checked.err().map(|error| error.to_string()),
+        };
+        let setup = check::setup(self.session, &reading).await?;
+        status.warn(WarningKind::ReplicationSetup, setup.into_iter().chain(identity));
+        status.warn(WarningKind::FieldMissing, check::absent_columns(&reading));
+        status.warn(
+            WarningKind::StaleRows,
+            baseline.divergence.map(|kind| kind.warning(&source.entry.connector.name)),
+        );
+        Ok(reading)
+    }
+
+    /// Fails unless the slot has all changes after the cursor. Returns the end of the WAL.
+    pub(super) async fn verify(&self, cursor: &Cursor) -> Fallible<u64> {
+        let source = &self.task.definition;
+        let state = self.slot().state().await?.ok_or_else(|| faults::slot_lost(source))?;
+        if state.confirmed > cursor.reached.major {
+            return Err(faults::missing(
+                source,
+                "the replication slot has moved past changes that the map does not have",
+            ));
+        }
+        // New changes would be skipped as repeats. Once the WAL has grown back, only the lack of the slot tells a later attempt.
+        if state.end < self.writer.furthest().major {
+            self.task.require_lease()?;
+            self.slot().remove().await?;
+            let problem =
+                "the database has lost changes that were already read, as by a restore from a disk snapshot";
+            return Err(faults::missing(source, problem));
+        }
+        Ok(state.end)
+    }
+
+    /// Records that a resync is due.
+    pub(super) async fn mark_stale(&self) -> Result<()> {
+        let baseline = splits::baseline(self.task)?;
+        if !baseline.is_stale {
+            let stale = Identity::Baseline(Baseline { is_stale: true, ..baseline });
+            self.task.change_splits(splits::replacement(self.task, [stale])).await?;
+        }
+        Ok(())
+    }
+
+    /// Commits the table's description as the baseline, together with the snapshot that it calls for.
+    async fn renew_baseline(&self, reading: &Reading<'_>) -> Result<()> {
+        let (before, fingerprint) = (splits::baseline(self.task)?, Fingerprint::of(reading));
+        let mut occupied = Vec::new();
+        for member in &reading.members {
+            if before.has_gap(member) && member.may_have_rows(self.session).await? {
+                occupied.push(member);
+            }
+        }
+        let drift = before.drift(&fingerprint, &occupied, reading.owns_rows());
+        let (inserts, divergence) = drift.remedy(before.policy(reading));
+        if inserts.is_some() {
+            tracing::info!(
+                connector = reading.source.entry.connector.name,
+                "a source resyncs with its table"
+            );
+        }
+        let divergence = divergence.or(before.divergence).filter(|_| inserts != Some(snapshot::Inserts::All));
+        let baseline = Identity::Baseline(Baseline { fingerprint, is_stale: false, divergence, ..before });
+        let snapshot = inserts.map(|inserts| Identity::Snapshot(Snapshot::due(inserts)));
+        self.task
+            .change_splits(splits::replacement(self.task, snapshot.into_iter().chain([baseline])))
+            .await
+            .map(drop)
+    }
+}

@@ -1,0 +1,117 @@
+//! The members of a table: itself, its partitions and the tables that inherit from it, at any depth.
+//!
+//! They are read from the catalog's tables, since `pg_partition_tree` and `pg_publication_tables` take locks.
+
+use serde::Deserialize;
+
+use super::publication::Publication;
+use crate::postgres::{session::Session, table::Table};
+use embergrid_base::types::Result;
+
+/// One member, and its place in the source's publication.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
+pub(super) struct Member {
+    pub(super) id: u32,
+    /// Its name in SQL.
+    pub(super) name: String,
+    /// Whether it stores rows, which a partitioned table does not.
+    pub(super) is_leaf: bool,
+    pub(super) is_logged: bool,
+    /// Whether it was created as a partition or a child, and not attached later.
+    pub(super) is_native: bool,
+    pub(super) has_primary_key: bool,
+    pub(super) has_full_identity: bool,
+    /// The columns of the index that is its replica identity.
+    pub(super) identity: Vec<String>,
+    /// Its `relfilenode`, which a rewrite and `TRUNCATE` change.
+    pub(super) file: u32,
+    /// A hash that changes when a column that the source reads is altered.
+    pub(super) definition: i64,
+    /// A hash that changes when it is attached or published anew.
+    pub(super) link: i64,
+    /// The table under whose name its changes are published, if they are.
+    pub(super) published_as: Option<u32>,
+    /// Whether it is published through an ancestor, its schema or `FOR ALL TABLES`.
+    pub(super) is_covered: bool,
+    /// The row of `pg_publication_rel` with its row filter.
+    pub(super) filter: Option<u32>,
+    /// The publication's column list for it.
+    pub(super) published_columns: Option<Vec<String>>,
+}
+
+impl Member {
+    /// Without one, the server refuses updates and deletes while the table is published.
+    pub(super) fn has_identity(&self) -> bool {
+        self.has_full_identity || !self.identity.is_empty()
+    }
+
+    /// Whether it has rows; true if the role may not look.
+    pub(super) async fn may_have_rows(&self, session: &Session) -> Result<bool> {
+        const READABLE: &str =
+            "SELECT 1 WHERE has_table_privilege($1::oid, 'SELECT') AND NOT row_security_active($1::oid)";
+        Ok(!session.exists(READABLE, &[&self.id.to_string()]).await?
+            || session.exists(&format!("SELECT 1 FROM ONLY {} LIMIT 1", self.name), &[]).await?)
+    }
+}
+
+/// The members of the table `$1`, each with the versions of the rows of `pg_inherits` that lead to it.
+const TREE: &str = "WITH RECURSIVE tree(id, path) AS (SELECT to_regclass($1)::oid, '' \
+     UNION SELECT inhrelid, path || ' ' || i.xmin::text FROM tree JOIN pg_inherits i ON inhparent = id)";
+
+/// Describes the members, the table itself first. `columns` are those that the source reads.
+pub(super) async fn describe(
+    session: &Session,
+    table: &Table,
+    columns: &[&str],
+    publication: &Publication,
+) -> Result<Vec<Member>> {
+    let Publication { id, has_all_tables, is_via_root, .. } = publication;
+    let (schemas, filter, list) = match publication.supports_filters {
+        true => ("pg_publication_namespace", "entry.prqual", "entry.prattrs::int2[]"),
+        false => ("(SELECT 0::oid AS oid, 0::oid AS pnpubid, 0::oid AS pnnspid)", "NULL", "NULL::int2[]"),
+    };
+    // `is_native`: attaching a table updates the catalog rows of its inherited columns, but never that of a system column.
+    let query = format!(
+        "{TREE} SELECT c.oid::int8 AS id, c.oid::regclass::text AS name, relkind <> 'p' AS is_leaf,
+           relkind <> 'f' AND relpersistence = 'p' AS is_logged,
+           EXISTS (SELECT FROM pg_attribute a JOIN pg_attribute s USING (attrelid) WHERE attrelid = c.oid
+             AND a.attinhcount > 0 AND s.attnum = -1 AND a.xmin = s.xmin AND a.cmin = s.cmin) AS is_native,
+           EXISTS (SELECT FROM pg_index WHERE indrelid = c.oid AND indisprimary AND indimmediate) AS has_primary_key,
+           relreplident = 'f' AS has_full_identity,
+           ARRAY(SELECT attname FROM pg_index JOIN pg_attribute ON attrelid = indrelid
+             WHERE indrelid = c.oid AND indisvalid AND indimmediate AND attnum = ANY((indkey::int2[])[0:indnkeyatts - 1])
+             AND CASE relreplident WHEN 'd' THEN indisprimary WHEN 'i' THEN indisreplident END ORDER BY attnum) AS identity,
+           relfilenode::int8 AS file,
+           hashtextextended(ARRAY(SELECT a.xmin::text FROM pg_attribute a
+             WHERE attrelid = c.oid AND $2::jsonb ? attname::text ORDER BY attnum)::text, 0) AS definition,
+           hashtextextended(concat(path, '/', listed.entries), 0) AS link,
+           listed.published_as::int8, listed.is_covered IS TRUE AS is_covered,
+           CASE WHEN {filter} IS NOT NULL AND NOT listed.has_schema THEN entry.oid::int8 END AS filter,
+           (SELECT array_agg(attname ORDER BY attnum) FROM pg_attribute
+             WHERE attrelid = entry.prrelid AND attnum = ANY({list})) AS published_columns
+         FROM (SELECT id, min(path) AS path FROM tree GROUP BY id) AS members JOIN pg_class c ON c.oid = members.id
+         CROSS JOIN LATERAL (
+           SELECT string_agg(concat(r.oid, ':', n.oid), ' ' ORDER BY height) AS entries,
+             (array_agg(CASE WHEN {is_via_root} THEN up.id ELSE c.oid END ORDER BY height DESC))[1] AS published_as,
+             bool_or(up.id <> c.oid OR r.oid IS NULL) AS is_covered, bool_or(n.oid IS NOT NULL) AS has_schema
+           FROM (SELECT c.oid, 1 UNION SELECT relid::oid, ordinality FROM pg_partition_ancestors(c.oid) WITH ORDINALITY) AS up(id, height)
+           LEFT JOIN pg_publication_rel r ON r.prpubid = {id}::oid AND r.prrelid = up.id
+           LEFT JOIN {schemas} n ON n.pnpubid = {id}::oid AND n.pnnspid = (SELECT relnamespace FROM pg_class WHERE oid = up.id)
+           WHERE {has_all_tables} OR r.oid IS NOT NULL OR n.oid IS NOT NULL) AS listed
+         LEFT JOIN pg_publication_rel entry ON entry.prpubid = {id}::oid AND entry.prrelid = listed.published_as
+         WHERE relpersistence <> 't' ORDER BY path <> '', c.oid"
+    );
+    session.records(&query, &[&table.name, &serde_json::json!(columns).to_string()]).await
+}
+
+/// Whether a table is a member now; none if it was dropped.
+pub(super) async fn includes(session: &Session, table: &Table, id: u32) -> Result<Option<bool>> {
+    let query = format!("{TREE} SELECT oid IN (SELECT id FROM tree) FROM pg_class WHERE oid = {id}::oid");
+    Ok(session.values(&query, &[&table.name]).await?.pop())
+}
+
+/// An SQL array of OIDs.
+pub(super) fn array(ids: impl IntoIterator<Item = u32>) -> String {
+    let ids: Vec<_> = ids.into_iter().map(|id| id.to_string()).collect();
+    format!("'{{{}}}'::oid[]", ids.join(","))
+}

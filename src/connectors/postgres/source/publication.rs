@@ -1,0 +1,124 @@
+//! The publication of a source: the one that its spec names, which is never changed, or else its own.
+//!
+//! The server refuses updates and deletes of a published table that has no replica identity. So the source's own publication lists
+//! a partitioned table only if future partitions will get one, and otherwise lists the members that have one.
+
+use serde::Deserialize;
+
+use super::{
+    members::{self, Member},
+    reading::Reading,
+};
+use crate::{definition::SourceDefinition, postgres::session::Session};
+use embergrid_base::types::Result;
+
+/// The settings of a publication. One that does not exist has those of a source's own.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
+pub(super) struct Publication {
+    /// Its OID; 0 if it does not exist.
+    pub(super) id: u32,
+    /// The transaction that last changed its settings.
+    pub(super) version: u32,
+    pub(super) has_all_tables: bool,
+    pub(super) is_via_root: bool,
+    /// The operations that it does not publish.
+    omitted: Vec<String>,
+    /// Whether the server has row filters, column lists and published schemas, as from version 15.
+    pub(super) supports_filters: bool,
+}
+
+impl Publication {
+    pub(super) async fn describe(session: &Session, source: &SourceDefinition) -> Result<Self> {
+        const QUERY: &str = "SELECT oid::int8 AS id, xmin::text::int8 AS version, puballtables AS has_all_tables, \
+               pubviaroot AS is_via_root, current_setting('server_version_num')::int >= 150000 AS supports_filters, \
+               ARRAY(SELECT name FROM (VALUES ('insert', pubinsert), ('update', pubupdate), ('delete', pubdelete), \
+                 ('truncate', pubtruncate)) AS operations(name, is_on) WHERE NOT is_on) AS omitted \
+             FROM pg_publication WHERE pubname = $1";
+        Ok(session.records(QUERY, &[&name(source)]).await?.pop().unwrap_or_default())
+    }
+
+    pub(super) fn exists(&self) -> bool {
+        self.id != 0
+    }
+
+    pub(super) fn omits(&self, operation: &str) -> bool {
+        self.omitted.iter().any(|omitted| omitted == operation)
+    }
+}
+
+/// The name of a source's publication, unquoted.
+pub(super) fn name(source: &SourceDefinition) -> String {
+    source.entry.spec.publication.clone().unwrap_or_else(|| source.external_name())
+}
+
+pub(super) fn is_own(source: &SourceDefinition) -> bool {
+    source.entry.spec.publication.is_none()
+}
+
+/// Creates the source's own publication, without tables. Not with `publish_via_partition_root`, with which the server leaves out the
+/// `TRUNCATE` of a partition.
+pub(super) async fn create(session: &Session, source: &SourceDefinition) -> Result<()> {
+    change_own(session, source, "CREATE PUBLICATION", "").await
+}
+
+/// Drops the source's own publication, if it exists.
+pub(super) async fn remove(session: &Session, source: &SourceDefinition) -> Result<()> {
+    change_own(session, source, "DROP PUBLICATION IF EXISTS", "").await
+}
+
+/// Adds to the source's own publication the members that it lacks and may have. Returns whether there were any.
+pub(super) async fn extend(session: &Session, reading: &Reading<'_>) -> Result<bool> {
+    let names = additions(&reading.members).into_iter().map(|member| member.name.clone());
+    alter(session, reading, "ADD", names.collect()).await
+}
+
+/// Takes out of the source's own publication the tables that are no members, or unsafe to publish. Returns whether there were any.
+pub(super) async fn withdraw(session: &Session, reading: &Reading<'_>) -> Result<bool> {
+    let safe = reading.members.iter().filter(|member| is_safe(member, &reading.members));
+    let query = format!(
+        "SELECT prrelid::regclass::text FROM pg_publication_rel WHERE prpubid = {}::oid AND prrelid <> ALL({})",
+        reading.publication.id,
+        members::array(safe.map(|member| member.id))
+    );
+    alter(session, reading, "DROP", session.values(&query, &[]).await?).await
+}
+
+/// Takes one table at a time: a statement that holds no lock while it waits cannot deadlock with the application.
+async fn alter(session: &Session, reading: &Reading<'_>, verb: &str, tables: Vec<String>) -> Result<bool> {
+    if !is_own(reading.source) || !reading.publication.exists() {
+        return Ok(false);
+    }
+    for table in &tables {
+        change_own(session, reading.source, "ALTER PUBLICATION", &format!("{verb} TABLE ONLY {table}"))
+            .await?;
+    }
+    Ok(!tables.is_empty())
+}
+
+async fn change_own(session: &Session, source: &SourceDefinition, command: &str, clause: &str) -> Result<()> {
+    // A commit that waits for a standby would keep its locks.
+    const SETTINGS: &str = "SET LOCAL lock_timeout = '3s'; SET LOCAL synchronous_commit = local";
+    if is_own(source) {
+        session.run(&format!("{SETTINGS}; {command} {} {clause}", source.external_name())).await?;
+    }
+    Ok(())
+}
+
+/// Whether listing a member keeps updates and deletes possible. New partitions inherit a primary key, but no other identity.
+fn is_safe(member: &Member, members: &[Member]) -> bool {
+    if member.is_leaf {
+        return member.has_identity() && member.is_logged;
+    }
+    member.has_primary_key && members.iter().all(|other| !other.is_leaf || other.has_identity())
+}
+
+fn additions(members: &[Member]) -> Vec<&Member> {
+    let lacked = |member: &Member| member.published_as.is_none();
+    match members {
+        [root, ..] if !root.is_leaf && is_safe(root, members) && members.iter().all(lacked) => vec![root],
+        _ => members
+            .iter()
+            .filter(|member| member.is_leaf && lacked(member) && is_safe(member, members))
+            .collect(),
+    }
+}

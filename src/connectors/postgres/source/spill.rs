@@ -1,0 +1,55 @@
+//! A byte buffer that spills to disk.
+
+use std::{fs::File, io, os::unix::fs::FileExt};
+
+/// The bytes from which on records go to the file.
+const MEMORY_BYTES: usize = 2 << 20;
+
+/// An append-only buffer of records that can be overwritten in place. The first records stay in memory, and later ones go to a
+/// temporary file. An access must lie within one record.
+#[derive(Default)]
+pub(super) struct SpillBuffer {
+    memory: Vec<u8>,
+    /// The file has a hole in place of `memory`, so positions are the same in both.
+    file: Option<File>,
+    end: u64,
+}
+
+impl SpillBuffer {
+    /// The position of the next record.
+    pub(super) fn end(&self) -> u64 {
+        self.end
+    }
+
+    pub(super) fn append(&mut self, record: &[u8]) -> io::Result<()> {
+        if self.file.is_none() && self.memory.len() + record.len() > MEMORY_BYTES {
+            self.file = Some(tempfile::tempfile()?);
+        }
+        match &self.file {
+            Some(file) => file.write_all_at(record, self.end)?,
+            None => self.memory.extend_from_slice(record),
+        }
+        self.end += record.len() as u64;
+        Ok(())
+    }
+
+    pub(super) fn read(&self, at: u64, out: &mut [u8]) -> io::Result<()> {
+        match self.file_of(at) {
+            Some(file) => file.read_exact_at(out, at)?,
+            None => out.copy_from_slice(&self.memory[at as usize..][..out.len()]),
+        }
+        Ok(())
+    }
+
+    pub(super) fn overwrite(&mut self, at: u64, bytes: &[u8]) -> io::Result<()> {
+        match self.file_of(at) {
+            Some(file) => file.write_all_at(bytes, at)?,
+            None => self.memory[at as usize..][..bytes.len()].copy_from_slice(bytes),
+        }
+        Ok(())
+    }
+
+    fn file_of(&self, at: u64) -> Option<&File> {
+        self.file.as_ref().filter(|_| at >= self.memory.len() as u64)
+    }
+}

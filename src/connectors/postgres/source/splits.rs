@@ -1,0 +1,60 @@
+//! The splits of a source. Their identities hold its state as JSON, so the state changes atomically with them.
+
+use serde::{Deserialize, Serialize};
+
+use super::{baseline::Baseline, snapshot::Snapshot};
+use crate::source::SourceTask;
+use embergrid_base::types::{Error, Offset, Result, SplitId};
+use embergrid_core::catalog::{Split, SplitChange};
+
+/// The identity of a split. A source has at most one of each kind.
+#[derive(Serialize, Deserialize)]
+pub(super) enum Identity {
+    /// The changes of the slot that begins at this LSN.
+    Stream(u64),
+    Snapshot(Snapshot),
+    /// A split without records. Replacing one of the others would drop its watermarks.
+    Baseline(Baseline),
+}
+
+fn all(task: &SourceTask) -> impl Iterator<Item = (SplitId, Split, Identity)> {
+    task.source().splits.clone().into_iter().filter_map(|(id, split)| {
+        serde_json::from_str(&split.identity).ok().map(|identity| (id, split, identity))
+    })
+}
+
+pub(super) fn stream(task: &SourceTask) -> Option<(SplitId, Split)> {
+    all(task).find_map(|(id, split, identity)| matches!(identity, Identity::Stream(_)).then_some((id, split)))
+}
+
+pub(super) fn snapshot(task: &SourceTask) -> Option<(SplitId, Split, Snapshot)> {
+    all(task).find_map(|(id, split, identity)| match identity {
+        Identity::Snapshot(snapshot) => Some((id, split, snapshot)),
+        _ => None,
+    })
+}
+
+pub(super) fn baseline(task: &SourceTask) -> Result<Baseline> {
+    let found = all(task).find_map(|(.., identity)| match identity {
+        Identity::Baseline(baseline) => Some(baseline),
+        _ => None,
+    });
+    found.ok_or_else(|| Error::unavailable("the source has changed since its task began"))
+}
+
+/// The change that opens these splits in place of those of their kinds.
+pub(super) fn replacement(task: &SourceTask, identities: impl IntoIterator<Item = Identity>) -> SplitChange {
+    let (location, mut change) = (task.definition.entry.spec.location(), SplitChange::default());
+    for identity in identities {
+        let (name, start) = match &identity {
+            Identity::Stream(lsn) => (location.to_owned(), Offset::new(*lsn)),
+            Identity::Snapshot(_) => (format!("{location}/snapshot"), Offset::ZERO),
+            Identity::Baseline(_) => (format!("{location}/baseline"), Offset::ZERO),
+        };
+        change
+            .close
+            .extend(task.source().splits.iter().filter(|(_, split)| split.name == name).map(|(id, _)| *id));
+        change.open.push(Split { name, identity: serde_json::json!(identity).to_string(), start });
+    }
+    change
+}

@@ -1,0 +1,42 @@
+//! Waits for the application's transactions. They poll, since a lock would make other transactions wait too.
+
+use std::time::Duration;
+
+use super::members;
+use crate::postgres::session::Session;
+use embergrid_base::types::Result;
+
+const PAUSE: Duration = Duration::from_millis(100);
+/// The server flushes an asynchronous commit within three times `wal_writer_delay`.
+const FLUSH: &str = "SELECT pg_sleep_for(3 * current_setting('wal_writer_delay')::interval) \
+     WHERE pg_current_wal_insert_lsn() > pg_current_wal_flush_lsn()";
+
+/// Waits until queries see these streamed transactions. A commit is streamed first, as while it waits for a synchronous standby.
+pub(super) async fn until_visible(session: &Session, transactions: &[u32]) -> Result<()> {
+    const RUNNING: &str = "SELECT transactionid::text::oid FROM pg_locks WHERE locktype = 'transactionid' AND mode = 'ExclusiveLock'";
+    while session.values::<u32>(RUNNING, &[]).await?.iter().any(|id| transactions.contains(id)) {
+        tokio::time::sleep(PAUSE).await;
+    }
+    Ok(())
+}
+
+/// Waits until the transactions that queries see can be streamed.
+pub(super) async fn until_flushed(session: &Session) -> Result<()> {
+    session.run(FLUSH).await
+}
+
+/// Waits for the transactions that write to these tables now. What they wrote before a table was published is never streamed.
+pub(super) async fn for_writers(session: &Session, tables: Vec<u32>) -> Result<()> {
+    let query = format!(
+        "SELECT virtualtransaction FROM pg_locks WHERE relation = ANY({}) AND mode = 'RowExclusiveLock' \
+         AND database = (SELECT oid FROM pg_database WHERE datname = current_database())",
+        members::array(tables)
+    );
+    let mut writers: Vec<String> = session.values(&query, &[]).await?;
+    while !writers.is_empty() {
+        tokio::time::sleep(PAUSE).await;
+        let present: Vec<String> = session.values(&query, &[]).await?;
+        writers.retain(|writer| present.contains(writer));
+    }
+    Ok(())
+}
