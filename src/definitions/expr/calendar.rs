@@ -21,7 +21,7 @@ pub(super) const EPOCH: DateTime = DateTime::constant(1970, 1, 1, 0, 0, 0, 0);
 pub(super) const ZONE_HINT: &str = "zones have their IANA names, as 'Europe/Paris'";
 /// The steps to find a time zone by its name.
 const ZONE_STEPS: usize = 300;
-const OUT_OF_RANGE: Fault =
+pub(super) const OUT_OF_RANGE: Fault =
     Fault::Argument(&("a time is outside of the years 1 to 9999", "check the units of its arithmetic"));
 
 /// The time zone of an IANA name, as `Europe/Paris`.

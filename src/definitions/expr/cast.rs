@@ -8,6 +8,7 @@ use super::{
     calendar::{DAY_MS, civil},
     decimal,
     eval::Fault,
+    record::for_cast,
     scope::Source,
     time_text::parse_time,
     value::{Type, Value},
@@ -79,7 +80,7 @@ impl Target {
     /// Whether values of this type can be cast at all.
     pub(super) fn takes(self, from: Type) -> bool {
         match from {
-            Type::Null => true,
+            Type::Null | Type::Unknown => true,
             Type::Vector(_) => false,
             Type::Bytes => self == Target::Str,
             Type::Timestamp | Type::Local => {
@@ -88,7 +89,7 @@ impl Target {
             Type::Date => matches!(self, Target::Str | Target::Time(_)),
             Type::Interval | Type::FloatInterval => self.value_type().is_numeric(),
             Type::Str => true,
-            Type::Int | Type::Whole => self != Target::Time(Type::Date),
+            Type::Int | Type::Whole | Type::Number => self != Target::Time(Type::Date),
             Type::Bool | Type::Days | Type::Decimal(_) | Type::Single | Type::Float => {
                 !matches!(self, Target::Time(_))
             }
@@ -102,6 +103,8 @@ impl Target {
         from: Type,
         source: &Source<'_>,
     ) -> Result<Value<'v>, Fault> {
+        let value =
+            if matches!(from, Type::Unknown | Type::Number) { for_cast(value, self, source)? } else { value };
         match &value {
             Value::Null => return Ok(Value::Null),
             Value::Float(number) if number.is_nan() && !matches!(self, Target::Single | Target::Float) => {

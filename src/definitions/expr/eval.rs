@@ -4,6 +4,7 @@ use std::{borrow::Cow, cmp::Ordering};
 
 use super::{
     arithmetic::arithmetic,
+    function::epoch_function,
     missing,
     node::{Comparand, Comparison, Node},
     scope::{Source, Stored, check_length},
@@ -63,7 +64,7 @@ impl Fault {
             Fault::DivisionByZero => error.hint("NULLIF(divisor, 0) makes the result null instead"),
             Fault::Argument((_, hint)) => error.hint(*hint),
             Fault::Cast(_) => error.hint("TRY_CAST makes the result null instead"),
-            Fault::Unit(_) => error.hint("convert it first, as in CAST(seconds * 1000 AS TIMESTAMP)"),
+            Fault::Unit(WrongUnit(unit)) => error.hint(format!("convert it with {}(..)", epoch_function(unit))),
             Fault::Steps => error.hint("use fewer operations on long texts: most steps are taken by regular expressions, LIKE and functions of texts"),
             Fault::Overflow | Fault::TooLong | Fault::Missing | Fault::Schema => error,
         }
@@ -86,7 +87,7 @@ pub(super) fn apply<'v>(node: &'v Node, source: &Source<'v>) -> Result<'v> {
         Node::Constant(value) => Ok(value.borrowed()),
         Node::Column(at) => Ok(match source.value {
             Stored::Row(row) => row.value(*at).into(),
-            Stored::Plain(_) | Stored::Group(_) => Value::Null,
+            Stored::Plain(_) | Stored::Group(_) | Stored::Record(_) => Value::Null,
         }),
         Node::Key { declared } => {
             if let (None, KeyRef::Bytes(key)) = (declared, source.key) {
@@ -96,11 +97,12 @@ pub(super) fn apply<'v>(node: &'v Node, source: &Source<'v>) -> Result<'v> {
             Ok(Value::key(source.key, declared.is_some()))
         }
         Node::This => Ok(match source.value {
-            Stored::Row(_) | Stored::Group(_) => Value::Null,
+            Stored::Row(_) | Stored::Group(_) | Stored::Record(_) => Value::Null,
             Stored::Plain(bytes) => Value::Bytes(bytes.into()),
         }),
         Node::Slot(at) => match source.value {
             Stored::Group(values) if let Some(value) = values.get(*at) => Ok((*value).into()),
+            Stored::Record(fields) if let Some(field) = fields.get(*at) => field.read(),
             _ => Err(Fault::Schema),
         },
         Node::Not(_) | Node::And(_) | Node::Or(_) | Node::Compare { .. } => {

@@ -138,7 +138,7 @@ impl Expr {
     pub(super) fn admit(&self, source: &Source<'_>) -> std::result::Result<&Node, Fault> {
         let schema = match source.value {
             Stored::Row(row) => Some(row.schema().id()),
-            Stored::Plain(_) | Stored::Group(_) => None,
+            Stored::Plain(_) | Stored::Group(_) | Stored::Record(_) => None,
         };
         if schema != self.schema {
             return Err(Fault::Schema);

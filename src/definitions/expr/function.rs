@@ -10,13 +10,16 @@ use super::{
     eval::Fault,
     like::Pattern,
     math::Math,
-    node::Node,
+    node::{Comparison, Node},
+    record::{Demand, compare_fields},
     regex::Regex,
     scope::Source,
-    text::Text,
+    text::{Text, slice},
+    time_format::TimeFormat,
     truncate::Unit,
     value::{Type, Value},
 };
+use embergrid_base::types::TimeUnit;
 
 /// The implementation that a function name resolves to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -27,6 +30,8 @@ pub(super) enum Callee {
     Concat,
     /// A timestamp, rounded down.
     DateTrunc,
+    /// The time of a number of these units since 1970.
+    Epoch(TimeUnit),
     /// The greatest or the least argument that is not null.
     Extreme { greatest: bool },
     /// Whether the argument is missing.
@@ -39,12 +44,36 @@ pub(super) enum Callee {
     Pi,
     /// A search for a regular expression.
     Regex,
+    /// A part of a text that a regular expression finds.
+    RegexExtract,
+    /// The time in a text of some format.
+    Strptime { or_null: bool },
     /// Null if the argument fails.
     Try,
     /// A function of numbers.
     Math(Math),
     /// A function of a text.
     Text(Text),
+}
+
+impl Callee {
+    /// The type that a field takes as the argument with this index; none if that depends on the other arguments.
+    pub(super) fn demand(self, index: usize) -> Option<Demand> {
+        Some(match self {
+            Callee::Concat | Callee::Regex | Callee::RegexExtract | Callee::Strptime { .. } => Demand::Text,
+            Callee::DateTrunc => Demand::Time,
+            Callee::Math(Math::Round) if index == 1 => Demand::Integer,
+            Callee::Math(_) | Callee::Epoch(_) => Demand::Number,
+            Callee::Text(function) => function.demand(index),
+            Callee::Coalesce
+            | Callee::Extreme { .. }
+            | Callee::Missing
+            | Callee::Now
+            | Callee::NullIf
+            | Callee::Pi
+            | Callee::Try => return None,
+        })
+    }
 }
 
 /// A row of the function table.
@@ -82,6 +111,12 @@ pub(super) const TABLE: &[Entry] = &[
         "the start of the second, minute, hour, day, week (Monday), month, quarter or year, in UTC",
     ),
     entry(&["degrees"], Callee::Math(Math::Degrees), "DEGREES(x)", "radians as degrees"),
+    entry(
+        &["epoch_ms"],
+        Callee::Epoch(TimeUnit::Milliseconds),
+        "EPOCH_MS(x)",
+        "the `TIMESTAMP` x milliseconds after 1970; of a timestamp, its milliseconds",
+    ),
     entry(&["exp"], Callee::Math(Math::Exp), "EXP(x)", "e to the power of x"),
     entry(&["floor"], Callee::Math(Math::Floor), "FLOOR(x)", "the next integer that is not greater"),
     entry(
@@ -131,6 +166,18 @@ pub(super) const TABLE: &[Entry] = &[
         "LTRIM(text [, characters])",
         "the text without spaces, or these characters, at its start",
     ),
+    entry(
+        &["make_timestamp"],
+        Callee::Epoch(TimeUnit::Microseconds),
+        "MAKE_TIMESTAMP(x)",
+        "the `TIMESTAMP` x microseconds after 1970",
+    ),
+    entry(
+        &["make_timestamp_ns"],
+        Callee::Epoch(TimeUnit::Nanoseconds),
+        "MAKE_TIMESTAMP_NS(x)",
+        "the `TIMESTAMP` x nanoseconds after 1970",
+    ),
     entry(&["md5"], Callee::Text(Text::Md5), "MD5(text)", "the MD5 hash, in hexadecimal"),
     entry(
         &["missing"],
@@ -143,6 +190,12 @@ pub(super) const TABLE: &[Entry] = &[
     entry(&["pi"], Callee::Pi, "PI()", "3.14159.."),
     entry(&["power", "pow"], Callee::Math(Math::Power), "POWER(x, y)", "x to the power of y"),
     entry(&["radians"], Callee::Math(Math::Radians), "RADIANS(x)", "degrees as radians"),
+    entry(
+        &["regexp_extract"],
+        Callee::RegexExtract,
+        "REGEXP_EXTRACT(text, 'pattern' [, group])",
+        "the first match of a regular expression, or a group of it, from 1; '' without a match",
+    ),
     entry(
         &["regexp_like", "regexp_matches"],
         Callee::Regex,
@@ -190,6 +243,12 @@ pub(super) const TABLE: &[Entry] = &[
         "the position of the part, from 1, or 0 if it is absent; also written `POSITION(part IN text)`",
     ),
     entry(
+        &["strptime"],
+        Callee::Strptime { or_null: false },
+        "STRPTIME(text, 'format')",
+        "the time in a text of a format such as '%d/%m/%Y %H:%M:%S'",
+    ),
+    entry(
         &["substr", "substring"],
         Callee::Text(Text::Substr),
         "SUBSTR(text, start [, count])",
@@ -197,6 +256,12 @@ pub(super) const TABLE: &[Entry] = &[
     ),
     entry(&["tan"], Callee::Math(Math::Tan), "TAN(x)", "the tangent of an angle in radians"),
     entry(&["tanh"], Callee::Math(Math::Tanh), "TANH(x)", "the hyperbolic tangent"),
+    entry(
+        &["to_timestamp"],
+        Callee::Epoch(TimeUnit::Seconds),
+        "TO_TIMESTAMP(x)",
+        "the instant x seconds after 1970",
+    ),
     entry(
         &["trim"],
         Callee::Text(Text::Trim),
@@ -209,6 +274,12 @@ pub(super) const TABLE: &[Entry] = &[
         Callee::Try,
         "TRY(x)",
         "x, or null if x fails on the values of the row; a missing value stays missing, and the limit of work stays an error",
+    ),
+    entry(
+        &["try_strptime"],
+        Callee::Strptime { or_null: true },
+        "TRY_STRPTIME(text, 'format')",
+        "as `STRPTIME`, or null for a text of another format",
     ),
     entry(&["upper"], Callee::Text(Text::Upper), "UPPER(text)", "the text in upper case"),
 ];
@@ -225,6 +296,11 @@ const fn entry(
 /// Every name, for suggestions.
 pub(super) fn names() -> impl Iterator<Item = &'static str> {
     TABLE.iter().flat_map(|entry| entry.names).copied()
+}
+
+/// The name of the function that makes a time of a number in this unit, for hints.
+pub fn epoch_function(unit: TimeUnit) -> &'static str {
+    TABLE.iter().find(|entry| entry.callee == Callee::Epoch(unit)).map_or("", |entry| entry.names[0])
 }
 
 impl Entry {
@@ -245,6 +321,16 @@ pub(super) enum Function {
         negated: bool,
     },
     Matches(Arc<Regex>),
+    RegexExtract(Arc<Regex>),
+    Epoch(TimeUnit),
+    Strptime {
+        format: Arc<TimeFormat>,
+        or_null: bool,
+    },
+    /// The implicit conversion of a field.
+    Convert(Demand),
+    /// A comparison of two fields, of which neither has a type.
+    CompareFields(Comparison),
     Cast {
         from: Type,
         to: Target,
@@ -288,6 +374,21 @@ impl Function {
                     Err(Fault::Cast(_) | Fault::Unit(_) | Fault::Overflow | INEXACT) if *or_null => Ok(Null),
                     cast => cast,
                 }
+            }
+            (Function::RegexExtract(regex), [Str(text)]) => Ok(slice(text, regex.extract(text, source)?)),
+            (Function::Epoch(unit), [Int(number)]) => {
+                unit.timestamp(*number).map(Timestamp).ok_or(calendar::OUT_OF_RANGE)
+            }
+            (Function::Epoch(unit), [Float(number)]) if !number.is_nan() => {
+                unit.timestamp_f64(*number).map(Timestamp).ok_or(calendar::OUT_OF_RANGE)
+            }
+            (Function::Strptime { format, or_null }, [Str(text)]) => match format.parse(text, source) {
+                Err(fault) if *or_null && fault.is_of_values() => Ok(Null),
+                parsed => parsed.map(Timestamp),
+            },
+            (Function::Convert(demand), [value]) => demand.convert(mem::replace(value, Null), source),
+            (Function::CompareFields(op), [left, right]) => {
+                Ok(compare_fields(*op, [&*left, &*right], source)?.map_or(Null, Bool))
             }
             (Function::Extract(field), [Timestamp(at)]) => field.extract(*at),
             (Function::Truncate(unit), [Timestamp(at)]) => {

@@ -45,6 +45,7 @@ impl Math {
         let numeric = |at: Type| at.is_numeric() || at == Type::Null;
         let rounded = |of: Type, keeps_scale: bool| match of {
             Type::Decimal(scale) => Type::Decimal(if keeps_scale { scale } else { 0 }),
+            Type::Number => Type::Number,
             _ if of.base() == Type::Int && !matches!(self, Math::Ceil | Math::Floor) => Type::Whole,
             _ => Type::Float,
         };

@@ -17,7 +17,7 @@ pub(super) enum Node {
         declared: Option<KeyKind>,
     },
     This,
-    /// A value of a group: its keys come first, then its aggregates.
+    /// A value of a group: its keys come first, then its aggregates. Or a field of a record.
     Slot(usize),
     Not(Box<Node>),
     And(Vec<Node>),

@@ -77,8 +77,13 @@ impl Dialect for Sql {
 
 /// Parses one expression that takes up the whole text.
 pub(super) fn expression(text: &str) -> Result<Expr> {
+    expression_of(tokens(text)?, text)
+}
+
+/// As [`expression`], from the [`tokens`] of the text.
+pub(super) fn expression_of(tokens: Vec<TokenWithSpan>, text: &str) -> Result<Expr> {
     let dialect = Sql::default();
-    let mut parser = parser(text, &dialect)?;
+    let mut parser = parser_of(tokens, &dialect);
     let tree = parser.parse_expr().map_err(|error| explain(error, text))?;
     end(&parser)?;
     Ok(tree)
@@ -116,8 +121,18 @@ pub(super) fn position(location: Location) -> String {
 }
 
 pub(super) fn parser<'a>(text: &str, dialect: &'a Sql) -> Result<Parser<'a>> {
+    Ok(parser_of(tokens(text)?, dialect))
+}
+
+fn parser_of(tokens: Vec<TokenWithSpan>, dialect: &Sql) -> Parser<'_> {
+    dialect.operands_left.set(OPERANDS_A_TOKEN * (tokens.len() + 1));
+    Parser::new(dialect).with_recursion_limit(MAX_NESTING).with_tokens_with_locations(tokens)
+}
+
+/// Splits a text into tokens, within the limits of an expression.
+pub(super) fn tokens(text: &str) -> Result<Vec<TokenWithSpan>> {
     check_expression_length(text)?;
-    let mut tokens: Vec<TokenWithSpan> = Tokenizer::new(dialect, text)
+    let mut tokens: Vec<TokenWithSpan> = Tokenizer::new(&Sql::default(), text)
         .tokenize_with_location()
         .map_err(|error| Error::invalid(format!("{}{}", error.message, position(error.location))))?;
     if tokens.len() > MAX_TOKENS {
@@ -143,8 +158,7 @@ pub(super) fn parser<'a>(text: &str, dialect: &'a Sql) -> Result<Parser<'a>> {
             word.keyword = Keyword::NoKeyword;
         }
     }
-    dialect.operands_left.set(OPERANDS_A_TOKEN * (tokens.len() + 1));
-    Ok(Parser::new(dialect).with_recursion_limit(MAX_NESTING).with_tokens_with_locations(tokens))
+    Ok(tokens)
 }
 
 /// Refuses letters directly after a number. sqlparser reads `1_000` as `1` with the alias `_000`, and `0x10` as bytes.
@@ -185,9 +199,8 @@ fn is_regex_operator(token: &Token) -> bool {
 /// Whether a text has an operator or a function of regular expressions, outside of literals and comments.
 pub(super) fn has_regex(text: &str) -> bool {
     let is_regex = |token: &Token| match token {
-        Token::Word(word) => {
-            Entry::named(&word.value.to_lowercase()).is_some_and(|entry| entry.callee == Callee::Regex)
-        }
+        Token::Word(word) => Entry::named(&word.value.to_lowercase())
+            .is_some_and(|entry| matches!(entry.callee, Callee::Regex | Callee::RegexExtract)),
         other => is_regex_operator(other),
     };
     check_expression_length(text).is_ok()

@@ -2,6 +2,8 @@
 //!
 //! A Pike VM matches them: it keeps no state between rows, and its work is at most its edges times the bytes of the text.
 
+use std::ops::Range;
+
 use regex_automata::{
     nfa::thompson::{Compiler, Config, State, WhichCaptures, pikevm::PikeVM},
     util::syntax,
@@ -23,11 +25,16 @@ const MAX_FOLDED_RANGE: u32 = 512;
 /// The steps to allocate the memory of a search.
 const SEARCH_STEPS: usize = 200;
 
+/// The most groups of a pattern from which one is extracted. A search keeps the offsets of each for every state.
+const MAX_GROUPS: usize = 9;
+
 /// A compiled regular expression.
 #[derive(Clone, Debug)]
 pub(super) struct Regex {
     pattern: Box<str>,
     ignores_case: bool,
+    /// The group that [`Regex::extract`] finds; 0 is the whole match.
+    group: usize,
     machine: PikeVM,
     /// The most steps for one byte of a text.
     byte_steps: usize,
@@ -37,13 +44,13 @@ pub(super) struct Regex {
 
 impl PartialEq for Regex {
     fn eq(&self, other: &Self) -> bool {
-        self.pattern == other.pattern && self.ignores_case == other.ignores_case
+        self.pattern == other.pattern && self.ignores_case == other.ignores_case && self.group == other.group
     }
 }
 
 impl Regex {
     /// Compiles a pattern, or says why it cannot.
-    pub(super) fn new(pattern: &str, ignores_case: bool) -> Result<Regex, String> {
+    pub(super) fn new(pattern: &str, ignores_case: bool, group: usize) -> Result<Regex, String> {
         let (pattern, ignores_case) =
             pattern.strip_prefix("(?i)").map_or((pattern, ignores_case), |rest| (rest, true));
         let tree = ParserBuilder::new().nest_limit(MAX_NESTING).build().parse(pattern);
@@ -52,18 +59,24 @@ impl Regex {
             ast::visit(&tree, Translator { pattern, ignores_case, copied: 0, out: String::new() })?;
         let syntax = syntax::Config::new().case_insensitive(ignores_case).dot_matches_new_line(true);
         let hir = syntax::parse_with(&translated, &syntax).map_err(|error| error.to_string())?;
+        let groups = if group == 0 { 0 } else { hir.properties().explicit_captures_len() };
+        if group > groups {
+            return Err(format!("it has no group {group}"));
+        }
+        if groups > MAX_GROUPS {
+            return Err(format!("it has more than {MAX_GROUPS} groups; write the others as `(?:..)`"));
+        }
+        let captures = if group == 0 { WhichCaptures::Implicit } else { WhichCaptures::All };
         let machine = Compiler::new()
-            .configure(
-                Config::new().which_captures(WhichCaptures::Implicit).nfa_size_limit(Some(2 * MAX_BYTES)),
-            )
+            .configure(Config::new().which_captures(captures).nfa_size_limit(Some(2 * MAX_BYTES)))
             .build_from_hir(&hir)
             .and_then(PikeVM::new_from_nfa)
             .map_err(|error| {
                 error.size_limit().map_or_else(|| error.to_string(), |_| TOO_LARGE.to_owned())
             })?;
-        let byte_steps = machine.get_nfa().states().iter().map(state_steps).sum();
+        let byte_steps = machine.get_nfa().states().iter().map(|state| state_steps(state) + groups).sum();
         let reach = hir.properties().maximum_len().filter(|_| machine.get_nfa().is_always_start_anchored());
-        Ok(Regex { pattern: pattern.into(), ignores_case, machine, byte_steps, reach })
+        Ok(Regex { pattern: pattern.into(), ignores_case, group, machine, byte_steps, reach })
     }
 
     pub(super) fn bytes(&self) -> usize {
@@ -72,9 +85,21 @@ impl Regex {
 
     /// Whether any part of the text matches.
     pub(super) fn matches(&self, text: &str, source: &Source<'_>) -> Result<bool, Fault> {
-        let bytes = text.len().min(self.reach.unwrap_or(usize::MAX));
-        source.spend(SEARCH_STEPS + self.byte_steps * (bytes + 1))?;
+        source.spend(self.steps(text))?;
         Ok(self.machine.is_match(&mut self.machine.create_cache(), text))
+    }
+
+    /// The bytes of its group in the first match; an empty range without one.
+    pub(super) fn extract(&self, text: &str, source: &Source<'_>) -> Result<Range<usize>, Fault> {
+        source.spend(self.steps(text))?;
+        let mut captures = self.machine.create_captures();
+        self.machine.captures(&mut self.machine.create_cache(), text, &mut captures);
+        let range = captures.get_group(self.group).map(|span| span.range());
+        Ok(range.filter(|range| text.get(range.clone()).is_some()).unwrap_or_default())
+    }
+
+    fn steps(&self, text: &str) -> usize {
+        SEARCH_STEPS + self.byte_steps * (text.len().min(self.reach.unwrap_or(usize::MAX)) + 1)
     }
 }
 
@@ -91,7 +116,7 @@ fn state_steps(state: &State) -> usize {
 pub(super) fn bytes_in(tree: &Node) -> usize {
     let mut bytes = 0;
     tree.walk(&mut |node| {
-        if let Node::Call { function: Function::Matches(regex), .. } = node {
+        if let Node::Call { function: Function::Matches(regex) | Function::RegexExtract(regex), .. } = node {
             bytes += regex.bytes();
         }
     });

@@ -5,7 +5,7 @@ use embergrid_base::{
     types::{KeyKind, KeyRef, Timestamp},
 };
 
-use super::{eval::Fault, steps::StepBudget};
+use super::{eval::Fault, record::Argument, steps::StepBudget};
 
 /// The names that an expression may use.
 #[derive(Clone, Copy, Debug)]
@@ -59,6 +59,7 @@ pub(super) enum Stored<'a> {
     Row(RowRef<'a>),
     Plain(&'a [u8]),
     Group(&'a [Scalar<'a>]),
+    Record(&'a [Argument<'a>]),
 }
 
 impl<'a> Source<'a> {
@@ -80,6 +81,11 @@ impl<'a> Source<'a> {
     /// A group of a query: the values of its keys, then those of its aggregates.
     pub fn group(values: &'a [Scalar<'a>], steps: &'a StepBudget) -> Self {
         Source { value: Stored::Group(values), key: KeyRef::I64(0), steps, is_strict: false }
+    }
+
+    /// The fields of a record.
+    pub(super) fn record(fields: &'a [Argument<'a>], steps: &'a StepBudget) -> Self {
+        Source { value: Stored::Record(fields), key: KeyRef::I64(0), steps, is_strict: false }
     }
 
     /// Its row; none for a plain value or a group.

@@ -8,6 +8,7 @@ use super::{
     eval::Fault,
     network,
     node::Node,
+    record::Demand,
     scope::{Source, check_length},
     steps::StepBudget,
     value::{Type, Value},
@@ -59,6 +60,16 @@ impl Text {
                 && arguments.iter().zip(*wanted).all(|(given, wanted)| given.fits(*wanted))
         };
         if signatures.iter().any(fits) { Ok(result) } else { Err(expected) }
+    }
+
+    /// The type that a field takes as the argument with this index.
+    pub(super) fn demand(self, index: usize) -> Demand {
+        match (self, index) {
+            (Text::Left | Text::Network | Text::Right | Text::Substr, 1..) | (Text::SplitPart, 2) => {
+                Demand::Integer
+            }
+            _ => Demand::Text,
+        }
     }
 
     /// Fails if constant arguments make the call fail on every row. It tries the call with valid values for the other arguments.
@@ -139,7 +150,7 @@ fn hash(bytes: &[u8]) -> i64 {
 }
 
 /// A part of a text, which borrows from the row if the text does.
-fn slice<'v>(text: &Cow<'v, str>, bytes: Range<usize>) -> Value<'v> {
+pub(super) fn slice<'v>(text: &Cow<'v, str>, bytes: Range<usize>) -> Value<'v> {
     Value::Str(match text {
         Cow::Borrowed(text) => Cow::Borrowed(&text[bytes]),
         Cow::Owned(text) => Cow::Owned(text[bytes].to_owned()),

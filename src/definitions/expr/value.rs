@@ -152,6 +152,10 @@ pub(super) enum Type {
     /// The midnight of a day.
     Date,
     Vector(u32),
+    /// A field of a [record](super::record), before its context demands a type.
+    Unknown,
+    /// A number of a record: an exact integer if it is whole, and else a float. Its quotients have a fraction.
+    Number,
 }
 
 impl Type {
@@ -179,10 +183,10 @@ impl Type {
     /// The corresponding column type; `None` if it is always null.
     pub(super) fn kind(self) -> Option<Kind> {
         Some(match self {
-            Type::Null => return None,
+            Type::Null | Type::Unknown => return None,
             Type::Bool => Kind::Bool,
             Type::Int | Type::Whole | Type::Interval | Type::Days => Kind::I64,
-            Type::Decimal(_) | Type::Single | Type::Float | Type::FloatInterval => Kind::F64,
+            Type::Decimal(_) | Type::Single | Type::Float | Type::FloatInterval | Type::Number => Kind::F64,
             Type::Str => Kind::Str,
             Type::Bytes => Kind::Bytes,
             Type::Timestamp | Type::Local | Type::Date => Kind::Timestamp,
@@ -194,7 +198,7 @@ impl Type {
     pub(super) fn base(self) -> Type {
         match self {
             Type::Whole | Type::Interval | Type::Days => Type::Int,
-            Type::Decimal(_) | Type::FloatInterval => Type::Float,
+            Type::Decimal(_) | Type::FloatInterval | Type::Number => Type::Float,
             Type::Local | Type::Date => Type::Timestamp,
             other => other,
         }
@@ -234,6 +238,9 @@ impl Type {
             (interval, other) | (other, interval) if interval.is_interval() => {
                 (other.is_numeric() && other != Type::Days).then_some(Type::FloatInterval)
             }
+            (Type::Number, other) | (other, Type::Number) if other.is_numeric() => {
+                Some(if other.base() == Type::Int { Type::Number } else { Type::Float })
+            }
             (Type::Decimal(a), Type::Decimal(b)) => Some(Type::Decimal(a.max(b))),
             (decimal @ Type::Decimal(_), other) | (other, decimal @ Type::Decimal(_))
                 if other.base() == Type::Int =>
@@ -263,6 +270,8 @@ impl fmt::Display for Type {
             Type::Timestamp | Type::Local => "timestamp",
             Type::Date => "date",
             Type::Vector(_) => "vector",
+            Type::Unknown => "field",
+            Type::Number => "number",
         })
     }
 }

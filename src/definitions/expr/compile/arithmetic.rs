@@ -2,7 +2,7 @@
 
 use sqlparser::ast::Expr;
 
-use super::{Compiler, Typed, at, converted, folded, widened};
+use super::{Compiler, Typed, at, converted, fields, folded, widened};
 use crate::expr::{
     calendar::DAY_MS,
     cast::Target,
@@ -16,7 +16,7 @@ use embergrid_base::types::{Error, Result};
 
 impl Compiler<'_> {
     pub(super) fn arithmetic(&self, op: Operator, left: &Expr, right: &Expr, depth: usize) -> Result<Typed> {
-        let operands = [self.expr(left, depth)?, self.expr(right, depth)?];
+        let operands = fields::for_arithmetic(op, [self.expr(left, depth)?, self.expr(right, depth)?]);
         let (a, b) = (operands[0].1, operands[1].1);
         let has_time = a.is_time() || b.is_time();
         let typed = if has_time { of_times(op, operands) } else { of_numbers(op, operands) };
@@ -57,7 +57,8 @@ fn of_times(op: Operator, [(left, a), (right, b)]: [Typed; 2]) -> Option<Typed> 
 
 fn of_numbers(op: Operator, [(left, a), (right, b)]: [Typed; 2]) -> Option<Typed> {
     let result = result_type(a, op, b)?;
-    let left = if b.base() == Type::Int && a.base() == Type::Int { widened(left, a, result) } else { left };
+    let may_be_integer = |of: Type| of.base() == Type::Int || of == Type::Number;
+    let left = if may_be_integer(a) && may_be_integer(b) { widened(left, a, result) } else { left };
     Some(operation(left, op, right, result))
 }
 
@@ -77,7 +78,7 @@ fn number_type(a: Type, op: Operator, b: Type) -> Option<Type> {
         return Some(Type::Decimal(a.saturating_add(b)));
     }
     Some(match a.join(b).filter(|both| both.is_numeric() || *both == Type::Null)? {
-        Type::Whole | Type::Decimal(_) if op == Divide => Type::Float,
+        Type::Whole | Type::Decimal(_) | Type::Number if op == Divide => Type::Float,
         Type::Single if a != b => Type::Float,
         both => both,
     })

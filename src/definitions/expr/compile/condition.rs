@@ -2,12 +2,17 @@
 
 use sqlparser::ast::{BinaryOperator, Expr, Value as Literal, ValueWithSpan};
 
-use super::{Compiler, Typed, at, start, timestamp};
+use super::{
+    Compiler, Typed, at,
+    fields::{among_compared, demanded},
+    start, timestamp,
+};
 use crate::expr::{
     decimal,
     function::Function,
     like::Pattern,
     node::{Comparand, Comparison, Node},
+    record::Demand,
     value::{Type, Value},
 };
 use embergrid_base::types::{Error, Result, TimeUnit};
@@ -52,29 +57,43 @@ impl Compiler<'_> {
                 .hint("write `IS NULL` or `IS NOT NULL`"));
         }
         let (left, right) = ((self.expr(left, depth)?, left), (self.expr(right, depth)?, right));
+        if let (((_, Type::Unknown), _), ((_, Type::Unknown), _)) = (&left, &right) {
+            return Ok(Function::CompareFields(op).of([left, right].map(|((node, _), _)| node), Type::Bool));
+        }
+        let [left, right] = with_typed_fields([left, right])?;
         let ((left, _), (right, _)) = comparable(left, right)?;
         Ok((Node::Compare { op, left: left.boxed(), right: right.boxed() }, Type::Bool))
     }
 
     pub(super) fn in_list(&self, of: &Expr, list: &[Expr], negated: bool, depth: usize) -> Result<Typed> {
-        let operand = (self.expr(of, depth)?, of);
-        let list =
-            list.iter().map(|tree| self.comparand(&operand, tree, depth)).collect::<Result<Vec<_>>>()?;
-        let ((node, _), _) = operand;
+        let (node, list) = self.comparands(of, list.iter(), depth)?;
         Ok((Node::In { of: node.boxed(), list, negated }, Type::Bool))
     }
 
     pub(super) fn between(&self, [of, low, high]: [&Expr; 3], negated: bool, depth: usize) -> Result<Typed> {
-        let operand = (self.expr(of, depth)?, of);
-        let bounds =
-            Box::new([self.comparand(&operand, low, depth)?, self.comparand(&operand, high, depth)?]);
+        let compiled = |tree| self.expr(tree, depth).map(|typed| (typed, tree));
+        let [operand, low, high] = with_typed_fields([compiled(of)?, compiled(low)?, compiled(high)?])?;
+        let bounds = Box::new([comparand_of(&operand, low)?, comparand_of(&operand, high)?]);
         let ((node, _), _) = operand;
         Ok((Node::Between { of: node.boxed(), bounds, negated }, Type::Bool))
     }
 
-    /// Compiles what an operand is compared with. The operand stays as it is for other comparisons.
-    pub(super) fn comparand(&self, operand: &(Typed, &Expr), tree: &Expr, depth: usize) -> Result<Comparand> {
-        comparand_of(operand, (self.expr(tree, depth)?, tree))
+    /// Compiles an operand, and the values that it is compared with.
+    pub(super) fn comparands<'t>(
+        &self,
+        of: &'t Expr,
+        list: impl Iterator<Item = &'t Expr>,
+        depth: usize,
+    ) -> Result<(Node, Vec<Comparand>)> {
+        let compiled = |tree: &'t Expr| self.expr(tree, depth).map(|typed| (typed, tree));
+        let (operand, list) = (compiled(of)?, list.map(compiled).collect::<Result<Vec<_>>>()?);
+        let demand = among_compared([&operand].into_iter().chain(&list))?;
+        let operand = (demanded(operand.0, demand), of);
+        let list =
+            list.into_iter().map(|(value, tree)| comparand_of(&operand, (demanded(value, demand), tree)));
+        let list = list.collect::<Result<_>>()?;
+        let ((node, _), _) = operand;
+        Ok((node, list))
     }
 
     pub(super) fn like(
@@ -85,7 +104,7 @@ impl Compiler<'_> {
         [negated, ignore_case]: [bool; 2],
         depth: usize,
     ) -> Result<Typed> {
-        let (node, value_type) = self.expr(of, depth)?;
+        let (node, value_type) = self.operand(of, Demand::Text, depth)?;
         if !matches!(value_type, Type::Str | Type::Null) {
             return Err(Error::invalid(format!("LIKE takes text, not {value_type}{}", at(of))));
         }
@@ -104,7 +123,13 @@ impl Compiler<'_> {
     }
 }
 
-/// [`Compiler::comparand`] of a value that is compiled already.
+/// Gives the fields among compared values the type of the others.
+pub(super) fn with_typed_fields<const N: usize>(values: [(Typed, &Expr); N]) -> Result<[(Typed, &Expr); N]> {
+    let demand = among_compared(values.iter())?;
+    Ok(values.map(|(value, tree)| (demanded(value, demand), tree)))
+}
+
+/// A value that an operand is compared with. The operand stays as it is for other comparisons.
 pub(super) fn comparand_of(
     (operand, operand_tree): &(Typed, &Expr),
     (value, tree): (Typed, &Expr),

@@ -3,6 +3,7 @@
 mod aggregate;
 mod arithmetic;
 mod condition;
+mod fields;
 mod operand;
 mod select;
 mod text;
@@ -25,6 +26,7 @@ use super::{
     function::Function,
     node::Node,
     parse::{MAX_TOKENS, position},
+    record::{Demand, Paths},
     scope::{Scope, Source},
     steps::StepBudget,
     time_text::parse_time,
@@ -50,6 +52,13 @@ pub(super) fn compile(tree: &Expr, scope: &Scope<'_>) -> Result<Typed> {
     Compiler::new(scope, MAX_OPERATIONS).expr(tree, 0)
 }
 
+/// Type-checks a tree whose names are the fields of a record.
+pub(super) fn over_record(tree: &Expr, paths: &Paths, demand: Option<Demand>) -> Result<Typed> {
+    let scope = Scope::plain(None);
+    let compiler = Compiler { paths: Some(paths), ..Compiler::new(&scope, MAX_OPERATIONS) };
+    Ok(fields::demanded(compiler.expr(tree, 0)?, demand))
+}
+
 /// The column that the scope lacks, if that is why the tree does not compile.
 pub(super) fn unknown_column(tree: &Expr, scope: &Scope<'_>) -> Option<String> {
     let compiler = Compiler::new(scope, MAX_OPERATIONS);
@@ -58,6 +67,8 @@ pub(super) fn unknown_column(tree: &Expr, scope: &Scope<'_>) -> Option<String> {
 
 struct Compiler<'a> {
     scope: &'a Scope<'a>,
+    /// The fields of a record, which take the place of the scope's names.
+    paths: Option<&'a Paths>,
     operations_left: Cell<usize>,
     /// The memory of the regular expressions so far.
     regex_bytes: Cell<usize>,
@@ -72,6 +83,7 @@ impl<'a> Compiler<'a> {
     fn new(scope: &'a Scope<'a>, operations: usize) -> Self {
         Compiler {
             scope,
+            paths: None,
             operations_left: Cell::new(operations),
             regex_bytes: Cell::new(0),
             unknown_column: Cell::new(None),
@@ -153,6 +165,9 @@ impl<'a> Compiler<'a> {
     }
 
     fn name(&self, name: &Ident) -> Result<Typed> {
+        if let Some(paths) = self.paths {
+            return Ok(paths.resolve(name));
+        }
         let position = position(name.span.start);
         if name.value == "__key" || self.scope.key_name == Some(&name.value) {
             let declared = self.scope.key;
@@ -184,7 +199,8 @@ impl<'a> Compiler<'a> {
         {
             return Ok((Node::Constant(Value::Int(number)), Type::Int));
         }
-        let (node, value_type) = self.expr(of, depth)?;
+        let demand = if op == UnaryOperator::Not { Demand::Bool } else { Demand::Number };
+        let (node, value_type) = self.operand(of, demand, depth)?;
         match op {
             UnaryOperator::Not if matches!(value_type, Type::Bool | Type::Null) => {
                 Ok((Node::Not(node.boxed()), Type::Bool))
@@ -201,7 +217,7 @@ impl<'a> Compiler<'a> {
     }
 
     fn condition(&self, tree: &Expr, depth: usize) -> Result<Node> {
-        match self.expr(tree, depth)? {
+        match self.operand(tree, Demand::Bool, depth)? {
             (node, Type::Bool | Type::Null) => Ok(node),
             (_, other) => Err(Error::invalid(format!("expected a condition, not {other}{}", at(tree)))),
         }
@@ -291,6 +307,8 @@ pub(super) fn converted(node: Node, from: Type, to: Target) -> Node {
 /// A number as a float where floats are expected.
 fn widened(node: Node, from: Type, to: Type) -> Node {
     match (from.base(), to.base()) {
+        _ if to == Type::Number => node,
+        _ if from == Type::Number => converted(node, from, Target::Float),
         (Type::Int, Type::Float) => converted(node, from, Target::Float),
         (Type::Int | Type::Float, Type::Single) => converted(node, from, Target::Single),
         _ => node,

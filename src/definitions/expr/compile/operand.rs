@@ -6,8 +6,12 @@ use sqlparser::ast::{
 };
 
 use super::{
-    Compiler, Typed, aggregate, at, condition::comparand_of, start, text::concatenation, time, timestamp,
-    unsupported, widened,
+    Compiler, Typed, aggregate, at,
+    condition::{comparand_of, with_typed_fields},
+    fields::{among_compared, among_results, demanded},
+    start,
+    text::concatenation,
+    time, timestamp, unsupported, widened,
 };
 use crate::expr::{
     cast::Target,
@@ -75,11 +79,8 @@ impl Compiler<'_> {
                 value_type,
             ));
         };
-        let operand = (self.expr(of, depth)?, of);
-        let tests =
-            conditions.map(|tree| self.comparand(&operand, tree, depth)).collect::<Result<Vec<_>>>()?;
+        let (node, tests) = self.comparands(of, conditions, depth)?;
         let branches = tests.into_iter().zip(results).collect();
-        let ((node, _), _) = operand;
         Ok((Node::SimpleCase { of: node.boxed(), branches, otherwise }, value_type))
     }
 
@@ -153,6 +154,12 @@ impl Compiler<'_> {
         }
         let entry =
             Entry::named(name).ok_or_else(|| unknown(name, position, self.aggregates.get().is_some()))?;
+        let typed = Vec::from_iter(
+            typed
+                .into_iter()
+                .enumerate()
+                .map(|(index, (value, tree))| (demanded(value, entry.callee.demand(index)), tree)),
+        );
         let wrong = |expected: &str| {
             Error::invalid(format!("{name} takes {expected}{position}"))
                 .hint(format!("{} gives {}", entry.usage, entry.gives))
@@ -166,6 +173,8 @@ impl Compiler<'_> {
                 {
                     return Err(Error::invalid(format!("{name} takes no {other}{position}")));
                 }
+                let demand = among_compared(typed.iter())?;
+                let typed = typed.into_iter().map(|(value, tree)| (demanded(value, demand), tree)).collect();
                 joined(typed).map(|(of, value_type)| (Node::Extreme { of, greatest }, value_type))
             }
             (Callee::Coalesce | Callee::Concat | Callee::Extreme { .. }, _) => {
@@ -182,13 +191,17 @@ impl Compiler<'_> {
             (Callee::Pi, 0) => Ok((Node::Constant(Value::Float(std::f64::consts::PI)), Type::Float)),
             (Callee::Now | Callee::Pi, _) => Err(wrong("no arguments")),
             (Callee::NullIf, _) => {
-                let [of, equals] = <[_; 2]>::try_from(typed).map_err(|_| wrong("two values"))?;
+                let values = <[_; 2]>::try_from(typed).map_err(|_| wrong("two values"))?;
+                let [of, equals] = with_typed_fields(values)?;
                 null_if(of, equals)
             }
             (Callee::Regex, _) => {
                 let [(of, _), pattern] = <[_; 2]>::try_from(typed).map_err(|_| wrong("two texts"))?;
                 self.regex(of, pattern, false)
             }
+            (Callee::RegexExtract, _) => self.regex_extract(typed, wrong),
+            (Callee::Epoch(unit), _) => time::epoch(unit, typed).ok_or_else(|| wrong("one number")),
+            (Callee::Strptime { or_null }, _) => time::strptime(typed, or_null, wrong),
             (Callee::Try, _) => try_call(typed).ok_or_else(|| wrong("one value without aggregates")),
             (Callee::Math(function), _) => math_call(function, typed).map_err(wrong),
             (Callee::Text(function), _) => text_call(function, typed, position, wrong),
@@ -202,7 +215,7 @@ fn null_if(of: (Typed, &Expr), equals: (Typed, &Expr)) -> Result<Typed> {
     let ((of, value_type), _) = of;
     // `a / NULLIF(b, 0.0)` has a fraction.
     let is_promoted = value_type == Type::Int
-        && matches!(other, Type::Whole | Type::Decimal(_) | Type::Single | Type::Float);
+        && matches!(other, Type::Whole | Type::Decimal(_) | Type::Single | Type::Float | Type::Number);
     Ok((Node::NullIf { of: of.boxed(), equals }, if is_promoted { Type::Whole } else { value_type }))
 }
 
@@ -242,7 +255,10 @@ fn try_call(arguments: Vec<(Typed, &Expr)>) -> Option<Typed> {
 }
 
 /// Brings results to their common type. A text in quotes among times is a time.
-fn joined(mut results: Vec<(Typed, &Expr)>) -> Result<(Vec<Node>, Type)> {
+fn joined(results: Vec<(Typed, &Expr)>) -> Result<(Vec<Node>, Type)> {
+    let demand = among_results(&results);
+    let mut results =
+        Vec::from_iter(results.into_iter().map(|(value, tree)| (demanded(value, demand), tree)));
     let times = results.iter().map(|((_, of), _)| *of).filter(|of| of.is_time());
     if let Some(time) = times.reduce(|a, b| a.join(b).unwrap_or(a)) {
         for (typed, tree) in &mut results {

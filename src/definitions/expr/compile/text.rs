@@ -7,6 +7,7 @@ use crate::expr::{
     cast::Target,
     function::Function,
     node::Node,
+    record::Demand,
     regex::{self, Regex},
     value::{Type, Value},
 };
@@ -15,7 +16,7 @@ use embergrid_base::types::{Error, Result};
 impl Compiler<'_> {
     /// `||`, of which one side is a text.
     pub(super) fn concat(&self, left: &Expr, right: &Expr, depth: usize) -> Result<Typed> {
-        let (a, b) = (self.expr(left, depth)?, self.expr(right, depth)?);
+        let (a, b) = (self.operand(left, Demand::Text, depth)?, self.operand(right, Demand::Text, depth)?);
         if !a.1.fits(Type::Str) && !b.1.fits(Type::Str) {
             return Err(not_text(a.1, left));
         }
@@ -64,17 +65,49 @@ impl Compiler<'_> {
     ) -> Result<Typed> {
         let negated = matches!(op, BinaryOperator::PGRegexNotMatch | BinaryOperator::PGRegexNotIMatch);
         let ignores_case = matches!(op, BinaryOperator::PGRegexIMatch | BinaryOperator::PGRegexNotIMatch);
-        let (node, value_type) =
-            self.regex(self.expr(of, depth)?, (self.expr(pattern, depth)?, pattern), ignores_case)?;
+        let (node, value_type) = self.regex(
+            self.operand(of, Demand::Text, depth)?,
+            (self.expr(pattern, depth)?, pattern),
+            ignores_case,
+        )?;
         Ok((if negated { Node::Not(node.boxed()) } else { node }, value_type))
     }
 
     pub(super) fn regex(
         &self,
         (of, of_type): Typed,
-        ((pattern, _), tree): (Typed, &Expr),
+        pattern: (Typed, &Expr),
         ignores_case: bool,
     ) -> Result<Typed> {
+        Ok(Function::Matches(self.pattern(of_type, pattern, ignores_case, 0)?.into()).of([of], Type::Bool))
+    }
+
+    /// `REGEXP_EXTRACT`. `wrong` makes the error for other arguments.
+    pub(super) fn regex_extract(
+        &self,
+        arguments: Vec<(Typed, &Expr)>,
+        wrong: impl Fn(&str) -> Error,
+    ) -> Result<Typed> {
+        let mut arguments = arguments.into_iter();
+        let (of, pattern) = (arguments.next(), arguments.next());
+        let group = match arguments.as_slice() {
+            [] => Some(0),
+            [((Node::Constant(Value::Int(group)), _), _)] => usize::try_from(*group).ok(),
+            _ => None,
+        };
+        let (Some(((of, of_type), _)), Some(pattern), Some(group)) = (of, pattern, group) else {
+            return Err(wrong("two texts, and optionally the constant number of a group"));
+        };
+        Ok(Function::RegexExtract(self.pattern(of_type, pattern, false, group)?.into()).of([of], Type::Str))
+    }
+
+    fn pattern(
+        &self,
+        of_type: Type,
+        ((pattern, _), tree): (Typed, &Expr),
+        ignores_case: bool,
+        group: usize,
+    ) -> Result<Regex> {
         let refuse =
             |why: &str| Error::invalid(format!("the regular expression{} is refused: {why}", at(tree)));
         if !of_type.fits(Type::Str) {
@@ -83,12 +116,12 @@ impl Compiler<'_> {
         let Node::Constant(Value::Str(pattern)) = pattern else {
             return Err(refuse("it must be a text in quotes"));
         };
-        let regex = Regex::new(&pattern, ignores_case).map_err(|why| refuse(&why))?;
+        let regex = Regex::new(&pattern, ignores_case, group).map_err(|why| refuse(&why))?;
         self.regex_bytes.update(|bytes| bytes + regex.bytes());
         if self.regex_bytes.get() > regex::MAX_BYTES {
             return Err(refuse(regex::TOO_LARGE));
         }
-        Ok(Function::Matches(regex.into()).of([of], Type::Bool))
+        Ok(regex)
     }
 }
 

@@ -3,19 +3,22 @@
 use jiff::{Span, SpanRelativeTo};
 use sqlparser::ast::{DateTimeField, Expr, Interval, Value as Literal};
 
-use super::{Compiler, Typed, arithmetic::operation, at};
+use super::{Compiler, Typed, arithmetic::operation, at, converted, fields::untyped};
 use crate::expr::{
     calendar::{self, Field},
+    cast::Target,
     function::Function,
     node::{Node, Operator},
+    record::Demand,
+    time_format::TimeFormat,
     truncate::Unit,
     value::{Type, Value},
 };
-use embergrid_base::types::{Error, Result};
+use embergrid_base::types::{Error, Result, TimeUnit};
 
 impl Compiler<'_> {
     pub(super) fn extract(&self, field: Field, of: &Expr, depth: usize) -> Result<Typed> {
-        match self.expr(of, depth)? {
+        match self.operand(of, Demand::Time, depth)? {
             (node, from) if from.fits(Type::Timestamp) => {
                 Ok(Function::Extract(field).of([node], field.value_type()))
             }
@@ -27,7 +30,11 @@ impl Compiler<'_> {
     }
 
     pub(super) fn at_time_zone(&self, of: &Expr, zone: &Expr, depth: usize) -> Result<Typed> {
-        let ((node, from), (name, name_type)) = (self.expr(of, depth)?, self.expr(zone, depth)?);
+        let ((node, from), (name, name_type)) =
+            (self.expr(of, depth)?, self.operand(zone, Demand::Text, depth)?);
+        if from == Type::Unknown {
+            return Err(untyped(of).hint("write CAST(.. AS TIMESTAMP) for a local time in that zone, or CAST(.. AS TIMESTAMPTZ) for an instant"));
+        }
         if !matches!(from, Type::Timestamp | Type::Local | Type::Null) || !name_type.fits(Type::Str) {
             return Err(Error::invalid(format!(
                 "AT TIME ZONE takes a timestamp and a text, not {from} and {name_type}{}",
@@ -48,6 +55,12 @@ impl Compiler<'_> {
     }
 
     pub(super) fn now(&self, position: &str) -> Result<Typed> {
+        if self.paths.is_some() {
+            return Err(Error::invalid(format!(
+                "now(){position} would change the row when its record is read again"
+            ))
+            .hint("take a field, or `@time`"));
+        }
         let now = self.scope.now.ok_or_else(|| {
             Error::invalid(format!("now(){position} would change the result while the row stays the same")).hint(
                 "subscriptions, rolling features and bindings cannot use it: take a timestamp column or a fixed time",
@@ -65,6 +78,34 @@ pub(super) fn truncation(arguments: Vec<(Typed, &Expr)>) -> Option<Typed> {
         }
         _ => None,
     }
+}
+
+/// `TO_TIMESTAMP`, `EPOCH_MS` and `MAKE_TIMESTAMP`, with the types of DuckDB; `None` for other arguments.
+pub(super) fn epoch(unit: TimeUnit, arguments: Vec<(Typed, &Expr)>) -> Option<Typed> {
+    let [((of, from), _)] = <[_; 1]>::try_from(arguments).ok()?;
+    if unit == TimeUnit::Milliseconds && (from.is_time() || from.is_interval()) {
+        return Some((converted(of, from, Target::BIGINT), Type::Whole));
+    }
+    let result = if unit == TimeUnit::Seconds { Type::Timestamp } else { Type::Local };
+    (from == Type::Null || from.is_numeric() && !from.is_interval())
+        .then(|| Function::Epoch(unit).of([of], result))
+}
+
+/// `STRPTIME`. `wrong` makes the error for other arguments.
+pub(super) fn strptime(
+    arguments: Vec<(Typed, &Expr)>,
+    or_null: bool,
+    wrong: impl Fn(&str) -> Error,
+) -> Result<Typed> {
+    let Ok([((of, Type::Str | Type::Null), _), ((Node::Constant(Value::Str(format)), _), tree)]) =
+        <[_; 2]>::try_from(arguments)
+    else {
+        return Err(wrong("a text, and a format in quotes"));
+    };
+    let format = TimeFormat::new(&format)
+        .map_err(|why| Error::invalid(format!("the format{} is refused: {why}", at(tree))))?;
+    let result = format.value_type;
+    Ok(Function::Strptime { format: format.into(), or_null }.of([of], result))
 }
 
 /// An interval is an integer of milliseconds, as the difference of two timestamps is.

@@ -1,0 +1,98 @@
+//! `STRPTIME`: DuckDB's formats, translated to those of jiff.
+
+use jiff::fmt::strtime::BrokenDownTime;
+
+use super::{
+    calendar::{self, EPOCH},
+    eval::Fault,
+    scope::Source,
+    value::Type,
+};
+use embergrid_base::types::Timestamp;
+
+const MISMATCH: Fault =
+    Fault::Argument(&("a text is not a time of this format", "TRY_STRPTIME makes the result null instead"));
+/// The spellings of an offset that `%z` reads: `+0100`, `+01:00`, `+01` and `Z`.
+const OFFSETS: [&str; 4] = ["%z", "%:z", "%:::z", "Z"];
+/// The steps of one attempt, beside those for its bytes.
+const PARSE_STEPS: usize = 200;
+
+/// A checked format.
+#[derive(Debug, PartialEq)]
+pub(super) struct TimeFormat {
+    /// The formats for jiff, one for each spelling of an offset.
+    alternatives: Vec<String>,
+    /// An instant if the format has an offset or a zone, and else the reading of a clock.
+    pub(super) value_type: Type,
+}
+
+impl TimeFormat {
+    /// Translates a format, or says why it cannot.
+    pub(super) fn new(format: &str) -> Result<Self, String> {
+        let mut alternatives = OFFSETS.map(|_| String::new()).to_vec();
+        let (mut chars, mut specifiers) = (format.chars(), String::new());
+        while let Some(char) = chars.next() {
+            if char != '%' {
+                alternatives.iter_mut().for_each(|out| out.push(char));
+                continue;
+            }
+            let specifier = chars.find(|char| *char != '-').ok_or("it ends with `%`")?;
+            specifiers.push(specifier);
+            for (out, offset) in alternatives.iter_mut().zip(OFFSETS) {
+                translate(specifier, offset, out)?;
+            }
+        }
+        // DuckDB would give the year 1900.
+        if !specifiers.contains(['Y', 'y', 'c', 'x']) {
+            return Err("it has no year; put one before the text with `||`".to_owned());
+        }
+        alternatives.dedup();
+        let value_type = if specifiers.contains(['z', 'Z']) { Type::Timestamp } else { Type::Local };
+        Ok(TimeFormat { alternatives, value_type })
+    }
+
+    /// Reads a time, to the millisecond.
+    pub(super) fn parse(&self, text: &str, source: &Source<'_>) -> Result<Timestamp, Fault> {
+        for format in &self.alternatives {
+            source.spend(PARSE_STEPS + 4 * (format.len() + text.len()))?;
+            let Ok(mut parts) = BrokenDownTime::parse(format, text.trim()) else { continue };
+            let reading = clock_reading(&mut parts).map_err(|_| MISMATCH)?;
+            return match (parts.offset(), parts.iana_time_zone()) {
+                (Some(offset), _) => {
+                    calendar::in_range(Timestamp(reading.0 - i64::from(offset.seconds()) * 1_000))
+                }
+                (None, Some(zone)) => {
+                    calendar::at_time_zone(reading, &calendar::zone_of_row(zone, source)?, true)
+                }
+                (None, None) => calendar::in_range(reading),
+            };
+        }
+        Err(MISMATCH)
+    }
+}
+
+fn translate(specifier: char, offset: &str, out: &mut String) -> Result<(), String> {
+    match specifier {
+        'a' | 'A' | 'b' | 'B' | 'd' | 'H' | 'I' | 'j' | 'm' | 'M' | 'p' | 'S' | 'T' | 'y' | 'Y' | '%' => {
+            out.extend(['%', specifier])
+        }
+        'f' | 'g' | 'n' => out.push_str("%f"),
+        'c' => out.push_str("%F %T"),
+        'x' => out.push_str("%F"),
+        'X' => out.push_str("%T"),
+        'z' => out.push_str(offset),
+        'Z' => out.push_str("%Q"),
+        _ => return Err(format!("`%{specifier}` is not supported")),
+    }
+    Ok(())
+}
+
+/// The date and time without their zone. Month and day are 1 by default, and the weekday is ignored.
+fn clock_reading(parts: &mut BrokenDownTime) -> Result<Timestamp, jiff::Error> {
+    parts.set_weekday(None);
+    if parts.day_of_year().is_none() {
+        parts.set_month(parts.month().or(Some(1)))?;
+        parts.set_day(parts.day().or(Some(1)))?;
+    }
+    Ok(Timestamp(parts.to_datetime()?.duration_since(EPOCH).as_nanos().div_euclid(1_000_000) as i64))
+}
