@@ -9,35 +9,18 @@ use std::{
 
 use futures_util::{FutureExt, future::BoxFuture};
 use parking_lot::Mutex;
-use serde_json::Value;
 use tokio::task::JoinSet;
 
-use crate::{
-    Connectors, Options, adapter,
-    definition::Definition,
-    source::{Decoded, Item},
-    supervisor::Shared,
-};
+use crate::{Connectors, Options, adapter, definition::Definition, preview, supervisor::Shared};
 use embergrid_api::resource::connector::ConnectorLag;
-use embergrid_base::{
-    row::{RowRef, scalar_to_json, to_json},
-    types::{ConnectorId, Error, Result},
-};
-use embergrid_core::{
-    catalog::{Catalog, Map},
-    partition::{MapView, RecordOp},
-};
+use embergrid_base::types::{ConnectorId, Error, Result};
+use embergrid_core::{catalog::Catalog, partition::MapView};
 use embergrid_node::runtime::Grid;
-use embergrid_service::{
-    connectors::{ConnectorHost, Probe, TaskReport},
-    row_json::keyed,
-};
+use embergrid_service::connectors::{ConnectorHost, Probe, TaskReport};
 
 const SAMPLE_INTERVAL: Duration = Duration::from_secs(1);
 /// The samples that a rate spans: five intervals.
 const RATE_SAMPLES: usize = 6;
-/// The most characters of a previewed record.
-const PREVIEW_CHARS: usize = 2000;
 
 impl Connectors {
     /// The host to give to the node's service. Call it once: it starts the sampling of rates and lags.
@@ -135,7 +118,8 @@ async fn run(options: Arc<Options>, catalog: Arc<Catalog>, probe: Probe) -> Resu
             let source = catalog.sources().get(&name).ok_or_else(missing)?;
             let source = Definition::of_source(source, compile(&source.spec.map)?, &catalog, &options)?;
             let adapter::Checked { items, warning } = adapter::check_source(&source, preview).await?;
-            let lines = items.into_iter().take(preview).map(|item| preview_line(&source.map.map, item));
+            let lines =
+                items.into_iter().take(preview).flat_map(|item| preview::lines(&source.map.map, item));
             return Ok(lines.chain(warning.map(warning_line)).collect());
         }
         Probe::Sink(name) => {
@@ -149,35 +133,6 @@ async fn run(options: Arc<Options>, catalog: Arc<Catalog>, probe: Probe) -> Resu
         }
     }
     Ok(Vec::new())
-}
-
-/// A record as a dry run shows it.
-fn preview_line(map: &Map, item: Item) -> String {
-    let line = item.decoded.and_then(|decoded| describe(map, &decoded));
-    let mut line = line.unwrap_or_else(|error| format!("dead letter: {error}"));
-    if let Some((end, _)) = line.char_indices().nth(PREVIEW_CHARS) {
-        line.replace_range(end.., "...");
-    }
-    line
-}
-
-fn describe(map: &Map, Decoded { key, op, .. }: &Decoded) -> Result<String> {
-    let key = serde_json::json!(keyed(key, serde_json::Map::new()));
-    Ok(match (op, map.schema()) {
-        (RecordOp::Put(row), Some(schema)) => {
-            format!("row {key}: {}", Value::Object(to_json(RowRef::trusted(schema, row)?)))
-        }
-        (RecordOp::Put(value), None) => format!("row {key}: {:?}", String::from_utf8_lossy(value)),
-        (RecordOp::Update(patch), Some(schema)) => {
-            let values = RowRef::trusted(schema, &patch.values)?;
-            let assigned = (0..schema.data_columns()).filter(|at| patch.assigns(schema, *at));
-            let columns =
-                assigned.map(|at| (schema.columns()[at].name.to_string(), scalar_to_json(values.value(at))));
-            format!("update {key}: {}", Value::Object(columns.collect()))
-        }
-        (RecordOp::Update(_), None) => format!("update {key}"),
-        (RecordOp::Remove, _) => format!("removal {key}"),
-    })
 }
 
 /// A rate over a sliding window: the latest samples of a counter, each with its time in microseconds.

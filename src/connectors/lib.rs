@@ -5,7 +5,7 @@
 //! | module | subject |
 //! |---|---|
 //! | `supervisor` | starts, restarts and stops the tasks |
-//! | `host` | checks and task reports for the service |
+//! | `host`, `preview` | checks, dry runs and task reports for the service |
 //! | `source`, `sink` | the part of a task that is the same for all systems |
 //! | `decode` | from the bytes of a record to its row |
 //! | `adapter` | the one place that chooses among the systems below |
@@ -27,6 +27,7 @@ mod options;
 mod parquet;
 #[cfg(feature = "postgres")]
 mod postgres;
+mod preview;
 mod secrets;
 mod sink;
 mod source;

@@ -59,7 +59,7 @@ pub(crate) struct Observed {
     pub(crate) has_scattered_entity: bool,
     /// Whether a record has come too late to get its rolling features.
     pub(crate) has_too_late_event: bool,
-    /// Whether a record has had a time that suggests a wrong `time_unit`.
+    /// Whether a record has had a time that suggests a wrong unit.
     pub(crate) has_time_in_1970: bool,
     /// The [expected fields](crate::source::Decoded::absent) that every record so far has lacked; none before the first.
     unseen_fields: Option<Vec<Arc<str>>>,

@@ -189,7 +189,7 @@ fn check_url(key: &str, url: Option<&str>) -> Checked<()> {
 }
 
 impl SourceSpec {
-    /// Checks everything that depends on neither the connection nor the map. `columns` is checked when a node connects.
+    /// Checks everything that depends on neither the connection nor the map. The catalog checks its expressions.
     pub fn check(&self) -> Checked<()> {
         check_connector(&self.connection, &self.map, [&self.topic, &self.table, &self.path])?;
         let is = |encoding| self.encoding == Some(encoding);
@@ -230,8 +230,7 @@ impl SourceSpec {
             let error = Error::invalid("these files would be read as JSON");
             return Err(SpecError::at("path")(error.hint(format!("add `encoding = \"{format}\"`"))));
         }
-        expect("max_rate", self.max_rate != Some(0), "at least 1 record a second")?;
-        self.time_unit().map(drop).map_err(SpecError::at("time_unit"))
+        expect("max_rate", self.max_rate != Some(0), "at least 1 record a second")
     }
 
     /// Checks that its keys fit the type of its connection.

@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use super::{Spec, connector::ConnectorStatus};
 use embergrid_base::{
     row::{duration, enrichment::is_future},
-    types::{Error, Result, TimeUnit, Timestamp, shown_name},
+    types::{Error, Result, Timestamp, shown_name},
 };
 
 /// Reads the records of a topic, a table or files into a map.
@@ -57,13 +57,13 @@ pub struct SourceSpec {
     #[serde(default)]
     #[schemars(with = "String")]
     pub start: Start,
-    /// The field of each column, or of the key, whose name differs: a path such as `total.value`, or one of `@key`, `@time`,
-    /// `@topic` and `@id`. Other columns take the field of their own name, and other fields are ignored.
+    /// A condition on the record, such as `type = 'payment'`. Other records are dropped and counted.
+    #[serde(rename = "where", default, skip_serializing_if = "Option::is_none")]
+    pub filter: Option<String>,
+    /// An expression over the record for a column or the key, such as `total.value`, `@key.id` or `to_timestamp(seconds)`. Other
+    /// columns take the field of their own name, and other fields are ignored.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub columns: BTreeMap<String, String>,
-    /// The unit of times that are numbers: `s`, `ms`, `us` or `ns`. Without it they must be plausible as milliseconds.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub time_unit: Option<String>,
     /// Kafka: the effect of a record without a value.
     #[serde(default)]
     pub tombstones: Tombstones,
@@ -99,14 +99,6 @@ impl SourceSpec {
     /// The topic, table or path, whichever it has.
     pub fn location(&self) -> &str {
         self.topic.as_deref().or(self.table.as_deref()).or(self.path.as_deref()).unwrap_or_default()
-    }
-
-    /// The parsed `time_unit`.
-    ///
-    /// # Errors
-    /// `invalid` for an unknown unit.
-    pub fn time_unit(&self) -> Result<Option<TimeUnit>> {
-        self.time_unit.as_deref().map(str::parse).transpose().map_err(Error::invalid)
     }
 }
 

@@ -36,7 +36,7 @@ fn misfit(column: &Column, value: impl fmt::Display, why: Misfit) -> Error {
         (_, Misfit::Inexact) => error.hint(rounding::HINT),
         (_, Misfit::Unit(WrongUnit(likely))) => error.hint(format!(
             "write RFC 3339 text or epoch milliseconds; a put or a load can give the unit instead: `--time-unit {0}`, over HTTP and in \
-             Python `time_unit={0}`, in a source `time_unit = \"{0}\"`",
+             Python `time_unit={0}`",
             likely.symbol()
         )),
         (Kind::Timestamp, Misfit::Type | Misfit::Fraction) => {

@@ -57,6 +57,11 @@ impl Catalog {
         }
     }
 
+    /// The grants that seeing the whole records of a source needs for its neighbours.
+    pub fn preview_grants(&self, source: &SourceSpec) -> Vec<Need<'_>> {
+        needs(of_source(self, source))
+    }
+
     /// Whether an action starts a connector that has no author, because it was restored or its authors were removed.
     pub fn is_adopted_by(&self, name: &str, action: ConnectorAction) -> bool {
         let is_orphan =

@@ -17,6 +17,7 @@ use embergrid_api::resource::{
     source::{Encoding, SourceSpec, WriteMode},
 };
 use embergrid_base::types::{Error, Result, Timestamp};
+use embergrid_definitions::expr::RecordExpr;
 
 impl Kind for SourceSpec {
     const INFO: KindInfo = KindInfo {
@@ -32,6 +33,7 @@ impl Kind for SourceSpec {
 
     fn validate(name: &str, spec: Self) -> std::result::Result<Self::Checked, SpecError> {
         spec.check()?;
+        check_expressions(&spec)?;
         Ok(CheckedSpec::new(name, spec)?)
     }
 
@@ -153,11 +155,15 @@ impl Kind for SourceSpec {
                 )
             }),
         };
+        let keeps_rows = before.filter(|before| (&before.spec.filter, &before.spec.columns) != (&spec.filter, &spec.columns)).map(|_| {
+format!("earlier records are not read again, and their rows stay as they are: `embergrid connector reset {}` reads them with the new `where` and `columns`", this.name)
+});
         let overwrites = (spec.write == WriteMode::Update && spec.set.is_none()).then(|| {
             "it overwrites every column whose field a record has: `set` limits it to some".to_owned()
         });
         start
             .into_iter()
+            .chain(keeps_rows)
             .chain(overwrites)
             .chain([connector::consequence(before.map(|before| &before.connector), this)])
             .collect()
@@ -176,18 +182,28 @@ pub(super) fn check(catalog: &Catalog, spec: &SourceSpec) -> Result<()> {
     conflicts::check_source(catalog, spec)
 }
 
+fn check_expressions(spec: &SourceSpec) -> std::result::Result<(), SpecError> {
+    spec.filter.as_deref().map(RecordExpr::parse_condition).transpose().map_err(SpecError::at("where"))?;
+    for (column, text) in &spec.columns {
+        RecordExpr::parse(text).map_err(SpecError::at(format!("columns.{column}")))?;
+    }
+    Ok(())
+}
+
+/// The expression of a column or the key in a checked spec.
+fn origin(spec: &SourceSpec, column: &str) -> Option<RecordExpr> {
+    RecordExpr::parse(spec.columns.get(column).unwrap_or(&format!("\"{column}\""))).ok()
+}
+
 /// Whether two specs differ only in settings that cannot bring more of a record into the map.
 fn reads_same_fields(old: &SourceSpec, new: &SourceSpec) -> bool {
-    let SourceSpec { start, order, idle_wait, max_rate, live, tombstones, time_unit, .. } = old.clone();
-    *old == SourceSpec { start, order, idle_wait, max_rate, live, tombstones, time_unit, ..new.clone() }
+    let SourceSpec { start, order, idle_wait, max_rate, live, tombstones, .. } = old.clone();
+    *old == SourceSpec { start, order, idle_wait, max_rate, live, tombstones, ..new.clone() }
 }
 
 /// Watermarks hold only while each offset means the same record, and each record goes to the same partition (protocol rule 70).
 fn check_change(name: &str, old: &SourceSpec, new: &SourceSpec, map: &Map) -> Result<()> {
-    let keeps_field = |column: &str| {
-        let [old, new] = [old, new].map(|spec| spec.columns.get(column).map_or(column, String::as_str));
-        old == new
-    };
+    let keeps_field = |column: &str| origin(old, column) == origin(new, column);
     let affinity = map.schema().and_then(|schema| schema.columns().iter().find(|column| column.is_affinity));
     let is_parquet = |spec: &SourceSpec| spec.encoding == Some(Encoding::Parquet);
     // The first record is part of a log file's identity.

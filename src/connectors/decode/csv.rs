@@ -2,7 +2,7 @@
 
 use std::collections::HashMap;
 
-use super::{Field, Fields, Input, Mapping};
+use super::{Field, Fields, Input, Mapping, Step};
 use embergrid_base::{
     row::{Kind, Scalar},
     types::Result,
@@ -21,7 +21,8 @@ pub(super) struct CsvReader {
 
 /// The cells of one input.
 enum Position {
-    Cell(usize),
+    /// With the steps into the JSON in that cell.
+    Cell(usize, Vec<Step>),
     /// Those of the elements of a vector, in order.
     Elements(Vec<usize>),
 }
@@ -33,8 +34,13 @@ pub(super) struct Cells<'a> {
 }
 
 impl CsvReader {
-    /// For records whose cells have these names. Fails if a required field is not among them.
-    pub(super) fn new(mapping: &Mapping, header: &[String], delimiter: u8) -> Result<Self> {
+    /// For records whose cells have these names. Fails if a required field is not among them, nor in the `path` of their file.
+    pub(super) fn new(
+        mapping: &Mapping,
+        path: Option<&str>,
+        header: &[String],
+        delimiter: u8,
+    ) -> Result<Self> {
         let cells: HashMap<&str, usize> = header.iter().map(String::as_str).zip(0..).collect();
         let elements = |input: &Input| {
             let len = mapping.kinds(input).find_map(|kind| match kind {
@@ -45,21 +51,24 @@ impl CsvReader {
             let found = (0..=len).map_while(|at| cells.get(format!("{}_{at}", input.name).as_str()).copied());
             Some(Vec::from_iter(found)).filter(|found| !found.is_empty()).map(Position::Elements)
         };
-        let positions = mapping.resolve("the header", |input| {
-            cells.get(input.name.as_str()).copied().map(Position::Cell).or_else(|| elements(input))
+        let positions = mapping.resolve("the header", path, |input| {
+            let cell = input
+                .splits()
+                .find_map(|(name, rest)| Some(Position::Cell(*cells.get(name)?, rest.to_vec())));
+            cell.or_else(|| elements(input))
         })?;
         let (parser, is_export) = (RecordParser::new(delimiter), cells.contains_key(VERSION));
         Ok(CsvReader { parser, cells: header.len(), positions, is_export })
     }
 
     /// For the records after this first one of a file, which also shows the delimiter.
-    pub(super) fn from_header(mapping: &Mapping, header: &[u8]) -> Result<Self> {
+    pub(super) fn from_header(mapping: &Mapping, path: &str, header: &[u8]) -> Result<Self> {
         let records = Records::open(Box::new(header), &Dialect::default()).map_err(|error| {
             error
                 .within("the header")
                 .hint("write it in UTF-8, and quote the names that contain `,`, `;`, `|` or a tab")
         })?;
-        Self::new(mapping, &records.header, records.delimiter)
+        Self::new(mapping, Some(path), &records.header, records.delimiter)
     }
 
     pub(super) fn read(&mut self, record: &[u8]) -> Result<Cells<'_>> {
@@ -70,10 +79,11 @@ impl CsvReader {
 
 impl Fields for Cells<'_> {
     fn get(&self, input: &Input) -> Result<Option<Field<'_>>> {
-        let Some(Position::Cell(at)) = self.reader.positions[input.index] else { return Ok(None) };
-        let cell = self.record.cell(at);
+        let Some(Position::Cell(at, rest)) = &self.reader.positions[input.index] else { return Ok(None) };
+        let cell = self.record.cell(*at);
         let is_null = cell.text.is_empty() && !(cell.is_quoted && self.reader.is_export);
-        Ok(Some(if is_null { Field::Scalar(Scalar::Null) } else { Field::Text(cell.text.into()) }))
+        let field = if is_null { Field::Scalar(Scalar::Null) } else { Field::Text(cell.text.into()) };
+        field.follow(rest)
     }
 
     fn elements(&self, input: &Input) -> Option<Vec<&str>> {

@@ -1,37 +1,27 @@
-//! The fields and properties of a record, and their conversion to keys and column values.
+//! The fields of a record, and their conversion to keys and column values.
 
 use std::{borrow::Cow, fmt::Display};
 
 use serde_json::Value;
 
+use super::Input;
 use embergrid_base::{
-    row::{Builder, Kind, Scalar, set_json, text::set_text},
-    types::{Error, Key, KeyKind, KeyRef, Result, Timestamp},
+    row::{Builder, Kind, Scalar, scalar_to_json, set_json, text::set_text},
+    types::{Error, Key, KeyKind, KeyRef, Result},
 };
-
-/// The properties of a record beside its value.
-#[derive(Clone, Copy)]
-pub(crate) struct Metadata<'a> {
-    /// `@key`: the key of a Kafka record.
-    pub(crate) key: Option<&'a [u8]>,
-    /// `@time`: the time of a Kafka record, of a commit, of the arrival of a message.
-    pub(crate) time: Option<Timestamp>,
-    /// `@topic`: the topic, the table, or the path of the file.
-    pub(crate) topic: &'a str,
-    /// `@id`: names the split and the offset, and no other record. None if the record has no lasting position.
-    pub(crate) id: Option<&'a dyn Display>,
-}
 
 /// The value of one field.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) enum Field<'a> {
-    /// A typed value, which converts like a value of the SDK.
+    /// A typed value, which converts to any type that holds it without loss.
     Scalar(Scalar<'a>),
     /// Text that is parsed by the type of its column, like a quoted cell of a CSV file. Empty text is a value of `str` and
     /// `bytes`, and null in other types.
     Text(Cow<'a, str>),
     /// A value that converts like a member of a JSON object: a decimal, an array, a nested document.
     Json(Value),
+    /// A value that an update has not changed, and that the origin has left out, such as one in PostgreSQL's TOAST.
+    Unchanged,
 }
 
 /// A record with named fields.
@@ -45,19 +35,8 @@ pub(crate) trait Fields {
     }
 }
 
-/// A field that a [`Mapping`](super::Mapping) reads.
-#[derive(Debug)]
-pub(crate) struct Input {
-    /// Its index in [`Mapping::inputs`](super::Mapping::inputs), by which a reader can find a column that it has looked up before.
-    pub(crate) index: usize,
-    /// Its name as it is written, such as `total.value`. A field of exactly that name comes before a nested one.
-    pub(crate) name: String,
-    /// Whether no record can be decoded without it: it is the key, a column that cannot be null, or an input of a model.
-    pub(crate) is_required: bool,
-}
-
 /// A record whose value is absent or opaque.
-pub(super) struct NoFields;
+pub(crate) struct NoFields;
 
 impl Fields for NoFields {
     fn get(&self, _: &Input) -> Result<Option<Field<'_>>> {
@@ -72,12 +51,47 @@ impl Field<'_> {
             .map_or_else(|_| Field::Json(number.into()), |number| Field::Scalar(Scalar::I64(number)))
     }
 
+    /// The value as JSON.
+    pub(crate) fn into_json(self) -> Value {
+        match self {
+            Field::Json(value) => value,
+            other => other.as_scalar().map_or(Value::Null, scalar_to_json),
+        }
+    }
+
+    /// The value as a scalar; none for an unchanged one, an array, an object, and an integer beyond `i64`.
+    pub(super) fn as_scalar(&self) -> Option<Scalar<'_>> {
+        match self {
+            Field::Scalar(value) => Some(*value),
+            Field::Text(text) => Some(Scalar::Str(text)),
+            Field::Json(Value::Null) => Some(Scalar::Null),
+            Field::Json(Value::Bool(value)) => Some(Scalar::Bool(*value)),
+            Field::Json(Value::String(text)) => Some(Scalar::Str(text)),
+            Field::Json(value) if value.is_f64() => value.as_f64().map(Scalar::F64),
+            Field::Json(value) => value.as_i64().map(Scalar::I64),
+            Field::Unchanged => None,
+        }
+    }
+
+    /// Turns JSON that is no scalar into its text.
+    pub(super) fn flattened(self) -> Self {
+        match &self {
+            Field::Json(value) if self.as_scalar().is_none() => Field::Text(value.to_string().into()),
+            _ => self,
+        }
+    }
+
     /// Sets the column `at` to this value.
     pub(super) fn set(&self, builder: &mut Builder<'_>, at: usize) -> Result<()> {
         let column = &builder.schema().columns()[at];
         match self {
-            Field::Scalar(value) => builder.set(at, *value),
-            Field::Json(value) => set_json(builder, at, value),
+            Field::Scalar(value) => set_scalar(builder, at, column.kind, *value),
+            Field::Json(json) => match (column.kind, self.as_scalar()) {
+                (Kind::Str, None) => builder.set(at, Scalar::Str(&json.to_string())),
+                (Kind::Bytes, _) | (_, None) => set_json(builder, at, json),
+                (kind, Some(value)) => set_scalar(builder, at, kind, value),
+            },
+            Field::Unchanged => Ok(()),
             Field::Text(text) => match column.kind {
                 Kind::Str => builder.set(at, Scalar::Str(text)),
                 Kind::Bytes if text.is_empty() => builder.set(at, Scalar::Bytes(&[])),
@@ -109,59 +123,50 @@ impl Field<'_> {
                 (_, Err(_)) => Err(Error::invalid("the key is not UTF-8")
                     .hint("write keys as text, integers in decimal, or give the map keys of type bytes")),
             },
+            Field::Scalar(Scalar::F64(number)) if let Some(number) = whole(number) => {
+                parse(&number.to_string())
+            }
             Field::Scalar(other) => not_a_key(&other),
             Field::Text(text) => parse(&text),
             Field::Json(Value::String(text)) => parse(&text),
             // A float may have been rounded.
             Field::Json(Value::Number(number)) if !number.is_f64() => parse(&number.to_string()),
-            Field::Json(other) => not_a_key(&other),
+            Field::Json(other) => other
+                .as_f64()
+                .and_then(whole)
+                .map_or_else(|| not_a_key(&other), |number| parse(&number.to_string())),
+            Field::Unchanged => not_a_key(&"a value that the change leaves out"),
         }
     }
 }
 
-/// One of the properties in [`Metadata`].
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Property {
-    Key,
-    Time,
-    Topic,
-    Id,
+/// The integer of a whole float, if no other integer rounds to the same float.
+pub(super) fn whole(number: f64) -> Option<i64> {
+    (number.fract() == 0.0 && number.abs() < (1_u64 << f64::MANTISSA_DIGITS) as f64).then_some(number as i64)
 }
 
-impl Property {
-    /// The property of this name. Any other name is that of a field, such as Logstash's `@timestamp`.
-    pub(super) fn named(name: &str) -> Option<Self> {
-        let all = [Property::Key, Property::Time, Property::Topic, Property::Id];
-        all.into_iter().find(|property| property.name() == name)
-    }
-
-    /// Its name in `columns`.
-    pub(super) fn name(self) -> &'static str {
-        match self {
-            Property::Key => "@key",
-            Property::Time => "@time",
-            Property::Topic => "@topic",
-            Property::Id => "@id",
+/// Sets a column to a typed value. Beyond the conversions of the SDK, it makes those that lose nothing.
+#[inline]
+fn set_scalar(builder: &mut Builder<'_>, at: usize, kind: Kind, value: Scalar<'_>) -> Result<()> {
+    /// The digits of epoch milliseconds from 2001 to 2286. Other lengths may be dates, as `202402291200`.
+    const MILLIS_DIGITS: usize = 13;
+    match (kind, value) {
+        (Kind::Str, Scalar::Str(_) | Scalar::Null) | (Kind::Bytes, _) => builder.set(at, value),
+        (Kind::Str, Scalar::Bytes(bytes)) => {
+            builder.set(at, str::from_utf8(bytes).map_or(value, Scalar::Str))
         }
-    }
-
-    pub(super) fn get<'a>(self, metadata: &Metadata<'a>) -> Option<Field<'a>> {
-        match self {
-            Property::Key => metadata.key.map(|key| Field::Scalar(Scalar::Bytes(key))),
-            Property::Time => metadata.time.map(|time| Field::Scalar(Scalar::Timestamp(time))),
-            Property::Topic => Some(Field::Scalar(Scalar::Str(metadata.topic))),
-            Property::Id => metadata.id.map(|id| Field::Text(id.to_string().into())),
+        (Kind::Str, Scalar::Vector(_)) => builder.set(at, Scalar::Str(&scalar_to_json(value).to_string())),
+        // Data frames write NaN for a missing text.
+        (Kind::Str, _) if value.as_f64().is_some_and(f64::is_nan) => builder.set(at, Scalar::Null),
+        (Kind::Str, _) => builder.set(at, Scalar::Str(&value.to_string())),
+        (Kind::Timestamp, Scalar::Str(text)) if !matches!(text.len(), 0 | MILLIS_DIGITS) => {
+            builder.set(at, value)
         }
-    }
-
-    /// Its value for a column of type `kind`. `@key` is text, unless the column takes bytes.
-    pub(super) fn get_as<'a>(self, kind: Kind, metadata: &Metadata<'a>) -> Result<Option<Field<'a>>> {
-        match self.get(metadata) {
-            Some(Field::Scalar(Scalar::Bytes(key))) if kind != Kind::Bytes => match str::from_utf8(key) {
-                Ok(text) => Ok(Some(Field::Text(text.into()))),
-                Err(_) => Err(Error::invalid(format!("`@key` is not UTF-8, and its column is {kind}"))),
-            },
-            field => Ok(field),
-        }
+        (_, Scalar::Str(text)) => set_text(builder, at, text.trim()),
+        (
+            Kind::Bool,
+            Scalar::I32(0 | 1) | Scalar::I64(0 | 1) | Scalar::F32(0.0 | 1.0) | Scalar::F64(0.0 | 1.0),
+        ) => builder.set(at, Scalar::Bool(value.as_i64() == Some(1))),
+        _ => builder.set(at, value),
     }
 }

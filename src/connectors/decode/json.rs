@@ -1,28 +1,37 @@
 //! JSON records: one pass over the text keeps the members that the mapping reads, and skips the others.
+//!
+//! The rarer values take a second pass each: elements of arrays, JSON within strings, and values that are wanted as written.
 
-use std::{borrow::Cow, collections::HashMap, fmt};
+use std::{cell::Cell, collections::HashMap, fmt};
 
-use serde::{
-    Deserialize,
-    de::{self, DeserializeSeed, Deserializer, IgnoredAny, MapAccess, SeqAccess, Visitor},
-};
+use serde::de::{self, DeserializeSeed, Deserializer, IgnoredAny, MapAccess, SeqAccess, Visitor};
 use serde_json::{Map, Value};
 
-use super::{Field, Fields, Input, Mapping};
-use crate::source::Decoded;
+use super::{
+    Field, Fields, Input, Mapping, Step,
+    path::{Name, in_text},
+};
 use embergrid_base::{
     row::{Depth, Kind, Scalar, WideIntegers, with_bare_words},
     types::{Error, Result},
 };
 
-/// The deepest path that is followed. The parser refuses deeper recursion anyway.
-const MAX_DEPTH: usize = 128;
-
 /// Finds the inputs of a mapping in JSON objects.
 pub(super) struct JsonReader {
     root: Node,
-    /// For each input, the narrowest kind of float among its columns.
-    floats: Vec<Kind>,
+    /// By the index of the input.
+    uses: Vec<Use>,
+}
+
+/// The demands of an input's readers.
+struct Use {
+    /// The narrowest kind of float among its columns.
+    float: Kind,
+    /// Whether a column of type `str` reads it, and so needs all digits of a float.
+    is_text: bool,
+    /// Whether an object or an array is read as its JSON.
+    is_whole: bool,
+    has_elements: bool,
 }
 
 /// A trie of the inputs' paths: one member of a record, and the members within it that are read.
@@ -40,8 +49,8 @@ struct Leaf {
     /// The index in [`Members::slots`].
     slot: usize,
     depth: Depth,
-    /// Whether a string stands for a value of another type, as base64 and `"NaN"` do.
-    is_encoded: bool,
+    /// Whether a string stands for bytes.
+    is_base64: bool,
 }
 
 /// The values of one record.
@@ -49,7 +58,10 @@ struct Members<'a> {
     /// Two for each input: the member of exactly its name, then the nested one.
     slots: Vec<Option<Field<'a>>>,
     wide: WideIntegers<'a>,
-    floats: &'a [Kind],
+    uses: &'a [Use],
+    text: &'a str,
+    /// Whether a string has stood where a path goes on.
+    has_embedded: bool,
 }
 
 impl JsonReader {
@@ -60,25 +72,29 @@ impl JsonReader {
             let leaf = Leaf {
                 slot: 2 * input.index,
                 depth: if is_vector { Depth::Vector } else { Depth::Scalar },
-                is_encoded: mapping.kinds(input).any(|kind| kind.is_numeric() || kind == Kind::Bytes),
+                is_base64: mapping.kinds(input).any(|kind| kind == Kind::Bytes),
             };
             root.child(&input.name).leaf = Some(leaf);
-            if (2..=MAX_DEPTH).contains(&input.name.split('.').count()) {
-                let nested = input.name.split('.').fold(&mut root, Node::child);
+            if let Some(members) = members(&input.path).filter(|members| members.len() > 1) {
+                let nested = members.into_iter().fold(&mut root, Node::child);
                 nested.leaf = Some(Leaf { slot: leaf.slot + 1, ..leaf });
             }
         }
         let is_single = |kind: &Kind| matches!(kind, Kind::F32 | Kind::Vector(_));
-        let float = |input| mapping.kinds(input).find(is_single).unwrap_or(Kind::F64);
-        JsonReader { root, floats: mapping.inputs().iter().map(float).collect() }
+        let uses = mapping.inputs().iter().map(|input| {
+            let is_text = mapping.kinds(input).any(|kind| kind == Kind::Str);
+            Use {
+                float: mapping.kinds(input).find(is_single).unwrap_or(Kind::F64),
+                is_text,
+                is_whole: is_text || mapping.is_operand(input),
+                has_elements: members(&input.path).is_none(),
+            }
+        });
+        JsonReader { root, uses: uses.collect() }
     }
 
     /// Parses a record, and passes its fields to `convert`.
-    pub(super) fn read(
-        &self,
-        record: &[u8],
-        convert: &dyn Fn(&dyn Fields) -> Result<Decoded>,
-    ) -> Result<Decoded> {
+    pub(super) fn read<T>(&self, record: &[u8], convert: &dyn Fn(&dyn Fields) -> Result<T>) -> Result<T> {
         let text = object(record).ok_or_else(|| Error::invalid("the record is not a JSON object"))?;
         with_bare_words(text, |text| Ok(convert(&self.parse(text)?)))
             .map_err(|error| Error::invalid(format!("the record is not a JSON object: {error}")))?
@@ -86,11 +102,18 @@ impl JsonReader {
 
     fn parse<'a>(&'a self, text: &'a [u8]) -> serde_json::Result<Members<'a>> {
         // UTF-8 is validated once, not string by string.
-        let mut json = serde_json::Deserializer::from_str(str::from_utf8(text).map_err(de::Error::custom)?);
-        let mut slots = vec![None; 2 * self.floats.len()];
-        Seed { node: &self.root, slots: &mut slots }.deserialize(&mut json)?;
+        let text = str::from_utf8(text).map_err(<serde_json::Error as de::Error>::custom)?;
+        let mut json = serde_json::Deserializer::from_str(text);
+        let (mut slots, has_embedded) = (vec![None; 2 * self.uses.len()], Cell::new(false));
+        Seed { node: &self.root, slots: &mut slots, has_embedded: &has_embedded }.deserialize(&mut json)?;
         json.end()?;
-        Ok(Members { slots, wide: WideIntegers::of(text), floats: &self.floats })
+        Ok(Members {
+            slots,
+            wide: WideIntegers::of(text.as_bytes()),
+            uses: &self.uses,
+            text,
+            has_embedded: has_embedded.get(),
+        })
     }
 }
 
@@ -101,6 +124,11 @@ pub(super) fn object(record: &[u8]) -> Option<&[u8]> {
         text => text,
     };
     text.trim_ascii_start().starts_with(b"{").then_some(text)
+}
+
+/// The names of a path that has only members.
+fn members(path: &[Step]) -> Option<Vec<&str>> {
+    path.iter().map(|step| if let Step::Member(name) = step { Some(name.as_str()) } else { None }).collect()
 }
 
 impl Node {
@@ -120,14 +148,37 @@ impl Node {
     }
 }
 
+impl Members<'_> {
+    /// The second pass for an input.
+    #[cold]
+    fn as_written(&self, input: &Input) -> Result<Option<Field<'static>>> {
+        match self.slots[2 * input.index] {
+            Some(_) => in_text(self.text, &[Step::Member(input.name.clone())]),
+            None => in_text(self.text, &input.path),
+        }
+    }
+}
+
 impl Fields for Members<'_> {
     fn get(&self, input: &Input) -> Result<Option<Field<'_>>> {
         let field = self.slots[2 * input.index..][..2].iter().flatten().next();
+        let Use { float, is_text, is_whole, has_elements } = self.uses[input.index];
         match field {
-            Some(Field::Scalar(Scalar::F64(number))) => {
-                self.wide.check(&input.name, self.floats[input.index], &Value::from(*number))?
+            None if has_elements || (self.has_embedded && input.path.len() > 1) => {
+                return self.as_written(input);
             }
-            Some(Field::Json(value)) => self.wide.check(&input.name, self.floats[input.index], value)?,
+            Some(Field::Scalar(Scalar::F64(number)))
+                if is_text || (is_whole && number.abs() >= i64::MAX as f64) =>
+            {
+                return self.as_written(input);
+            }
+            Some(Field::Json(Value::Array(_) | Value::Object(_))) if is_whole => {
+                return self.as_written(input);
+            }
+            Some(Field::Scalar(Scalar::F64(number))) => {
+                self.wide.check(&input.name, float, &Value::from(*number))?
+            }
+            Some(Field::Json(value)) => self.wide.check(&input.name, float, value)?,
             _ => {}
         }
         Ok(field.cloned())
@@ -138,11 +189,8 @@ impl Fields for Members<'_> {
 struct Seed<'s, 'de> {
     node: &'s Node,
     slots: &'s mut [Option<Field<'de>>],
+    has_embedded: &'s Cell<bool>,
 }
-
-/// A member's name: borrowed, unless it has escapes.
-#[derive(Deserialize)]
-struct Name<'a>(#[serde(borrow)] Cow<'a, str>);
 
 impl<'de> Seed<'_, 'de> {
     fn keep<E>(self, field: Field<'de>) -> std::result::Result<(), E> {
@@ -171,7 +219,7 @@ impl<'de> Visitor<'de> for Seed<'_, 'de> {
     /// The members of a null object are null.
     fn visit_unit<E: de::Error>(self) -> std::result::Result<(), E> {
         for node in &self.node.children {
-            Seed { node, slots: &mut *self.slots }.visit_unit::<E>()?;
+            Seed { node, slots: &mut *self.slots, has_embedded: self.has_embedded }.visit_unit::<E>()?;
         }
         self.keep(Field::Scalar(Scalar::Null))
     }
@@ -194,12 +242,14 @@ impl<'de> Visitor<'de> for Seed<'_, 'de> {
 
     fn visit_borrowed_str<E: de::Error>(self, text: &'de str) -> std::result::Result<(), E> {
         match self.node.leaf {
-            Some(Leaf { is_encoded: true, .. }) => self.visit_str(text),
+            Some(Leaf { is_base64: true, .. }) => self.visit_str(text),
             _ => self.keep(Field::Scalar(Scalar::Str(text))),
         }
     }
 
     fn visit_str<E>(self, text: &str) -> std::result::Result<(), E> {
+        // An object within a string has escapes, so it is never borrowed.
+        self.has_embedded.update(|has| has || !self.node.children.is_empty());
         self.keep(Field::Json(text.into()))
     }
 
@@ -215,7 +265,11 @@ impl<'de> Visitor<'de> for Seed<'_, 'de> {
                 members.next_value::<IgnoredAny>()?;
                 continue;
             };
-            members.next_value_seed(Seed { node: &self.node.children[at], slots: &mut *self.slots })?;
+            members.next_value_seed(Seed {
+                node: &self.node.children[at],
+                slots: &mut *self.slots,
+                has_embedded: self.has_embedded,
+            })?;
             expected = at + 1;
         }
         self.keep(Field::Json(Map::new().into()))

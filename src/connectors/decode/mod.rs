@@ -1,12 +1,12 @@
-//! From a record to its row. Values convert as in `map load`, by the same code.
+//! From a record to its row. Values convert as in `map load`, and also between types wherever nothing is lost.
 //!
-//! The key and each column read the field of their own name, unless the source's `columns` names another: a field, a path
-//! such as `total.value`, or one of `@key`, `@time`, `@topic` and `@id`. A key without a name is called `key` there. Other
+//! The source's `where` comes first. Then the key and each column read the field of their own name, unless `columns` gives them
+//! an [expression](embergrid_core::expr::RecordExpr). A key without a name is called `key` there. Other
 //! fields are ignored, and so are those of generated columns, so a source can read the output of a sink.
 //!
 //! - A **put** needs the key, every column that cannot be null, and every input of a model, be it as an explicit null.
 //! - An **update** needs the key and the affinity, and sets the columns whose fields the record has.
-//! - A **plain map** stores the bytes of the record unchanged. They are parsed only if the key is one of their fields.
+//! - A **plain map** stores the bytes of the record unchanged. They are parsed only if the key or `where` reads their fields.
 //! - A key is a string or an integer, and never empty. `@key` is UTF-8 text, unless its key or column is of type `bytes`.
 //! - A **tombstone** removes the row of `@key`. If the row's key is a field and `@key` is a JSON object, that object gives
 //!   the key and the affinity; a binary `@key` is refused then, unless keys are of type `bytes`.
@@ -16,7 +16,7 @@
 //! | `json` | One object, after an optional 5-byte prefix of a schema registry. The members of a null object are null. |
 //! | `csv` | One record. An empty cell is null, and a vector is a JSON array or the cells `v_0`, `v_1` and so on. A file's header shows the delimiter (`,`, `;`, `\|` or tab); with `header` it is a comma. |
 //! | `text` | A line of up to 64 KiB that `pattern` matches. Named groups convert like cells of CSV. |
-//! | `protobuf` | A message of up to 1 MiB, with or without Confluent's prefix. Enums are their names, a `Timestamp` is a time, a wrapper is its value, and repeated numbers are a vector. A field without presence has its default. |
+//! | `protobuf` | A message of up to 1 MiB, with or without Confluent's prefix. Enums are their names, a `Timestamp` is a time, a wrapper is its value, and repeated numbers are a vector. An unset field has its default if it declares one, or has no presence. |
 //!
 //! An optional group that takes no part in the match, an unset Protobuf field with presence, and an empty repeated field
 //! are null in a put, and leave their column alone in an update.
@@ -25,8 +25,11 @@
 
 mod csv;
 mod field;
+mod hive;
 mod json;
 mod mapping;
+mod metadata;
+mod path;
 mod probe;
 mod protobuf;
 mod testing;
@@ -37,18 +40,20 @@ mod text;
 pub use self::probe::Probe;
 use self::{
     csv::CsvReader,
-    field::NoFields,
     json::JsonReader,
     protobuf::{MAX_DESCRIPTOR_BYTES, ProtobufReader},
     text::TextReader,
 };
 pub(crate) use self::{
-    field::{Field, Fields, Input, Metadata},
-    mapping::Mapping,
+    field::{Field, Fields, NoFields},
+    mapping::{Change, Mapping, Old, Writes},
+    metadata::Metadata,
+    path::Input,
 };
 use crate::{definition::SourceDefinition, source::Decoded};
 use embergrid_api::resource::source::Encoding;
 use embergrid_base::types::{Error, Result};
+pub(crate) use embergrid_core::expr::{Part, Step};
 
 /// The largest record that is decoded.
 pub(crate) const MAX_RECORD_BYTES: usize = 4 << 20;
@@ -81,22 +86,26 @@ impl Decoder {
         Ok(Decoder { reader: if is_opaque { Reader::Opaque } else { reader }, mapping })
     }
 
+    pub(crate) fn mapping(&self) -> &Mapping {
+        &self.mapping
+    }
+
     /// Whether the first record of each file is a header: `csv` without `header`.
     pub(crate) fn needs_header(&self) -> bool {
         matches!(self.reader, Reader::CsvFile(_))
     }
 
-    /// Takes the header of a file, for the records that follow. Fails if a required field is not in it.
-    pub(crate) fn read_header(&mut self, record: &[u8]) -> Result<()> {
+    /// Takes the header of a file, for the records that follow. Fails if a required field is neither in it nor in the path.
+    pub(crate) fn read_header(&mut self, path: &str, record: &[u8]) -> Result<()> {
         if let Reader::CsvFile(reader) = &mut self.reader {
             *reader = None;
-            *reader = Some(Box::new(CsvReader::from_header(&self.mapping, record)?));
+            *reader = Some(Box::new(CsvReader::from_header(&self.mapping, path, record)?));
         }
         Ok(())
     }
 
-    /// Decodes one record, without its line break. A record of `csv` may have line breaks within quotes.
-    pub(crate) fn decode(&mut self, metadata: &Metadata<'_>, record: &[u8]) -> Result<Decoded> {
+    /// Decodes one record, without its line break; none if `where` drops it. A record of `csv` may have line breaks within quotes.
+    pub(crate) fn decode(&mut self, metadata: &Metadata<'_>, record: &[u8]) -> Result<Option<Decoded>> {
         check_size(record)?;
         let write = |fields: &dyn Fields| self.mapping.write_record(metadata, fields, record);
         match &mut self.reader {
@@ -120,7 +129,7 @@ impl Decoder {
     }
 
     /// The removal that a Kafka record without a value stands for.
-    pub(crate) fn tombstone(&self, metadata: &Metadata<'_>) -> Result<Decoded> {
+    pub(crate) fn tombstone(&self, metadata: &Metadata<'_>) -> Result<Option<Decoded>> {
         self.mapping.tombstone(metadata)
     }
 }
@@ -133,7 +142,7 @@ impl Reader {
         Ok(match spec.encoding.unwrap_or_default() {
             Encoding::Json => Reader::Json(JsonReader::new(mapping)),
             Encoding::Csv => match &spec.header {
-                Some(header) => Reader::Csv(Box::new(CsvReader::new(mapping, header, b',')?)),
+                Some(header) => Reader::Csv(Box::new(CsvReader::new(mapping, None, header, b',')?)),
                 None => Reader::CsvFile(None),
             },
             Encoding::Text => {

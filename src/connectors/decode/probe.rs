@@ -4,7 +4,7 @@ use super::{Decoder, Mapping, Metadata, ProtobufReader, Reader};
 use crate::{definition::SourceDefinition, source::Decoded};
 use embergrid_base::{
     row::Schema,
-    types::{Key, Result},
+    types::{Error, Key, Result},
 };
 use embergrid_core::partition::RecordOp;
 
@@ -12,7 +12,7 @@ use embergrid_core::partition::RecordOp;
 pub struct Probe(pub(crate) SourceDefinition);
 
 impl Probe {
-    pub(crate) const METADATA: Metadata<'static> = Metadata { key: None, time: None, topic: "t", id: None };
+    pub(crate) const METADATA: Metadata<'static> = Metadata::of("t");
 
     /// Takes the bodies of the TOML tables of a map and its source, and panics if either is invalid.
     pub fn new(map: &str, source: &str) -> Self {
@@ -26,22 +26,24 @@ impl Probe {
 
     /// Decodes one record in the source's encoding.
     pub fn record(&self, record: &[u8]) -> Result<(Key, RecordOp)> {
-        Decoder::new(&self.0)?.decode(&Self::METADATA, record).map(Self::parts)
+        Decoder::new(&self.0)?.decode(&Self::METADATA, record).and_then(Self::parts)
     }
 
     /// Decodes the key of a tombstone.
     pub fn tombstone(&self, key: &[u8]) -> Result<(Key, RecordOp)> {
-        Decoder::new(&self.0)?.tombstone(&Metadata { key: Some(key), ..Self::METADATA }).map(Self::parts)
+        Decoder::new(&self.0)?.tombstone(&Metadata { key: Some(key), ..Self::METADATA }).and_then(Self::parts)
     }
 
     /// Decodes a Protobuf message of the type `name`.
     pub fn protobuf(&self, descriptor_set: &[u8], name: &str, record: &[u8]) -> Result<(Key, RecordOp)> {
         let mapping = Mapping::new(&self.0)?;
         let reader = Reader::Protobuf(ProtobufReader::new(&mapping, descriptor_set, name)?);
-        Decoder { mapping, reader }.decode(&Self::METADATA, record).map(Self::parts)
+        Decoder { mapping, reader }.decode(&Self::METADATA, record).and_then(Self::parts)
     }
 
-    pub(crate) fn parts(Decoded { key, op, .. }: Decoded) -> (Key, RecordOp) {
-        (key, op)
+    pub(crate) fn parts(decoded: Option<Decoded>) -> Result<(Key, RecordOp)> {
+        decoded
+            .map(|Decoded { key, op, .. }| (key, op))
+            .ok_or_else(|| Error::invalid("`where` drops the record"))
     }
 }

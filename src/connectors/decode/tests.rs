@@ -34,8 +34,8 @@ fn metadata(key: &[u8]) -> Metadata<'_> {
     Metadata {
         key: Some(key),
         time: Some(Timestamp(1_700_000_000_000)),
-        topic: "payments",
         id: Some(&"p/3/17"),
+        ..Metadata::of("payments")
     }
 }
 
@@ -52,8 +52,8 @@ fn decoder(spec: &str) -> Decoder {
 }
 
 /// The values of a put that are not null.
-fn values(decoded: Result<Decoded>) -> Value {
-    let RecordOp::Put(packed) = decoded.unwrap().op else { panic!("expected a put") };
+fn values(decoded: Result<Option<Decoded>>) -> Value {
+    let RecordOp::Put(packed) = decoded.unwrap().unwrap().op else { panic!("expected a put") };
     let source = source("");
     let row = RowRef::new(source.map.map.schema().unwrap(), &packed).unwrap();
     row::to_json(row).into_iter().filter(|(_, value)| !value.is_null()).collect()
@@ -73,14 +73,14 @@ fn assert_alike(format: Format, header: &str, records: &[String], valid: usize) 
         dialect: Dialect::default(),
     };
     let mut decoder = Decoder::new(&source).unwrap();
-    decoder.read_header(header.as_bytes()).unwrap();
+    decoder.read_header("f.csv", header.as_bytes()).unwrap();
     for (at, record) in records.iter().enumerate() {
         let file = Box::new(Cursor::new(format!("{header}\n{record}\n")));
         let loaded = row_files::read(file, format, &shape).unwrap().next().unwrap().ok().map(|line| {
             let key = row::with_affinity(line.key, RowRef::new(&shape.schema, &line.row).unwrap()).unwrap();
             (key, RecordOp::Put(line.row.into()))
         });
-        let decoded = decoder.decode(&metadata(b""), record.as_bytes()).ok();
+        let decoded = decoder.decode(&metadata(b""), record.as_bytes()).ok().flatten();
         assert_eq!(decoded.map(|decoded| (decoded.key, decoded.op)), loaded, "{record}");
         assert_eq!(loaded.is_some(), at < valid, "{record}");
     }
@@ -100,16 +100,16 @@ fn json_converts_as_in_map_load() {
     let invalid = [
         r#""amount": 18446744073709551617"#,
         r#""amount": 9007199254740993"#,
-        r#""amount": "1.5""#,
+        r#""amount": "1,5""#,
         r#""amount": null"#,
         r#""v": [1, 100000000000000000000001]"#,
         r#""v": [1, 100000000000000000000]"#,
         r#""v": [1]"#,
         r#""at": 1709208000"#,
         r#""n": 1.5"#,
-        r#""note": {"a": 1}"#,
+        r#""n": {"a": 1}"#,
         r#""blob": "*""#,
-        r#""id": 7.0"#,
+        r#""id": 7.5"#,
         r#""id": null"#,
         r#""n": }"#,
     ];
@@ -146,7 +146,7 @@ fn columns_name_paths_and_properties() {
     let mut decode = |record: &str| decoder.decode(&metadata(b"c"), record.as_bytes());
     let nested = r#"{"id": 7, "total": {"x": [[{}]], "value": 2}, "a": null, "fraud": 0.5, "other": 1}"#;
     let expected = json!({"card": "c", "amount": 2.0, "at": "2023-11-14T22:13:20Z", "note": "p/3/17"});
-    assert_eq!(decode(nested).unwrap().key, key(7, "c"));
+    assert_eq!(decode(nested).unwrap().unwrap().key, key(7, "c"));
     assert_eq!(values(decode(nested)), expected);
     assert_eq!(values(decode(&format!("\0\0\0\0\x01{nested}"))), expected);
     assert_eq!(values(decode(r#"{"id": 7, "total.value": 2, "total": {"value": 3}}"#)), expected);
@@ -176,15 +176,15 @@ fn an_update_sets_only_the_columns_of_its_record() {
     let source = source("write = 'update'");
     let mut decoder = Decoder::new(&source).unwrap();
     let mut decode = |record: &str| decoder.decode(&metadata(b""), record.as_bytes());
-    let update = decode(r#"{"id": 7, "card": "c", "note": null, "n": 5}"#).unwrap();
+    let update = decode(r#"{"id": 7, "card": "c", "note": null, "n": 5}"#).unwrap().unwrap();
     assert_eq!(update.key, key(7, "c"));
-    let stored = self::decoder(CSV).decode(&metadata(b""), b"7,c,2,old").unwrap();
+    let stored = self::decoder(CSV).decode(&metadata(b""), b"7,c,2,old").unwrap().unwrap();
     let (RecordOp::Update(patch), RecordOp::Put(row)) = (update.op, stored.op) else {
         panic!("wrong operations")
     };
     let patched = patch.apply(RowRef::new(source.map.map.schema().unwrap(), &row).unwrap()).unwrap();
     let patched = Decoded { op: RecordOp::Put(patched.into()), ..update };
-    assert_eq!(values(Ok(patched)), json!({"card": "c", "amount": 2.0, "n": 5}));
+    assert_eq!(values(Ok(Some(patched))), json!({"card": "c", "amount": 2.0, "n": 5}));
     assert!(decode(r#"{"id": 7, "n": 5}"#).unwrap_err().message.contains("affinity"));
     assert!(decode(r#"{"id": 7, "card": "c"}"#).unwrap_err().message.contains("sets no column"));
 }
@@ -194,17 +194,17 @@ fn a_plain_map_takes_the_bytes_of_the_record() {
     for (field, record, key) in [("@key", &b"\xff"[..], "k"), ("user.id", br#"{"user": {"id": 7}}"#, "7")] {
         let source =
             SourceDefinition::from_toml("kind = 'plain'", &format!("columns = {{ key = '{field}' }}"));
-        let decoded = Decoder::new(&source).unwrap().decode(&metadata(b"k"), record).unwrap();
+        let decoded = Decoder::new(&source).unwrap().decode(&metadata(b"k"), record).unwrap().unwrap();
         assert_eq!((decoded.key.payload(), decoded.op), (KeyRef::Str(key), RecordOp::Put(record.into())));
     }
 }
 
 #[test]
 fn a_tombstone_needs_key_and_affinity() {
-    let removal = decoder("").tombstone(&metadata(br#"{"id": 7, "card": "c"}"#)).unwrap();
+    let removal = decoder("").tombstone(&metadata(br#"{"id": 7, "card": "c"}"#)).unwrap().unwrap();
     assert_eq!((removal.key, removal.op), (key(7, "c"), RecordOp::Remove));
     assert_eq!(
-        decoder("columns = { card = '@topic' }").tombstone(&metadata(b"7")).unwrap().key,
+        decoder("columns = { card = '@topic' }").tombstone(&metadata(b"7")).unwrap().unwrap().key,
         key(7, "payments")
     );
     assert!(decoder("").tombstone(&metadata(b"7")).unwrap_err().message.contains("`card` is missing"));
@@ -214,19 +214,19 @@ fn a_tombstone_needs_key_and_affinity() {
 fn a_tombstone_with_a_serialized_key_is_refused() {
     let map = "key = { name = 'id', type = 'str' }\ncolumns = [{ name = 'n', type = 'i64' }]";
     let decoder = Decoder::new(&SourceDefinition::from_toml(map, "")).unwrap();
-    assert_eq!(decoder.tombstone(&metadata(b"abc")).unwrap().key.payload(), KeyRef::Str("abc"));
+    assert_eq!(decoder.tombstone(&metadata(b"abc")).unwrap().unwrap().key.payload(), KeyRef::Str("abc"));
     for key in [&b"\0\0\0\0\x07\x06abc"[..], b"\x0a\x03abc"] {
         assert!(decoder.tombstone(&metadata(key)).unwrap_err().message.contains("binary"));
     }
 }
 
 #[test]
-fn the_hint_for_a_time_in_another_unit_names_the_setting() {
+fn the_hint_for_a_time_in_another_unit_shows_the_expression() {
     let record = br#"{"id": 7, "card": "c", "amount": 1, "at": 1709208000}"#;
     let hint = decoder("").decode(&metadata(b""), record).unwrap_err().hint.unwrap();
-    assert!(hint.contains(r#"in a source `time_unit = "s"`"#), "{hint}");
+    assert!(hint.contains(r#"`columns.at = "to_timestamp(at)"`"#), "{hint}");
     assert_eq!(
-        values(decoder("time_unit = 's'").decode(&metadata(b""), record))["at"],
+        values(decoder("columns.at = 'to_timestamp(at)'").decode(&metadata(b""), record))["at"],
         "2024-02-29T12:00:00Z"
     );
 }
@@ -342,7 +342,7 @@ fn mutated_records_never_panic_nor_pass_an_invalid_row() {
                     _ => record = [&record[..at], &record[at + 1..]].concat(),
                 }
             }
-            if let Ok(Decoded { key, op: RecordOp::Put(packed), .. }) =
+            if let Ok(Some(Decoded { key, op: RecordOp::Put(packed), .. })) =
                 decoder.decode(&metadata(b""), &record)
             {
                 row::check(schema, RowRef::new(schema, &packed).unwrap(), Writer::Client).unwrap();

@@ -2,7 +2,7 @@
 
 use regex_automata::{PatternID, meta::Regex, nfa::thompson::NFA, util::captures::Captures};
 
-use super::{Field, Fields, Input, Mapping};
+use super::{Field, Fields, Input, Mapping, Step};
 use embergrid_base::{
     row::Scalar,
     types::{Error, Result},
@@ -19,8 +19,8 @@ const MAX_GROUP_STATES: usize = 1 << 19;
 pub(super) struct TextReader {
     regex: Regex,
     captures: Captures,
-    /// The group of each input, by the input's index.
-    groups: Vec<Option<usize>>,
+    /// The group of each input, by the input's index, with the steps into the JSON in it.
+    groups: Vec<Option<(usize, Vec<Step>)>>,
     /// The value of a group that has not taken part in the match.
     unset: Option<Field<'static>>,
 }
@@ -35,8 +35,11 @@ impl TextReader {
     /// Fails if the pattern is invalid or too large, or lacks the group of a required field.
     pub(super) fn new(mapping: &Mapping, pattern: &str) -> Result<Self> {
         let regex = compile(pattern)?;
+        let group = |name: &str| regex.group_info().to_index(PatternID::ZERO, name);
         let groups = mapping
-            .resolve("`pattern`", |input| regex.group_info().to_index(PatternID::ZERO, &input.name))
+            .resolve("`pattern`", None, |input| {
+                input.splits().find_map(|(name, rest)| Some((group(name)?, rest.to_vec())))
+            })
             .map_err(|error| error.hint("a field is a named group, such as `(?<amount>[0-9.]+)`"))?;
         Ok(TextReader { captures: regex.create_captures(), regex, groups, unset: mapping.unset() })
     }
@@ -79,11 +82,11 @@ fn compile(pattern: &str) -> Result<Regex> {
 
 impl Fields for Groups<'_> {
     fn get(&self, input: &Input) -> Result<Option<Field<'_>>> {
-        let Some(group) = self.reader.groups[input.index] else { return Ok(None) };
-        Ok(match self.reader.captures.get_group(group).and_then(|span| self.line.get(span.range())) {
+        let Some((group, rest)) = &self.reader.groups[input.index] else { return Ok(None) };
+        Ok(match self.reader.captures.get_group(*group).and_then(|span| self.line.get(span.range())) {
             None => self.reader.unset.clone(),
             Some("") => Some(Field::Scalar(Scalar::Null)),
-            Some(text) => Some(Field::Text(text.into())),
+            Some(text) => Field::Text(text.into()).follow(rest)?,
         })
     }
 }

@@ -6,7 +6,12 @@ use super::{
     client::{Client, Session},
     reader,
 };
-use crate::{Options, decode::Decoder, definition::SourceDefinition, source::Item};
+use crate::{
+    Options,
+    decode::{Decoder, Mapping, Part},
+    definition::SourceDefinition,
+    source::Item,
+};
 use embergrid_api::resource::{
     connection::MqttConnection,
     source::{SourceSpec, Start},
@@ -60,23 +65,24 @@ pub(super) fn checked_decoder(source: &SourceDefinition, connection: &MqttConnec
         check_lifetime(source.map.map.expiry, connection.session_expiry_ms()?)?;
     }
     let decoder = Decoder::new(source)?;
+    check_parts(decoder.mapping())?;
     if decoder.needs_header() {
         return Err(Error::invalid("MQTT messages have no CSV header").hint("name the fields in `header`"));
     }
     Ok(decoder)
 }
 
-fn check_spec(spec: &SourceSpec) -> Result<()> {
-    if let Some((column, field)) =
-        spec.columns.iter().find(|(_, field)| matches!(field.as_str(), "@id" | "@key"))
-    {
-        return Err(Error::invalid(format!(
-            "`{column}` cannot be `{field}`: an MQTT message has no key or lasting id"
-        ))
-        .hint(
-            "take it from a field of the message, or from `@topic`, so that a repeated message finds its row",
-        ));
+fn check_parts(mapping: &Mapping) -> Result<()> {
+    for part in [Part::Id, Part::Key, Part::Headers] {
+        if let Some(reader) = mapping.reader_of(part) {
+            return Err(Error::invalid(format!("`{reader}` cannot read `{}`: an MQTT message has no key, headers or lasting id", part.name()))
+.hint("take it from a field of the message, or from `@topic`, so that a repeated message finds its row"));
+        }
     }
+    Ok(())
+}
+
+fn check_spec(spec: &SourceSpec) -> Result<()> {
     if spec.location().starts_with("$share/") {
         return Err(Error::invalid("a shared subscription does not keep the order of a topic")
             .hint("leave `$share/GROUP/` out of `topic`"));
@@ -116,11 +122,11 @@ mod tests {
 
     #[test]
     fn the_key_must_come_from_the_message() {
-        let keyed = |field: &str| SourceSpec {
-            columns: [("id".to_owned(), field.to_owned())].into(),
-            ..SourceSpec::default()
+        let check = |key: &str| {
+            let source = SourceDefinition::from_toml("kind = 'plain'", &format!("columns.key = '{key}'"));
+            check_parts(Decoder::new(&source).unwrap().mapping())
         };
-        assert!(check_spec(&keyed("@topic")).is_ok());
-        assert!(check_spec(&keyed("@id")).is_err());
+        assert!(check("@topic").is_ok());
+        assert!(check("@id").is_err() && check("md5(@id)").is_err());
     }
 }

@@ -101,7 +101,7 @@ pub(super) fn decode(decoder: &mut Decoder, messages: Vec<Message>, count: u64, 
             Err(too_long())
         } else {
             let topic = String::from_utf8_lossy(&topic);
-            decoder.decode(&Metadata { key: None, time: Some(now), topic: &topic, id: None }, &payload)
+            decoder.decode(&Metadata { time: Some(now), ..Metadata::of(&topic) }, &payload)
         };
         Item { offset: Offset::new(number), decoded, payload }
     };

@@ -23,7 +23,7 @@ pub(crate) struct Decoded {
     pub(crate) op: RecordOp,
     /// The fields that it lacks, of those that `columns` or `set` name, and of those that a put sets to null.
     pub(crate) absent: Vec<Arc<str>>,
-    /// Whether one of its times suggests that the source's `time_unit` is wrong.
+    /// Whether one of its times suggests that its expression has the wrong unit.
     pub(crate) has_time_in_1970: bool,
 }
 

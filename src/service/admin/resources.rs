@@ -154,7 +154,7 @@ impl Service {
             act.set_details(detail::applied(&after, applied));
             act.add_details(set.force.then(|| "forced".to_owned()));
         }
-        self.check_connectors(&set, &before, &after, dry_run, &mut report).boxed().await?;
+        self.check_connectors(caller, &set, &before, &after, dry_run, &mut report).boxed().await?;
         self.warn_of_slow_models(&after, &mut report);
         set.expected = Some(set.resource_versions(&before)?);
         self.prepare_backfills(caller, &mut set, &before, &after).await?;

@@ -6,7 +6,7 @@ use futures_util::{StreamExt, TryStreamExt, future::try_join_all, stream};
 use serde::{Deserialize, Serialize};
 
 use super::{ConnectorHost, Probe, control::is_connector};
-use crate::{Service, offload::offload};
+use crate::{Caller, Service, offload::offload};
 use embergrid_api::resource::{
     Applied, Json, Spec,
     connection::{ConnectionSpec, FilesConnection},
@@ -65,6 +65,7 @@ impl Service {
     /// Checks the connections, sources and sinks that `set` creates or changes. Adds warnings to the `report`, and in a dry run previews.
     pub(crate) async fn check_connectors(
         &self,
+        caller: &Caller,
         set: &ChangeSet,
         before: &Catalog,
         after: &Catalog,
@@ -85,10 +86,13 @@ impl Service {
                 connections.push((node, Probe::Connection(resource.name.clone())));
             }
         }
-        let preview = if dry_run { PREVIEW_RECORDS } else { 0 };
         for (name, source) in after.sources() {
             let is_same = before.sources().get(name).is_some_and(|old| old.spec == source.spec);
             if !is_same || is_changed(&source.spec.connection) {
+                // A change such as that of `max_rate` needs no grant for the map behind the records.
+                let may_see =
+                    || after.preview_grants(&source.spec).into_iter().all(|need| caller.may(need.action()));
+                let preview = if dry_run && may_see() { PREVIEW_RECORDS } else { 0 };
                 connectors.push((after.source_node(source), Probe::Source { name: name.clone(), preview }));
             }
         }

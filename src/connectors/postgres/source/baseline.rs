@@ -73,7 +73,7 @@ impl Fingerprint {
     pub(super) fn of(reading: &Reading<'_>) -> Self {
         let (spec, publication) = (&reading.source.entry.spec, &reading.publication);
         let columns = reading.columns().map(|column| {
-            let is_stored = reading.mapping.inputs_of(&column.name).next().is_some();
+            let is_stored = reading.mapping.column_inputs(&column.name).next().is_some();
             format!("{}:{}:{}:{is_stored}", column.number, column.type_id, column.name)
         });
         let expressions = spec.columns.iter().map(|(column, expression)| format!("{column}={expression}"));
@@ -114,7 +114,9 @@ impl Baseline {
     pub(super) fn policy(&self, reading: &Reading<'_>) -> Policy {
         let (source, mapping) = (reading.source, &reading.mapping);
         match reading.owns_rows() {
-            _ if mapping.reads_id() || mapping.reads_time() => Policy::Never,
+            _ if mapping.reader_of(Part::Id).is_some() || mapping.reader_of(Part::Time).is_some() => {
+                Policy::Never
+            }
             true if self.has_history && snapshot::may_repeat(source) => Policy::Copy,
             true => Policy::Refresh,
             false if self.has_history && !snapshot::rows_expire(source) => Policy::Copy,

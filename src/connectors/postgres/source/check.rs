@@ -66,7 +66,7 @@ pub(super) async fn server(session: &Session, reading: &Reading<'_>, user: &str)
 
 /// Refuses a snapshot for a mapping that cannot decode its rows.
 pub(super) fn start(reading: &Reading<'_>, start: Start) -> Result<()> {
-    if start == Start::Earliest && reading.mapping.reads_id() {
+    if start == Start::Earliest && reading.mapping.reader_of(Part::Id).is_some() {
         return Err(Error::invalid("the rows of a snapshot have no `@id`")
             .hint("take the key from a column of the table, or set `start = \"latest\"`"));
     }

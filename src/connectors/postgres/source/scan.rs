@@ -197,7 +197,7 @@ fn order(reading: &Reading<'_>) -> Option<String> {
         Step::Member(name) => format!("to_jsonb({value}) -> '{}'", name.replace('\'', "''")),
         Step::Element(number) => format!("to_jsonb({value}) -> {}", number.saturating_sub(1)),
     };
-    let terms = reading.mapping.inputs_of(time).filter_map(|input| {
+    let terms = reading.mapping.column_inputs(time).filter_map(|input| {
         let (column, path) = input.splits().find(|(name, _)| reading.table.column(name).is_some())?;
         Some(path.iter().fold(format!("t.{}", quote(column)), follow))
     });

@@ -1,0 +1,184 @@
+//! The writes that follow a change at the origin.
+//!
+//! The map has the origin's rows that pass `where`. So an update can make a row enter or leave the map, as it does under a row
+//! filter of PostgreSQL's publications.
+
+use super::{Mapping, Target, origin::Record};
+use crate::{
+    decode::{Field, Fields, Input, Metadata, NoFields, Part, check_size},
+    source::Decoded,
+};
+use embergrid_base::types::{Error, KeyKind, Result};
+use embergrid_core::partition::{RecordOp, Replacement};
+
+const TOMBSTONE_HINT: &str =
+    "the key of a tombstone must identify its row: write a JSON object or an Avro record of key and affinity";
+
+/// A change of one row at the origin.
+#[derive(Clone, Copy)]
+pub(crate) enum Change<'a> {
+    Insert(&'a dyn Fields),
+    Update { old: Old<'a>, new: &'a dyn Fields },
+    Delete(Old<'a>),
+}
+
+/// The part of a row's former state that a change discloses.
+#[derive(Clone, Copy)]
+pub(crate) enum Old<'a> {
+    /// Only the record's `@key`, if it has one. An update has not changed the key.
+    Unknown,
+    /// The origin's key. Other fields are absent or null.
+    Key(&'a dyn Fields),
+    Row(&'a dyn Fields),
+}
+
+/// The records that a change stands for, the removal first. It has both only if the row's key has changed.
+pub(crate) struct Writes {
+    pub(crate) removal: Option<Result<Decoded>>,
+    /// `Ok(None)` if `where` has dropped the change.
+    pub(crate) write: Option<Result<Option<Decoded>>>,
+}
+
+impl Writes {
+    /// The write, or else the removal.
+    pub(crate) fn single(self) -> Result<Option<Decoded>> {
+        self.write.unwrap_or_else(|| self.removal.transpose())
+    }
+
+    fn of_write(write: Result<Option<Decoded>>) -> Self {
+        Writes { removal: None, write: Some(write) }
+    }
+
+    /// `Ok(None)` is the removal of a row that `where` had dropped.
+    fn of_removal(removal: Result<Option<Decoded>>) -> Self {
+        Writes { write: matches!(removal, Ok(None)).then_some(Ok(None)), removal: removal.transpose() }
+    }
+}
+
+impl Mapping {
+    /// The writes that make the map follow a change. A source that only sets columns does not own the rows, and removes none.
+    pub(crate) fn change(&self, metadata: &Metadata<'_>, change: Change<'_>) -> Writes {
+        let owns_rows = !matches!(self.target, Target::Update(..));
+        match change {
+            Change::Insert(new) => Writes::of_write(self.write(metadata, new)),
+            Change::Update { old, new } if owns_rows => self.replace(metadata, old, &Completed { old, new }),
+            Change::Update { old, new } => Writes::of_write(self.write(metadata, &Completed { old, new })),
+            Change::Delete(_) if !owns_rows => Writes { removal: None, write: None },
+            Change::Delete(Old::Unknown) => Writes::of_removal(self.tombstone(metadata)),
+            Change::Delete(Old::Key(key)) => {
+                Writes::of_removal(Record::partial(self, metadata, key).delete())
+            }
+            Change::Delete(Old::Row(row)) => Writes::of_removal(Record::new(self, metadata, row).delete()),
+        }
+    }
+
+    /// The removal of the row that `@key` identifies, for a record without a value. None if its metadata alone fails `where`.
+    pub(crate) fn tombstone(&self, metadata: &Metadata<'_>) -> Result<Option<Decoded>> {
+        check_size(metadata.key.unwrap_or_default())?;
+        let delete = |fields: &dyn Fields| Record::partial(self, metadata, fields).delete();
+        let mut inputs = self.inputs_of(&self.key);
+        let removal = match (inputs.next(), inputs.next()) {
+            _ if metadata.has_key_fields() => delete(&KeyFields(metadata)),
+            (Some(only), None) => delete(&SingleKey {
+                metadata,
+                input: only.index,
+                is_bytes: self.key_kind == Some(KeyKind::Bytes),
+            }),
+            _ => delete(&NoFields),
+        };
+        removal.map_err(|error| error.hint(TOMBSTONE_HINT))
+    }
+
+    fn replace(&self, metadata: &Metadata<'_>, old: Old<'_>, new: &dyn Fields) -> Writes {
+        let (after, key) = (Record::new(self, metadata, new), KeyFields(metadata));
+        let before = match old {
+            Old::Unknown => Record::partial(self, metadata, &key),
+            Old::Key(key) => Record::partial(self, metadata, key),
+            Old::Row(row) => Record::new(self, metadata, row),
+        };
+        let had_passed = before.passes().ok();
+        let mut write = self.write(metadata, new);
+        if had_passed == Some(false) {
+            return Writes::of_write(write);
+        }
+        // An old row without a valid key never was in the map.
+        let removal = if matches!(old, Old::Unknown) { None } else { before.removal().ok() };
+        let removal = match &write {
+            Ok(None) => return Writes::of_removal(Ok(removal.or_else(|| after.removal().ok()))),
+            Ok(Some(written)) => removal.filter(|old| old.key != written.key),
+            Err(_) => removal.filter(|old| !after.removal().is_ok_and(|new| new.key == old.key)),
+        };
+        // A put is an event unless its row exists. That tells whether a row enters the filter, provided that it cannot have expired.
+        let may_enter = had_passed.is_none() && removal.is_none() && !self.rows_expire;
+        if !may_enter && let Ok(Some(written)) = &mut write {
+            mark_as_replacement(&mut written.op, removal.is_some());
+        }
+        Writes { removal: removal.map(Ok), write: Some(write) }
+    }
+}
+
+impl Record<'_> {
+    /// The removal of its row, unless `where` is known to drop that: another row of the origin may have the same key in the map.
+    fn delete(&self) -> Result<Option<Decoded>> {
+        self.passes().unwrap_or(true).then(|| self.removal()).transpose()
+    }
+}
+
+fn mark_as_replacement(op: &mut RecordOp, has_new_key: bool) {
+    if let RecordOp::Put(row) = op {
+        let row = std::mem::take(row);
+        *op = RecordOp::Replace(Box::new(Replacement { row, has_new_key, ..Default::default() }));
+    } else if let RecordOp::Replace(replacement) = op {
+        replacement.has_new_key = has_new_key;
+    }
+}
+
+/// The new row of an update, with the unchanged values that the old one discloses.
+struct Completed<'a> {
+    old: Old<'a>,
+    new: &'a dyn Fields,
+}
+
+impl Fields for Completed<'_> {
+    fn get(&self, input: &Input) -> Result<Option<Field<'_>>> {
+        match (self.new.get(input)?, self.old) {
+            (Some(Field::Unchanged), Old::Row(row)) => row.get(input),
+            (Some(Field::Unchanged), Old::Key(key)) => {
+                let is_null = |field: &Field<'_>| field.as_scalar().is_some_and(|value| value.is_null());
+                Ok(key.get(input)?.filter(|field| !is_null(field)).or(Some(Field::Unchanged)))
+            }
+            (field, _) => Ok(field),
+        }
+    }
+}
+
+/// The fields of a record's key, in place of those of its value.
+struct KeyFields<'a>(&'a Metadata<'a>);
+
+impl Fields for KeyFields<'_> {
+    fn get(&self, input: &Input) -> Result<Option<Field<'_>>> {
+        self.0.in_key(input)
+    }
+}
+
+/// A record's key that is a single value, in place of the one field of the row's key.
+struct SingleKey<'a> {
+    metadata: &'a Metadata<'a>,
+    input: usize,
+    is_bytes: bool,
+}
+
+impl Fields for SingleKey<'_> {
+    fn get(&self, input: &Input) -> Result<Option<Field<'_>>> {
+        if input.index != self.input {
+            return Ok(None);
+        }
+        match self.metadata.get(Part::Key, &Input::new(0, Vec::new()), self.is_bytes)? {
+            // The output of a serializer may well be UTF-8, and would silently match no row.
+            Some(Field::Text(text)) if text.starts_with(|first: char| first.is_ascii_control()) => {
+                Err(Error::invalid("the key of the tombstone is binary"))
+            }
+            key => Ok(key),
+        }
+    }
+}

@@ -1,0 +1,217 @@
+//! Compiles a source's `where`, `columns` and `set` against its map.
+
+use super::{
+    Mapping, Target,
+    origin::{Formula, Operand, Origin, Place},
+};
+use crate::{
+    decode::{Input, Part},
+    definition::SourceDefinition,
+};
+use embergrid_api::resource::source::{SourceSpec, WriteMode};
+use embergrid_base::{
+    row::{Column, Kind, Patcher},
+    types::{Error, KeyKind, Result, nearest, shown_name},
+};
+use embergrid_core::{
+    catalog::Map,
+    expr::{FieldPath, RecordExpr},
+};
+
+/// The name in `columns` of a key that has no name in its map.
+const UNNAMED_KEY: &str = "key";
+
+impl Mapping {
+    /// Fails if `columns` does not fit the map, or if the map is plain: fields alone make no value for it.
+    pub(crate) fn new(source: &SourceDefinition) -> Result<Self> {
+        let mapping = Self::of_any_map(source)?;
+        if mapping.is_plain() {
+            return Err(Error::invalid(format!(
+                "the map `{}` is plain, and this source's records need a map with columns",
+                source.map.map.name
+            ))
+            .hint("a plain map takes only records of `json`, `csv`, `text` or `protobuf`"));
+        }
+        Ok(mapping)
+    }
+
+    /// As [`Mapping::new`], for a caller that has the bytes of each record and so can write to a plain map.
+    pub(in crate::decode) fn of_any_map(source: &SourceDefinition) -> Result<Self> {
+        let (spec, map) = (&source.entry.spec, &*source.map.map);
+        let key_name = map.key_name.as_deref().unwrap_or(UNNAMED_KEY);
+        check_columns(spec, map, key_name)?;
+        let mut planner = Planner { spec, inputs: Vec::new() };
+        let key = planner.origin(key_name, true)?;
+        check_key(&key, key_name, map.key_kind)?;
+        let model_inputs =
+            if spec.write == WriteMode::Put { source.map.model_inputs.clone() } else { Vec::new() };
+        let written = map.schema().map_or(&[][..], |schema| &schema.columns()[..schema.data_columns()]);
+        let columns =
+            written.iter().enumerate().map(|(at, column)| planner.column(column, model_inputs.contains(&at)));
+        let columns = columns.collect::<Result<Vec<_>>>()?;
+        let filter = spec.filter.as_deref().map(RecordExpr::parse_condition).transpose()?;
+        let is_computed_time = |at: &usize| {
+            written[*at].kind == Kind::Timestamp && matches!(columns[*at], Some(Origin::Formula(_)))
+        };
+        Ok(Mapping {
+            filter: filter.map(|filter| planner.formula(filter)),
+            is_expected: written.iter().map(|column| planner.is_expected(map, &column.name)).collect(),
+            inputs: planner.inputs,
+            key,
+            key_name: key_name.to_owned(),
+            key_kind: map.key_kind,
+            computed_times: (0..columns.len()).filter(is_computed_time).collect(),
+            columns,
+            model_inputs,
+            nested_files: spec.path.clone().filter(|pattern| pattern.contains('/') || pattern.contains("**")),
+            rows_expire: map.may_have_lost_rows(),
+            target: Target::new(map, spec.write)?,
+        })
+    }
+}
+
+/// Collects the inputs of a mapping.
+struct Planner<'a> {
+    spec: &'a SourceSpec,
+    inputs: Vec<Input>,
+}
+
+impl Planner<'_> {
+    /// The origin of a column; none if `set` leaves it out.
+    fn column(&mut self, column: &Column, is_model_input: bool) -> Result<Option<Origin>> {
+        let is_named = column.is_affinity || self.is_set(&column.name);
+        let is_required =
+            is_named || is_model_input || (self.spec.write == WriteMode::Put && !column.nullable);
+        (is_named || self.spec.set.is_none()).then(|| self.origin(&column.name, is_required)).transpose()
+    }
+
+    fn is_set(&self, column: &str) -> bool {
+        self.spec.set.iter().flatten().any(|name| name == column)
+    }
+
+    /// Whether the status should warn when no record has the fields of a column.
+    fn is_expected(&self, map: &Map, column: &str) -> bool {
+        let is_label = map.schema().is_some_and(|schema| map.enrichment.label_of(schema, column).is_some());
+        self.spec.columns.contains_key(column)
+            || self.is_set(column)
+            || (self.spec.write == WriteMode::Put && !is_label)
+    }
+
+    /// The entry of `columns` for a column or the key, or else the field of its name.
+    fn origin(&mut self, name: &str, is_required: bool) -> Result<Origin> {
+        let Some(text) = self.spec.columns.get(name) else {
+            return Ok(Origin::Path(self.operand(&FieldPath::named(name), is_required)));
+        };
+        let expr = RecordExpr::parse(text)?;
+        Ok(match expr.as_field() {
+            Some(path) => Origin::Path(self.operand(path, true)),
+            None => Origin::Formula(Box::new(self.formula(expr))),
+        })
+    }
+
+    fn formula(&mut self, expr: RecordExpr) -> Formula {
+        let fields = expr.fields().iter().zip(expr.optional_fields());
+        Formula {
+            operands: fields.map(|(path, is_optional)| self.operand(path, !is_optional)).collect(),
+            expr,
+        }
+    }
+
+    fn operand(&mut self, path: &FieldPath, is_required: bool) -> Operand {
+        let input = Input { is_required, ..Input::new(self.inputs.len(), path.steps.clone()) };
+        let (name, place) = match path.part {
+            Part::Value => (input.name.clone(), Place::Input(self.add(input))),
+            part => (
+                path.steps.iter().fold(part.name().to_owned(), |name, step| format!("{name}{step}")),
+                Place::Metadata(part, input),
+            ),
+        };
+        Operand { name: name.into(), place, is_optional: !is_required }
+    }
+
+    /// Adds an input, unless one has its name already. Returns the index.
+    fn add(&mut self, input: Input) -> usize {
+        let Some(known) = self.inputs.iter_mut().find(|known| known.name == input.name) else {
+            self.inputs.push(input);
+            return self.inputs.len() - 1;
+        };
+        known.is_required |= input.is_required;
+        // `a.b` also finds the field `"a.b"`.
+        if input.path.len() > known.path.len() {
+            known.path = input.path;
+        }
+        known.index
+    }
+}
+
+impl Target {
+    fn new(map: &Map, write: WriteMode) -> Result<Self> {
+        match (map.schema(), write) {
+            (None, WriteMode::Put) => Ok(Target::Plain),
+            (None, WriteMode::Update) => Err(Error::invalid(format!(
+                "the map `{}` is plain: its values have no columns to update",
+                map.name
+            ))
+            .hint("leave out `write = \"update\"`")),
+            (Some(schema), WriteMode::Put) => Ok(Target::Put(schema.clone())),
+            (Some(schema), WriteMode::Update) => {
+                Ok(Target::Update(schema.clone(), Patcher::new(schema.clone())?))
+            }
+        }
+    }
+}
+
+fn check_key(key: &Origin, name: &str, kind: Option<KeyKind>) -> Result<()> {
+    if key.operands().is_empty() {
+        return Err(Error::invalid(format!(
+            "the key `{name}` is a constant, so all records would share one row"
+        ))
+        .hint("write the name of a field without single quotes"));
+    }
+    if kind == Some(KeyKind::I64) && matches!(key, Origin::Path(operand) if operand.part() == Part::Id) {
+        return Err(Error::invalid(format!("`@id` is text, and the key `{name}` is of type i64"))
+            .hint("take the key from a field, or use a map with keys of type str"));
+    }
+    Ok(())
+}
+
+/// Checks that each entry of `columns` and `set` names the key or a column that clients write, and that an unnamed key has an entry.
+fn check_columns(spec: &SourceSpec, map: &Map, key_name: &str) -> Result<()> {
+    let columns = map.schema().map_or(&[][..], |schema| schema.columns());
+    let renamed = spec.columns.keys().filter(|name| *name != key_name).map(|name| ("columns", name));
+    for (setting, name) in renamed.chain(spec.set.iter().flatten().map(|name| ("set", name))) {
+        match columns.iter().find(|column| column.name == *name) {
+            Some(column) if column.is_generated() => {
+                return Err(Error::invalid(format!(
+                    "`{setting}` names `{name}`, which only the grid writes"
+                ))
+                .hint("leave it out"));
+            }
+            Some(_) => {}
+            None => {
+                let names = columns
+                    .iter()
+                    .map(|column| column.name.as_str())
+                    .chain((setting == "columns").then_some(key_name));
+                let hint = match nearest(name, names) {
+                    Some(near) => format!("did you mean `{near}`?"),
+                    None if setting == "set" => "list columns of the map, without its key".to_owned(),
+                    None => format!("write `COLUMN = \"FIELD\"`, or `{key_name} = \"FIELD\"` for the key"),
+                };
+                let (name, map) = (shown_name(name), &map.name);
+                return Err(Error::invalid(format!(
+                    "`{setting}` names `{name}`, but the map `{map}` has no such column"
+                ))
+                .hint(hint));
+            }
+        }
+    }
+    if map.key_name.is_none() && !spec.columns.contains_key(UNNAMED_KEY) {
+        return Err(Error::invalid(format!(
+            "the key of the map `{}` has no name, and so no field",
+            map.name
+        ))
+        .hint("name a field, `@key` or `@id`, as in `columns = { key = \"@key\" }`"));
+    }
+    Ok(())
+}

@@ -1,0 +1,263 @@
+//! From the values of a record to a put, an update or a removal.
+
+use std::{ops::Range, sync::Arc};
+
+use super::{
+    Mapping, Target,
+    origin::{Basis, Operand, Origin, Record},
+};
+use crate::{
+    decode::{Field, Fields, Metadata},
+    source::Decoded,
+};
+use embergrid_base::{
+    row::{
+        Builder, Column, Kind, MAX_ROW_BYTES, Patcher, RowRef, Scalar, Schema, require_affinity,
+        require_inputs, text::set_elements, with_affinity,
+    },
+    types::{Error, Key, KeyKind, Result, TimeUnit, WrongUnit, shown_name},
+};
+use embergrid_core::{
+    expr::epoch_function,
+    partition::{RecordOp, Replacement},
+};
+
+impl Mapping {
+    /// The put or the update, as the source says, that a record stands for; none if `where` drops it. It has passed all checks of
+    /// a client's write.
+    pub(crate) fn write(&self, metadata: &Metadata<'_>, fields: &dyn Fields) -> Result<Option<Decoded>> {
+        let record = Record::new(self, metadata, fields);
+        record.passes()?.then(|| record.write()).transpose()
+    }
+
+    /// As [`Mapping::write`]; the value in a plain map is `bytes`, the record itself.
+    pub(in crate::decode) fn write_record(
+        &self,
+        metadata: &Metadata<'_>,
+        fields: &dyn Fields,
+        bytes: &[u8],
+    ) -> Result<Option<Decoded>> {
+        let record = Record::new(self, metadata, fields);
+        record
+            .passes()?
+            .then(|| if self.is_plain() { record.plain(bytes) } else { record.write() })
+            .transpose()
+    }
+
+    /// The removal of the record's row, whatever `where` says. Only the key and the affinity are read.
+    pub(crate) fn remove(&self, metadata: &Metadata<'_>, fields: &dyn Fields) -> Result<Decoded> {
+        Record::new(self, metadata, fields).removal()
+    }
+}
+
+impl<'a> Record<'a> {
+    pub(super) fn write(&self) -> Result<Decoded> {
+        match &self.mapping.target {
+            Target::Put(schema) => self.put(schema),
+            Target::Update(schema, patcher) => self.update(schema, patcher),
+            Target::Plain => Err(Error::internal("a plain map needs the bytes of the record")),
+        }
+    }
+
+    pub(super) fn removal(&self) -> Result<Decoded> {
+        let mut key = self.key()?;
+        if let Some(schema) = self.mapping.schema()
+            && let Some(at) = schema.affinity()
+            && let Some(origin) = &self.mapping.columns[at]
+        {
+            let mut builder = Builder::new(schema);
+            self.set(&mut builder, at, origin)?;
+            key = with_affinity(key, RowRef::trusted(schema, &builder.finish_partial()?)?)?;
+        }
+        Ok(Decoded { key, op: RecordOp::Remove, absent: Vec::new(), has_time_in_1970: false })
+    }
+
+    fn plain(&self, bytes: &[u8]) -> Result<Decoded> {
+        if bytes.len() > MAX_ROW_BYTES {
+            return Err(Error::invalid(format!(
+                "the value has {} bytes, more than the limit of {MAX_ROW_BYTES}",
+                bytes.len()
+            )));
+        }
+        let op = RecordOp::Put(bytes.to_vec().into());
+        Ok(Decoded { key: self.key()?, op, absent: Vec::new(), has_time_in_1970: false })
+    }
+
+    /// A row with unchanged columns can only replace a stored one.
+    fn put(&self, schema: &Schema) -> Result<Decoded> {
+        let (key, mut builder) = (self.key()?, Builder::new(schema));
+        let (mut absent, mut unchanged) = (Vec::new(), Vec::new());
+        for (at, origin) in self.origins() {
+            match self.set(&mut builder, at, origin)? {
+                Basis::Given => {}
+                Basis::Unchanged => unchanged.push(at as u16),
+                basis @ (Basis::Default(lacked) | Basis::Absent(lacked)) => {
+                    self.check_lack(schema, at, basis)?;
+                    self.note_absent(at, lacked, &mut absent);
+                }
+            }
+        }
+        let row = builder.finish_partial()?;
+        let values = RowRef::trusted(schema, &row)?;
+        let (key, has_time_in_1970) = (with_affinity(key, values)?, self.has_time_in_1970(values));
+        let op = match unchanged.is_empty() {
+            true => RecordOp::Put(row.into()),
+            false => {
+                RecordOp::Replace(Box::new(Replacement { row: row.into(), unchanged, ..Default::default() }))
+            }
+        };
+        Ok(Decoded { key, op, absent, has_time_in_1970 })
+    }
+
+    /// Refuses a put that lacks the field of a column that cannot be null, or that a model reads. For a model, only a default
+    /// that the expression states can stand in.
+    fn check_lack(&self, schema: &Schema, at: usize, basis: Basis<'_>) -> Result<()> {
+        let (column, inputs) = (&schema.columns()[at], &self.mapping.model_inputs);
+        let (checked, lacked) = match basis {
+            Basis::Absent(lacked) if !column.nullable => (Builder::new(schema).set(at, Scalar::Null), lacked),
+            Basis::Absent(lacked) | Basis::Default(lacked @ Operand { is_optional: false, .. })
+                if inputs.contains(&at) =>
+            {
+                (require_inputs(schema, inputs, |input, _| input != at), lacked)
+            }
+            _ => return Ok(()),
+        };
+        let formula = self.mapping.columns[at].as_ref().and_then(Origin::formula);
+        if formula.is_none() && *lacked.name == *column.name {
+            return checked;
+        }
+        checked.map_err(|_| {
+            let reader =
+                formula.map(|formula| format!(", which `{}` reads", shown_name(formula.expr.text())));
+            Error::invalid(format!(
+                "the column `{}` is missing: the record has no `{}`{}",
+                column.name,
+                lacked.name,
+                reader.unwrap_or_default()
+            ))
+            .hint("check the source's `columns`; `coalesce` gives a field a default")
+        })
+    }
+
+    fn update(&self, schema: &Schema, patcher: &Patcher) -> Result<Decoded> {
+        let (key, mut builder) = (self.key()?, Builder::new(patcher.schema()));
+        let (mut assigned, mut absent) = (Vec::new(), Vec::new());
+        for (at, origin) in self.origins() {
+            match self.set(&mut builder, at, origin)? {
+                Basis::Given => assigned.push(at),
+                Basis::Default(_) if schema.affinity() == Some(at) => assigned.push(at),
+                Basis::Default(lacked) => {
+                    builder.set(at, Scalar::Null)?;
+                    self.note_absent(at, lacked, &mut absent);
+                }
+                Basis::Absent(lacked) => self.note_absent(at, lacked, &mut absent),
+                Basis::Unchanged => {}
+            }
+        }
+        let (key, patch) = patcher.patch(key, &assigned, builder.finish()?)?;
+        require_affinity(schema, &key)
+            .map_err(|error| error.hint("an update needs the key and the affinity"))?;
+        let has_time_in_1970 = self.has_time_in_1970(RowRef::trusted(schema, &patch.values)?);
+        Ok(Decoded { key, op: RecordOp::Update(Box::new(patch)), absent, has_time_in_1970 })
+    }
+
+    fn origins(&self) -> impl Iterator<Item = (usize, &'a Origin)> {
+        self.mapping.columns.iter().enumerate().filter_map(|(at, origin)| Some((at, origin.as_ref()?)))
+    }
+
+    fn note_absent(&self, column: usize, lacked: &Operand, absent: &mut Vec<Arc<str>>) {
+        if self.mapping.is_expected[column] {
+            absent.push(lacked.name.clone());
+        }
+    }
+
+    /// A unit that is too fine moves present times into January 1970. Zero is a common placeholder.
+    fn has_time_in_1970(&self, row: RowRef<'_>) -> bool {
+        const JANUARY_1970: Range<i64> = 1..31 * 86_400_000;
+        let is_early =
+            |at: &usize| matches!(row.value(*at), Scalar::Timestamp(time) if JANUARY_1970.contains(&time.0));
+        self.mapping.computed_times.iter().any(is_early)
+    }
+
+    /// The key, without its affinity.
+    fn key(&self) -> Result<Key> {
+        let Mapping { key, key_name, key_kind, .. } = self.mapping;
+        let missing = |lacked: &Operand| {
+            Error::invalid(format!("the key is missing: the record has no `{}`", lacked.name)).hint(format!(
+                "name the key's field in the source, as in `columns = {{ {key_name} = \"@id\" }}`"
+            ))
+        };
+        match key {
+            Origin::Path(operand) => {
+                let field =
+                    self.get(operand, *key_kind == Some(KeyKind::Bytes))?.ok_or_else(|| missing(operand))?;
+                field
+                    .into_key(*key_kind)
+                    .map_err(|error| error.within(format_args!("field `{}`", operand.name)))
+            }
+            Origin::Formula(formula) => {
+                let key = self.evaluate(formula, |field, basis| match basis {
+                    Basis::Absent(lacked) | Basis::Default(lacked @ Operand { is_optional: false, .. }) => {
+                        Err(missing(lacked))
+                    }
+                    _ => field.into_key(*key_kind),
+                });
+                key.map_err(|error| error.within(format_args!("`columns.{key_name}`")))
+            }
+        }
+    }
+
+    /// Sets the column `at`, unless its value is absent or unchanged.
+    #[inline]
+    fn set(&self, builder: &mut Builder<'_>, at: usize, origin: &'a Origin) -> Result<Basis<'a>> {
+        let column = &builder.schema().columns()[at];
+        match origin {
+            Origin::Path(operand) => match self.get(operand, column.kind == Kind::Bytes)? {
+                Some(Field::Unchanged) => Ok(Basis::Unchanged),
+                Some(field) => {
+                    field
+                        .set(builder, at)
+                        .map_err(|error| with_time_hint(error, column, &operand.name, &field))?;
+                    Ok(Basis::Given)
+                }
+                None => {
+                    match operand.input().and_then(|index| self.fields.elements(&self.mapping.inputs[index]))
+                    {
+                        Some(cells) => set_elements(builder, at, cells).map(|()| Basis::Given),
+                        None => Ok(Basis::Absent(operand)),
+                    }
+                }
+            },
+            Origin::Formula(formula) => {
+                let text = formula.expr.text();
+                let basis = self.evaluate(formula, |field, basis| match basis {
+                    Basis::Absent(_) | Basis::Unchanged => Ok(basis),
+                    Basis::Given | Basis::Default(_) => {
+                        field.set(builder, at).map(|()| basis).map_err(|error| {
+                            with_time_hint(error, column, text, &field)
+                                .within(format_args!("the result of `{}`", shown_name(text)))
+                        })
+                    }
+                });
+                basis.map_err(|error| error.within(format_args!("`columns.{}`", column.name)))
+            }
+        }
+    }
+}
+
+/// Shows the expression that would make a time of a refused value, which comes from the expression `origin`.
+#[cold]
+fn with_time_hint(error: Error, column: &Column, origin: &str, field: &Field<'_>) -> Error {
+    let Some(value) = field.as_scalar().filter(|_| column.kind == Kind::Timestamp) else { return error };
+    let number = match value {
+        Scalar::Str(text) => text.trim().parse().ok(),
+        _ if value.kind().is_some_and(|kind| kind.is_numeric()) => value.as_f64(),
+        _ => return error,
+    };
+    let expression = match number.map(|number| TimeUnit::require_millis(number as i64)) {
+        Some(Err(WrongUnit(unit))) => format!("{}({origin})", epoch_function(unit)),
+        Some(Ok(_)) if value.as_str().is_none() => format!("epoch_ms({origin})"),
+        _ => format!("strptime({origin}, '%Y-%m-%d %H:%M:%S') AT TIME ZONE 'UTC'"),
+    };
+    error.hint(format!("convert it in the source, as in `columns.{} = {expression:?}`", column.name))
+}

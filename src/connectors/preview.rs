@@ -1,0 +1,71 @@
+//! The first records of a source as a dry run shows them, each above its write.
+
+use serde_json::Value;
+
+use crate::source::{Decoded, Item};
+use embergrid_base::{
+    row::{RowRef, scalar_to_json, to_json},
+    types::Result,
+};
+use embergrid_core::{catalog::Map, partition::RecordOp};
+use embergrid_service::row_json::keyed;
+
+/// The most characters of a line.
+const MAX_CHARS: usize = 2000;
+
+/// The line of a record, and that of its outcome.
+pub(crate) fn lines(map: &Map, item: Item) -> [String; 2] {
+    let outcome = item.decoded.and_then(|decoded| match decoded {
+        Some(decoded) => describe(map, &decoded),
+        None => Ok("dropped by `where`".to_owned()),
+    });
+    let outcome = outcome.unwrap_or_else(|error| format!("dead letter: {error}"));
+    [format!("record {}", record_text(&item.payload)), format!("    -> {outcome}")]
+        .map(|line| one_line(&line))
+}
+
+fn record_text(record: &[u8]) -> String {
+    match str::from_utf8(record) {
+        Ok("") => "without a value".to_owned(),
+        Ok(text) => text.to_owned(),
+        Err(_) => record[..record.len().min(MAX_CHARS)].escape_ascii().to_string(),
+    }
+}
+
+/// Cuts a text short, and escapes its control characters: those of a record could command the terminal.
+fn one_line(text: &str) -> String {
+    let (mut line, mut chars) = (String::new(), text.chars());
+    for char in chars.by_ref().take(MAX_CHARS) {
+        if char.is_control() { line.extend(char.escape_default()) } else { line.push(char) }
+    }
+    line + chars.next().map_or("", |_| "...")
+}
+
+fn describe(map: &Map, Decoded { key, op, .. }: &Decoded) -> Result<String> {
+    let key = serde_json::json!(keyed(key, serde_json::Map::new()));
+    Ok(match (op, map.schema()) {
+        (RecordOp::Put(row), Some(schema)) => {
+            format!("row {key}: {}", Value::Object(to_json(RowRef::trusted(schema, row)?)))
+        }
+        (RecordOp::Put(value), None) => format!("row {key}: {:?}", String::from_utf8_lossy(value)),
+        (RecordOp::Replace(new), Some(schema)) => {
+            let is_changed = |at: usize| !new.unchanged.contains(&(at as u16));
+            format!("changed row {key}: {}", columns(RowRef::trusted(schema, &new.row)?, is_changed))
+        }
+        (RecordOp::Update(patch), Some(schema)) => {
+            format!(
+                "update {key}: {}",
+                columns(RowRef::trusted(schema, &patch.values)?, |at| patch.assigns(schema, at))
+            )
+        }
+        (RecordOp::Replace(_) | RecordOp::Update(_), None) => format!("update {key}"),
+        (RecordOp::Remove, _) => format!("removal {key}"),
+        (RecordOp::Keep | RecordOp::Sweep, _) => "no change".to_owned(),
+    })
+}
+
+/// Some of the columns that clients write, as a JSON object.
+fn columns(row: RowRef<'_>, is_shown: impl Fn(usize) -> bool) -> Value {
+    let shown = (0..row.schema().data_columns()).filter(|at| is_shown(*at));
+    shown.map(|at| (row.schema().columns()[at].name.clone(), scalar_to_json(row.value(at)))).collect()
+}
