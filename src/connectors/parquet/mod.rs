@@ -5,6 +5,8 @@
 //! restart skips the row groups before its position. [`embergrid_service::row_files::parquet`] lists the types. A row that does not
 //! fit the map is a dead letter; a file that is corrupt or lacks a required column is an error.
 //!
+//! A source that merges by time first checks the order of a file, and if necessary sorts it into a temporary file.
+//!
 //! A page can be decoded only as a whole, so the source holds the present page and the dictionary of each column beside its buffer.
 //!
 //! # Sink
@@ -18,7 +20,10 @@
 //! therefore also checks its node's lease before each file; one that is paused between that check and the file's creation is
 //! fenced only while the successor's file of that number is there.
 
+mod row;
+mod sort;
 mod source;
+mod spill;
 mod target;
 
 use std::{ops::Range, sync::Arc};

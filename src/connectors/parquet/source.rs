@@ -4,170 +4,218 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use parking_lot::Mutex;
+use tokio_util::sync::{CancellationToken, DropGuard};
 
-use super::{OP, blocking, read_footer};
+use super::{
+    blocking, read_footer,
+    row::{Row, RowDecoder},
+    sort::Sort,
+    spill::{Spill, unpack},
+};
 use crate::{
-    decode::{Field, Fields, Input, Mapping, Metadata},
     definition::SourceDefinition,
     files::{Object, Store},
-    sink::Op,
     source::Item,
 };
-use embergrid_api::resource::source::WriteMode;
-use embergrid_base::{
-    row::{Scalar, scalar_to_json},
-    types::{Error, Offset, Result, nearest},
-};
-use embergrid_service::row_files::parquet::{Batch, Footer, Reader, Value};
+use embergrid_base::types::{Error, Offset, Result};
+use embergrid_service::row_files::parquet::{Batch, Footer, Reader};
 
-/// Longer values are left out of a dead letter.
-const MAX_SHOWN_BYTES: usize = 16 << 10;
 /// The bytes of the records that are decoded at once. Those of a batch may be far more than its pages: a dictionary repeats values.
 const STEP_BYTES: usize = 1 << 20;
+/// The most records that are decoded at once.
+const STEP_RECORDS: usize = 512;
 
-/// The rows of one Parquet file, as records of a source. The offset of a row is its number, from 1.
+/// The rows of one Parquet file, as records of a source.
+///
+/// The offset of a row is its number, from 1. If the file had to be sorted, it is the row's rank, with a digest of the order as its
+/// minor part. So the watermarks of a split tell in which order it was begun, and it goes on in the same one.
 pub(crate) struct ParquetFile {
     shared: Arc<Shared>,
-    rows: u64,
-    /// The number of rows that were returned or skipped.
-    position: u64,
+    /// The offset of the last row that was returned or skipped.
+    offset: Offset,
+    merges: bool,
+    shows_records: bool,
+    /// Ends a sort that nothing waits for.
+    _cancel: DropGuard,
 }
 
 /// The state that a blocking thread works on.
 struct Shared {
-    /// With the batch that it has read last.
-    reader: Mutex<(Reader, Option<Batch>)>,
-    mapping: Mapping,
-    /// The file's field for each input of the mapping.
-    fields: Vec<Option<usize>>,
-    /// The field `__op` of a sink's file. A source that only sets columns does not own the rows, and ignores it.
-    op: Option<usize>,
-    path: String,
-    id: String,
+    footer: Footer,
+    decoder: RowDecoder,
+    sort: Option<Sort>,
+    rows: Mutex<Rows>,
+}
+
+enum Rows {
+    /// The split is new, and is sorted if it has to be.
+    Unchecked,
+    /// The split was begun in the sorted order with this digest.
+    ToSort(u64),
+    /// In the order of the file, with the batch that was read last.
+    Stored(Reader, Option<Batch>),
+    Sorted(Spill),
 }
 
 impl ParquetFile {
     /// Reads the footer. Fails with `invalid` if it is not Parquet or lacks a required field; other errors are the store's.
-    /// The `@id` of a row is `{id}:{offset}`.
+    /// The `@id` of a row is `{id}:{number}`. Rows come in the order of the file, unless it is [resumed](Self::resume).
     pub(crate) async fn open(
         source: &SourceDefinition,
         store: &Store,
         object: &Object,
         id: &str,
     ) -> Result<Self> {
-        let mapping = Mapping::new(source)?;
-        let footer = read_footer(store, object).await?;
-        let fields = mapping
-            .inputs()
-            .iter()
-            .map(|input| find(&footer, &mapping, input))
-            .collect::<Result<Vec<_>>>()?;
-        // With a key such as `@id`, each change is a row of its own, a deletion too.
-        let follows_removals = source.entry.spec.write == WriteMode::Put && mapping.is_key_a_field();
-        let (rows, op) = (footer.rows(), footer.find(OP).filter(|_| follows_removals));
-        let reader = Mutex::new((footer.select(fields.iter().flatten().copied().chain(op))?, None));
-        let shared = Shared { reader, mapping, fields, op, path: object.path.clone(), id: id.to_owned() };
-        Ok(ParquetFile { shared: Arc::new(shared), rows, position: 0 })
+        let mut footer = read_footer(store, object).await?;
+        let decoder = RowDecoder::new(source, &mut footer, &object.path, id)?;
+        let (rows, cancel) = (Rows::Stored(footer.select(decoder.fields())?, None), CancellationToken::new());
+        let shared =
+            Arc::new(Shared { footer, decoder, sort: Sort::of(source, cancel.clone()), rows: rows.into() });
+        Ok(ParquetFile {
+            shared,
+            offset: Offset::ZERO,
+            merges: source.merges(),
+            shows_records: false,
+            _cancel: cancel.drop_guard(),
+        })
     }
 
     pub(crate) fn rows(&self) -> u64 {
-        self.rows
+        self.shared.footer.rows()
+    }
+
+    /// Whether its rows are the changes that a sink has written.
+    pub(crate) fn is_change_log(&self) -> bool {
+        self.shared.decoder.is_change_log()
+    }
+
+    /// The offset up to which it is read.
+    pub(crate) fn offset(&self) -> Offset {
+        self.offset
+    }
+
+    /// Gives every item its record, for a dry run.
+    pub(crate) fn show_records(&mut self) {
+        self.shows_records = true;
     }
 
     /// Skips the first rows.
     pub(crate) fn seek(&mut self, rows: u64) {
-        self.position = rows;
+        self.offset = Offset::new(rows);
     }
 
-    /// Some further rows; none at the end. Errors as in `open`. It is cancel safe.
+    /// Reads a newly opened file as a split with this least and this greatest watermark.
+    pub(crate) fn resume(&mut self, start: Offset, furthest: Offset) {
+        self.offset = start;
+        match furthest {
+            Offset::ZERO if self.merges => *self.shared.rows.lock() = Rows::Unchecked,
+            Offset { minor: 0, .. } => {}
+            Offset { minor: digest, .. } => *self.shared.rows.lock() = Rows::ToSort(digest),
+        }
+    }
+
+    /// Frees its pages, which the next call reads again.
+    pub(crate) fn release(&mut self) {
+        if let Some(Rows::Stored(reader, batch)) = self.shared.rows.try_lock().as_deref_mut() {
+            reader.release();
+            *batch = None;
+        }
+    }
+
+    /// Some further rows; none at the end. Errors as in `open`, and `invalid` if it cannot be sorted. It is cancel safe.
     pub(crate) async fn next(&mut self) -> Result<Option<Vec<Item>>> {
-        let (shared, position) = (self.shared.clone(), self.position);
-        let items = blocking(move || shared.read(position)).await?;
-        self.position += items.as_ref().map_or(0, Vec::len) as u64;
-        Ok(items)
+        let (shared, position) = (self.shared.clone(), self.offset.major);
+        if position >= self.rows() {
+            return Ok(None);
+        }
+        let mut step = Step { items: Vec::new(), bytes: 0, shows_records: self.shows_records };
+        let items = blocking(move || shared.read(position, &mut step).map(|()| step.items)).await?;
+        self.offset = items.last().map_or(self.offset, |item| item.offset);
+        Ok(Some(items))
     }
-}
-
-fn find(footer: &Footer, mapping: &Mapping, input: &Input) -> Result<Option<usize>> {
-    let field = footer.find(&input.name);
-    if field.is_some() || !mapping.expects(input) {
-        return Ok(field);
-    }
-    let error = Error::invalid(format!("the file has no column `{}`", input.name));
-    Err(match nearest(&input.name, footer.names()) {
-        Some(near) => error.hint(format!("did you mean `{near}`? Name it in the source's `columns`")),
-        None => error.hint("name the file's column in the source's `columns`"),
-    })
 }
 
 impl Shared {
-    fn read(&self, position: u64) -> Result<Option<Vec<Item>>> {
-        let (reader, batch) = &mut *self.reader.lock();
+    fn read(&self, position: u64, step: &mut Step) -> Result<()> {
+        let rows = &mut *self.rows.lock();
+        loop {
+            *rows = match rows {
+                Rows::Unchecked => self.choose_order()?,
+                Rows::ToSort(digest) => self.sort_again(*digest)?,
+                Rows::Stored(reader, batch) => return self.read_stored(reader, batch, position, step),
+                Rows::Sorted(spill) => {
+                    let failed = |error| Error::internal(format!("failed to read a temporary file: {error}"));
+                    return self.read_sorted(spill, position, step).map_err(failed);
+                }
+            };
+        }
+    }
+
+    fn choose_order(&self) -> Result<Rows> {
+        let Shared { footer, decoder, sort, .. } = self;
+        match sort {
+            Some(sort) if sort.is_needed(footer, decoder)? => sort.run(footer, decoder).map(Rows::Sorted),
+            _ => Ok(Rows::Stored(footer.select(decoder.fields())?, None)),
+        }
+    }
+
+    fn sort_again(&self, digest: u64) -> Result<Rows> {
+        let spill = self.sort.as_ref().map(|sort| sort.run(&self.footer, &self.decoder)).transpose()?;
+        spill.filter(|spill| spill.digest == digest).map(Rows::Sorted).ok_or_else(|| {
+            Error::invalid("the file is partly read, and the source's new `columns` or `where` would sort it differently")
+                .hint("apply the earlier ones until the file is read, or reset the source")
+        })
+    }
+
+    fn read_stored(
+        &self,
+        reader: &mut Reader,
+        batch: &mut Option<Batch>,
+        position: u64,
+        step: &mut Step,
+    ) -> Result<()> {
         batch.take_if(|batch| !batch.rows().contains(&position));
         if batch.is_none() {
             reader.seek(position);
             *batch = reader.next_batch()?;
         }
-        let Some(batch) = batch else { return Ok(None) };
-        let (mut items, mut bytes) = (Vec::new(), 0);
-        for row in position..batch.rows().end {
-            let item = self.item(batch, row);
-            bytes += item.decoded.as_ref().map_or(item.payload.len(), |decoded| decoded.op.size());
-            items.push(item);
-            if bytes >= STEP_BYTES {
+        let Some(batch) = batch else { return Ok(()) };
+        for index in position..batch.rows().end {
+            if !step.push(Offset::new(index + 1), &self.decoder.row(batch, index)) {
                 break;
             }
         }
-        Ok(Some(items))
+        Ok(())
     }
 
-    fn item(&self, batch: &Batch, index: u64) -> Item {
-        let (row, offset) = (Row { batch, index, fields: &self.fields }, Offset::new(index + 1));
-        let id = format_args!("{}:{offset}", self.id);
-        let metadata = Metadata { key: None, time: None, topic: &self.path, id: Some(&id) };
-        let decoded = match self.op.map(|op| batch.value(op, index)) {
-            Some(Ok(Value::Scalar(Scalar::Str(op)))) if op == Op::Delete.name() => {
-                self.mapping.remove(&metadata, &row)
+    fn read_sorted(&self, spill: &mut Spill, position: u64, step: &mut Step) -> std::io::Result<()> {
+        let mut packed = Vec::new();
+        for rank in position..self.footer.rows() {
+            let number = spill.read(rank, &mut packed)?;
+            let offset = Offset { major: rank + 1, minor: spill.digest };
+            if !step.push(offset, &self.decoder.restored(number, unpack(&packed)?)) {
+                break;
             }
-            _ => self.mapping.write(&metadata, &row),
-        };
-        let payload = if decoded.is_ok() { Bytes::new() } else { row.to_json(self.mapping.inputs()) };
-        Item { offset, decoded, payload }
+        }
+        Ok(())
     }
 }
 
-struct Row<'a> {
-    batch: &'a Batch,
-    index: u64,
-    fields: &'a [Option<usize>],
+/// The records of one call.
+struct Step {
+    items: Vec<Item>,
+    bytes: usize,
+    shows_records: bool,
 }
 
-impl Row<'_> {
-    fn value(&self, input: &Input) -> Result<Option<Value<'_>>> {
-        self.fields[input.index].map(|field| self.batch.value(field, self.index)).transpose()
-    }
-
-    /// The readable inputs as a JSON object, for a dead letter.
-    fn to_json(&self, inputs: &[Input]) -> Bytes {
-        let members = inputs.iter().filter_map(|input| {
-            let value = match self.value(input).ok()?? {
-                Value::Scalar(Scalar::Str(text)) if text.len() > MAX_SHOWN_BYTES => return None,
-                Value::Scalar(Scalar::Bytes(bytes)) if bytes.len() > MAX_SHOWN_BYTES => return None,
-                Value::Scalar(Scalar::Vector(it)) if it.as_le_bytes().len() > MAX_SHOWN_BYTES => return None,
-                Value::Scalar(scalar) => scalar_to_json(scalar),
-                Value::Text(text) => text.into(),
-            };
-            Some((input.name.clone(), value))
-        });
-        serde_json::Value::Object(members.collect()).to_string().into()
-    }
-}
-
-impl Fields for Row<'_> {
-    fn get(&self, input: &Input) -> Result<Option<Field<'_>>> {
-        Ok(self.value(input)?.map(|value| match value {
-            Value::Scalar(scalar) => Field::Scalar(scalar),
-            Value::Text(text) => Field::Text(text.into()),
-        }))
+impl Step {
+    /// Decodes a row. Returns whether there is room for more.
+    fn push(&mut self, offset: Offset, row: &Row<'_>) -> bool {
+        let decoded = row.decode();
+        let payload = if decoded.is_err() || self.shows_records { row.to_json() } else { Bytes::new() };
+        self.bytes +=
+            payload.len() + decoded.iter().flatten().map(|decoded| decoded.op.size()).sum::<usize>();
+        self.items.push(Item { offset, decoded, payload });
+        self.bytes < STEP_BYTES && self.items.len() < STEP_RECORDS
     }
 }

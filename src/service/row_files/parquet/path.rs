@@ -18,7 +18,7 @@ pub enum Step<'a> {
 }
 
 /// The location of one value in each row.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Place {
     pub(super) field: usize,
     /// One for each list or map around the value, outermost first.
@@ -26,7 +26,7 @@ pub struct Place {
 }
 
 /// The choice of one item of a list or a map.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Pick {
     Index(usize),
     Key { field: usize, key: String },
@@ -36,6 +36,11 @@ pub(super) enum Pick {
 pub(super) type Entry = (i16, Cell);
 
 impl Place {
+    /// The whole value of a field.
+    pub fn of(field: usize) -> Self {
+        Place { field, picks: Vec::new() }
+    }
+
     /// Follows steps from a list or a map whose first leaf column is `leaf`, and consumes those that lead to a leaf. `field_of`
     /// gives the field that has the entries of a leaf.
     pub(super) fn find(

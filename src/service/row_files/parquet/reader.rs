@@ -126,7 +126,7 @@ impl Footer {
     /// and their structs, and leaves those that go into a value, such as JSON text. Fails with `invalid` for a corrupt schema.
     pub fn locate(&mut self, field: usize, steps: &mut &[Step<'_>]) -> Result<Option<Place>> {
         let (Form::Collection(node), [_, ..]) = (&self.fields[field].form, *steps) else {
-            return Ok(Some(Place { field, picks: Vec::new() }));
+            return Ok(Some(Place::of(field)));
         };
         let (node, first) = (node.clone(), self.fields[field].leaf);
         guarded(|| Ok(Place::find(&node, first, steps, &mut |leaf| self.entries_of(field, leaf))))
@@ -282,6 +282,7 @@ impl Batch {
     }
 
     /// As [`value`](Self::value), for a place. An item that its list or map lacks is null.
+    #[inline]
     pub fn value_at(&self, place: &Place, row: u64) -> Result<Value<'_>> {
         let cell = place.cell(|field| self.cell(field, row));
         cell.map_or(Ok(Value::Scalar(Scalar::Null)), Cell::value)

@@ -6,6 +6,7 @@ use std::{
     fs::File,
     io::{self, BufReader, BufWriter, Read, Seek, SeekFrom, Write},
     ops::Range,
+    path::{Path, PathBuf},
     sync::Arc,
 };
 
@@ -26,6 +27,7 @@ pub(super) type Sorted<T> = Box<dyn Iterator<Item = io::Result<T>> + Send>;
 /// Collects items, of which it keeps about `run_bytes` in memory.
 pub(super) struct Sorter<T> {
     run_bytes: usize,
+    directory: PathBuf,
     items: Vec<T>,
     bytes: usize,
     /// An unnamed file, which is deleted when it is closed. `None` before the first run.
@@ -35,8 +37,15 @@ pub(super) struct Sorter<T> {
 }
 
 impl<T: Spill> Sorter<T> {
-    pub(super) fn new(run_bytes: usize) -> Self {
-        Sorter { run_bytes, items: Vec::new(), bytes: 0, file: None, runs: Vec::new() }
+    pub(super) fn new(run_bytes: usize, directory: &Path) -> Self {
+        Sorter {
+            run_bytes,
+            directory: directory.into(),
+            items: Vec::new(),
+            bytes: 0,
+            file: None,
+            runs: Vec::new(),
+        }
     }
 
     pub(super) fn push(&mut self, item: T) -> io::Result<()> {
@@ -48,7 +57,7 @@ impl<T: Spill> Sorter<T> {
     fn spill(&mut self) -> io::Result<()> {
         let file = match &self.file {
             Some(file) => file,
-            None => self.file.insert(Arc::new(tempfile::tempfile()?)),
+            None => self.file.insert(Arc::new(tempfile::tempfile_in(&self.directory)?)),
         };
         self.items.sort_unstable();
         let mut writer = BufWriter::with_capacity(BUFFER_BYTES, &**file);

@@ -5,6 +5,7 @@ mod external;
 use std::{
     collections::BTreeMap,
     io::{self, Read, Write},
+    path::Path,
 };
 
 use super::{Fault, Line, Lines, Parsed};
@@ -82,7 +83,7 @@ impl Sorting {
         Sorting {
             lines,
             order,
-            by_key: Some(EventSorter::new(run_bytes)),
+            by_key: Some(EventSorter::new(run_bytes, &std::env::temp_dir())),
             sorted: Box::new(std::iter::empty()),
             is_export: false,
         }
@@ -125,13 +126,13 @@ impl Iterator for Sorting {
 /// Sorts numbered rows of any encoding into the order of their events. Errors are those of its temporary files.
 pub struct EventSorter {
     by_key: Sorter<ByKey>,
-    run_bytes: usize,
+    by_time: Sorter<ByTime>,
 }
 
 impl EventSorter {
-    /// A sorter that keeps about twice `run_bytes` in memory.
-    pub fn new(run_bytes: usize) -> Self {
-        EventSorter { by_key: Sorter::new(run_bytes), run_bytes }
+    /// A sorter that keeps about twice `run_bytes` in memory, and the rest in a directory.
+    pub fn new(run_bytes: usize, directory: &Path) -> Self {
+        EventSorter { by_key: Sorter::new(run_bytes, directory), by_time: Sorter::new(run_bytes, directory) }
     }
 
     /// Adds a row. One that will not be written, as a filter drops it, does not delay the later rows of its key.
@@ -152,7 +153,7 @@ impl EventSorter {
 
     /// Sorts by time. No line comes before an earlier one of its key, so the last still wins.
     fn by_time(self) -> io::Result<Sorted<ByTime>> {
-        let (mut sorter, mut before) = (Sorter::new(self.run_bytes), None::<SortKey>);
+        let (mut sorter, mut before) = (self.by_time, None::<SortKey>);
         for line in self.by_key.finish()? {
             let mut line = line?;
             if let Some(before) = before.as_ref().filter(|before| before.key == line.key) {

@@ -1,0 +1,180 @@
+//! Decodes the rows of one file by a source's mapping.
+
+use bytes::Bytes;
+
+use super::OP;
+use crate::{
+    decode::{Change, Field, Fields, Input, Mapping, Metadata, Old, Step},
+    definition::SourceDefinition,
+    sink::Op,
+    source::Decoded,
+};
+use embergrid_base::{
+    row::{Scalar, SortKey},
+    types::{Error, Result, nearest},
+};
+use embergrid_service::row_files::parquet::{self, Batch, Footer, Place, Value};
+
+/// Longer values are left out of a dead letter.
+const MAX_SHOWN_BYTES: usize = 16 << 10;
+
+/// A mapping, bound to the columns of a file.
+pub(super) struct RowDecoder {
+    mapping: Mapping,
+    /// The places of the values that it reads.
+    places: Vec<Place>,
+    /// For each input that the file has: the index of its place, and the steps of its path that go into that value.
+    inputs: Vec<Option<(usize, Vec<Step>)>>,
+    /// The index of the place of `__op`, in a sink's file.
+    op: Option<usize>,
+    path: String,
+    id: String,
+}
+
+impl RowDecoder {
+    /// Fails with `invalid` if the file lacks a required field.
+    pub(super) fn new(source: &SourceDefinition, footer: &mut Footer, path: &str, id: &str) -> Result<Self> {
+        let (mapping, mut places, mut inputs) = (Mapping::new(source)?, Vec::new(), Vec::new());
+        let mut add = |place: Place| {
+            places.iter().position(|known| *known == place).unwrap_or_else(|| {
+                places.push(place);
+                places.len() - 1
+            })
+        };
+        for input in mapping.inputs() {
+            let found = locate(footer, input)?;
+            if found.is_none() && mapping.expects_in(path, input) {
+                return Err(no_column(footer, input));
+            }
+            inputs.push(found.map(|(place, rest)| (add(place), rest)));
+        }
+        // With a key such as `@id`, each change is a row of its own, a deletion too.
+        let op = footer.find(OP).filter(|_| mapping.is_key_a_field()).map(|field| add(Place::of(field)));
+        Ok(RowDecoder { mapping, places, inputs, op, path: path.to_owned(), id: id.to_owned() })
+    }
+
+    pub(super) fn is_change_log(&self) -> bool {
+        self.op.is_some()
+    }
+
+    /// The fields of the file that it reads.
+    pub(super) fn fields(&self) -> impl Iterator<Item = usize> {
+        self.places.iter().flat_map(Place::fields)
+    }
+
+    /// The fields that [`Row::sort_key`] reads.
+    pub(super) fn sort_fields(&self, time: usize) -> impl Iterator<Item = usize> {
+        let inputs = self.mapping.sort_inputs(time).filter_map(|input| self.inputs[input.index].as_ref());
+        inputs.flat_map(|(place, _)| self.places[*place].fields())
+    }
+
+    /// The row with this index in the file.
+    pub(super) fn row<'a>(&'a self, batch: &'a Batch, index: u64) -> Row<'a> {
+        Row { decoder: self, number: index + 1, values: Values::Batch(batch) }
+    }
+
+    /// A row with the [values](Row::values) that it had in its batch.
+    pub(super) fn restored<'a>(&'a self, number: u64, values: Vec<Result<Value<'a>>>) -> Row<'a> {
+        Row { decoder: self, number, values: Values::Restored(values) }
+    }
+}
+
+/// The place of an input, and the rest of its path.
+fn locate(footer: &mut Footer, input: &Input) -> Result<Option<(Place, Vec<Step>)>> {
+    let Some((field, path)) = input.splits().find_map(|(name, path)| Some((footer.find(name)?, path))) else {
+        return Ok(None);
+    };
+    let steps = Vec::from_iter(path.iter().map(|step| match step {
+        Step::Member(name) => parquet::Step::Member(name),
+        Step::Element(number) => parquet::Step::Element(*number),
+    }));
+    let mut rest = &steps[..];
+    let place = footer.locate(field, &mut rest)?;
+    Ok(place.map(|place| (place, path[path.len() - rest.len()..].to_vec())))
+}
+
+fn no_column(footer: &Footer, input: &Input) -> Error {
+    let error = Error::invalid(format!("the file has no column `{}`", input.name));
+    let member =
+        footer.names().find(|name| name.strip_prefix(&input.name).is_some_and(|rest| rest.starts_with('.')));
+    match member.or_else(|| nearest(&input.name, footer.names())) {
+        Some(near) => error.hint(format!("did you mean `{near}`? Name it in the source's `columns`")),
+        None => error.hint("name the file's column in the source's `columns`"),
+    }
+}
+
+/// One row of a file.
+pub(super) struct Row<'a> {
+    decoder: &'a RowDecoder,
+    /// Its number in the file, from 1.
+    pub(super) number: u64,
+    values: Values<'a>,
+}
+
+enum Values<'a> {
+    Batch(&'a Batch),
+    Restored(Vec<Result<Value<'a>>>),
+}
+
+impl Row<'_> {
+    /// Its write or removal; none if the source's `where` drops it.
+    pub(super) fn decode(&self) -> Result<Option<Decoded>> {
+        let RowDecoder { mapping, op, .. } = self.decoder;
+        let change = match op.map(|op| self.value(op)) {
+            // The row may have changed since the sink last wrote it, so only its key counts.
+            Some(Ok(Value::Scalar(Scalar::Str(op)))) if op == Op::Delete.name() => {
+                Change::Delete(Old::Key(self))
+            }
+            Some(Ok(Value::Scalar(Scalar::Str(op)))) if op == Op::Update.name() => {
+                Change::Update { old: Old::Unknown, new: self }
+            }
+            _ => return self.with_metadata(|metadata| mapping.write(metadata, self)),
+        };
+        self.with_metadata(|metadata| mapping.change(metadata, change).single())
+    }
+
+    /// Its key and the value of the column `time`; none if either is invalid.
+    pub(super) fn sort_key(&self, time: usize) -> Option<SortKey> {
+        self.with_metadata(|metadata| self.decoder.mapping.sort_key(time, metadata, self))
+    }
+
+    /// All values that the mapping reads.
+    pub(super) fn values(&self) -> impl Iterator<Item = Result<Value<'_>>> {
+        (0..self.decoder.places.len()).map(|place| self.value(place))
+    }
+
+    /// The readable inputs as a JSON object, for a dead letter or a dry run.
+    pub(super) fn to_json(&self) -> Bytes {
+        let members =
+            self.decoder.mapping.inputs().iter().filter_map(|input| match self.get(input).ok()?? {
+                Field::Scalar(Scalar::Str(text)) if text.len() > MAX_SHOWN_BYTES => None,
+                Field::Scalar(Scalar::Bytes(bytes)) if bytes.len() > MAX_SHOWN_BYTES => None,
+                Field::Scalar(Scalar::Vector(it)) if it.as_le_bytes().len() > MAX_SHOWN_BYTES => None,
+                field => Some((input.name.clone(), field.to_json())),
+            });
+        serde_json::Value::Object(members.collect()).to_string().into()
+    }
+
+    fn with_metadata<T>(&self, read: impl FnOnce(&Metadata<'_>) -> T) -> T {
+        let id = format_args!("{}:{}", self.decoder.id, self.number);
+        read(&Metadata { id: Some(&id), ..Metadata::of(&self.decoder.path) })
+    }
+
+    fn value(&self, place: usize) -> Result<Value<'_>> {
+        match &self.values {
+            Values::Batch(batch) => batch.value_at(&self.decoder.places[place], self.number - 1),
+            Values::Restored(values) => values[place].clone(),
+        }
+    }
+}
+
+impl Fields for Row<'_> {
+    fn get(&self, input: &Input) -> Result<Option<Field<'_>>> {
+        let Some((place, rest)) = &self.decoder.inputs[input.index] else { return Ok(None) };
+        let field = match self.value(*place)? {
+            Value::Scalar(scalar) => Field::Scalar(scalar),
+            Value::Text(text) => Field::Text(text.into()),
+        };
+        field.follow(rest)
+    }
+}

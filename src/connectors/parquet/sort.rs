@@ -1,0 +1,118 @@
+//! Sorts the rows of a file by event time and key, as `map load` does.
+
+use std::{io, path::PathBuf};
+
+use tokio_util::sync::CancellationToken;
+
+use super::{
+    row::RowDecoder,
+    spill::{Spill, pack},
+};
+use crate::definition::SourceDefinition;
+use embergrid_base::{
+    row::{EventOrder, SortKey},
+    types::{Error, Key, Result, Timestamp},
+};
+use embergrid_service::row_files::{
+    EventSorter, OrderCheck,
+    parquet::{Batch, Footer, Reader},
+};
+
+/// The memory for the rows of one run, in bytes. Two runs are in memory at a time.
+const RUN_BYTES: usize = 32 << 20;
+/// The most memory for the merge of the runs, which holds one row of each.
+const MERGE_BYTES: u64 = 256 << 20;
+/// The bytes that a run adds to each row and its key.
+const ROW_OVERHEAD_BYTES: usize = 40;
+/// A sort leaves this much of the disk free, or a tenth of a small one.
+const RESERVED_BYTES: u64 = 2 << 30;
+
+/// The sort of one source's files. Its methods block.
+pub(super) struct Sort {
+    order: EventOrder,
+    /// The index of the map's column of event times.
+    time: usize,
+    /// Whether the rows of different entities meet in context windows.
+    spans_entities: bool,
+    /// The directory of the temporary files. In a container, only the data directory may be writable.
+    directory: PathBuf,
+    cancelled: CancellationToken,
+}
+
+impl Sort {
+    /// None if the map has no event time.
+    pub(super) fn of(source: &SourceDefinition, cancelled: CancellationToken) -> Option<Self> {
+        let map = &source.map.map;
+        let time = map.time_column()?;
+        Some(Sort {
+            order: EventOrder::new(map.schema()?, time),
+            time,
+            spans_entities: map.enrichment.windows().next().is_some(),
+            directory: source.options.data_dir.clone().unwrap_or_else(std::env::temp_dir),
+            cancelled,
+        })
+    }
+
+    /// Whether the file is out of order. Only the columns of key, affinity and time are read.
+    pub(super) fn is_needed(&self, footer: &Footer, decoder: &RowDecoder) -> Result<bool> {
+        let mut reader = footer.select(decoder.sort_fields(self.time))?;
+        let mut check = OrderCheck::new(self.order.clone(), self.spans_entities);
+        while let Some(batch) = self.next_batch(&mut reader)? {
+            let mut keys = batch.rows().filter_map(|index| decoder.row(&batch, index).sort_key(self.time));
+            if !keys.all(|key| check.follows(key)) {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+
+    /// Sorts all rows, also those that `where` drops, so that a new `where` leaves the ranks alone. Rows without a key or a time
+    /// come first. Fails with `invalid` if the disk lacks the room.
+    pub(super) fn run(&self, footer: &Footer, decoder: &RowDecoder) -> Result<Spill> {
+        let mut reader = footer.select(decoder.fields())?;
+        let mut sorter = EventSorter::new(RUN_BYTES, &self.directory);
+        let (room, mut bytes, mut largest) = (self.room().map_err(|error| self.failed(error))?, 0, 0);
+        while let Some(batch) = self.next_batch(&mut reader)? {
+            for row in batch.rows().map(|index| decoder.row(&batch, index)) {
+                let first = || SortKey { time: Timestamp(i64::MIN), key: Key::from(i64::MIN) };
+                let (key, packed) = (row.sort_key(self.time).unwrap_or_else(first), pack(row.values()));
+                let size = (ROW_OVERHEAD_BYTES + key.key.packed().len() + packed.len()) as u64;
+                (bytes, largest) = (bytes + size, size.max(largest));
+                if bytes > room || bytes / RUN_BYTES as u64 * largest > MERGE_BYTES {
+                    return Err(
+                        self.failed(format_args!("there is room for only {} MiB of its rows", bytes >> 20))
+                    );
+                }
+                let is_written = matches!(row.decode(), Ok(Some(_)));
+                sorter.push(key, row.number, packed, is_written).map_err(|error| self.failed(error))?;
+            }
+        }
+        sorter
+            .finish()
+            .and_then(|rows| Spill::write(rows, &self.directory))
+            .map_err(|error| self.failed(error))
+    }
+
+    fn next_batch(&self, reader: &mut Reader) -> Result<Option<Batch>> {
+        if self.cancelled.is_cancelled() {
+            Err(Error::unavailable("the source has stopped"))
+        } else {
+            reader.next_batch()
+        }
+    }
+
+    /// The bytes of rows that fit on the disk. A sort has two copies there at a time.
+    fn room(&self) -> io::Result<u64> {
+        let disk = rustix::fs::statvfs(&self.directory)?;
+        let [free, total] = [disk.f_bavail, disk.f_blocks].map(|blocks| blocks.saturating_mul(disk.f_frsize));
+        Ok(free.saturating_sub(RESERVED_BYTES.min(total / 10)) / 2)
+    }
+
+    fn failed(&self, why: impl std::fmt::Display) -> Error {
+        Error::invalid(format!(
+            "the file is not in the order of its events, and cannot be sorted in {}: {why}",
+            self.directory.display()
+        ))
+        .hint("make room there, write the file ordered by time and key, or use `embergrid map load`")
+    }
+}

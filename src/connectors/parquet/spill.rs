@@ -1,0 +1,150 @@
+//! The sorted rows of a file, in a temporary file.
+
+use std::{
+    io::{self, BufReader, BufWriter, Read, Seek, Write},
+    path::Path,
+};
+
+use tempfile::SpooledTempFile;
+use xxhash_rust::xxh3::xxh3_64_with_seed;
+
+use crate::decode::{MAX_RECORD_BYTES, too_long};
+use embergrid_base::{
+    row::{Scalar, VectorRef},
+    types::{Error, Result, Timestamp},
+};
+use embergrid_service::row_files::parquet::Value;
+
+/// Rows up to this size stay in memory, and need no file descriptor.
+const MEMORY_BYTES: usize = 32 << 10;
+
+/// [Packed](pack) rows with their numbers. The file has no name, and so does not outlast the process.
+pub(super) struct Spill {
+    file: BufReader<SpooledTempFile>,
+    /// The rank of the row at the file's cursor; none after an error.
+    next: Option<u64>,
+    /// A hash of the order of the numbers. It is never 0.
+    pub(super) digest: u64,
+}
+
+impl Spill {
+    pub(super) fn write(
+        rows: impl Iterator<Item = io::Result<(u64, Vec<u8>)>>,
+        directory: &Path,
+    ) -> io::Result<Self> {
+        let (mut file, mut hash) = (BufWriter::new(SpooledTempFile::new_in(MEMORY_BYTES, directory)), 0);
+        for row in rows {
+            let (number, packed) = row?;
+            hash = xxh3_64_with_seed(&number.to_le_bytes(), hash);
+            file.write_all([number, packed.len() as u64].map(u64::to_le_bytes).as_flattened())?;
+            file.write_all(&packed)?;
+        }
+        Ok(Spill { file: BufReader::new(file.into_inner()?), next: None, digest: (hash >> 32).max(1) })
+    }
+
+    /// Reads the row of a rank, from 0, and returns its number. Only consecutive ranks are cheap.
+    pub(super) fn read(&mut self, rank: u64, packed: &mut Vec<u8>) -> io::Result<u64> {
+        let first = match self.next.take().filter(|next| *next <= rank) {
+            Some(next) => next,
+            None => self.file.rewind().map(|()| 0)?,
+        };
+        let mut head = [[0; 8]; 2];
+        for _ in first..=rank {
+            self.file.read_exact(head.as_flattened_mut())?;
+            packed.resize(u64::from_le_bytes(head[1]) as usize, 0);
+            self.file.read_exact(packed)?;
+        }
+        self.next = Some(rank + 1);
+        Ok(u64::from_le_bytes(head[0]))
+    }
+}
+
+/// Packs each value as a tag, a length of three bytes, and its bytes. One that makes the row too long becomes an error.
+pub(super) fn pack<'a>(values: impl Iterator<Item = Result<Value<'a>>>) -> Vec<u8> {
+    let mut packed = Vec::new();
+    for value in values {
+        match value {
+            Ok(Value::Scalar(Scalar::Null)) => append(&mut packed, b'0', &[]),
+            Ok(Value::Scalar(Scalar::Bool(it))) => append(&mut packed, b'?', &[it.into()]),
+            Ok(Value::Scalar(Scalar::I32(it))) => append(&mut packed, b'i', &it.to_le_bytes()),
+            Ok(Value::Scalar(Scalar::I64(it))) => append(&mut packed, b'I', &it.to_le_bytes()),
+            Ok(Value::Scalar(Scalar::F32(it))) => append(&mut packed, b'f', &it.to_le_bytes()),
+            Ok(Value::Scalar(Scalar::F64(it))) => append(&mut packed, b'F', &it.to_le_bytes()),
+            Ok(Value::Scalar(Scalar::Timestamp(it))) => append(&mut packed, b'T', &it.0.to_le_bytes()),
+            Ok(Value::Scalar(Scalar::Str(it))) => append(&mut packed, b's', it.as_bytes()),
+            Ok(Value::Scalar(Scalar::Bytes(it))) => append(&mut packed, b'b', it),
+            Ok(Value::Scalar(Scalar::Vector(it))) => append(&mut packed, b'v', it.as_le_bytes()),
+            Ok(Value::Text(it)) => append(&mut packed, b't', it.as_bytes()),
+            Err(error) => append(&mut packed, b'!', error.message.as_bytes()),
+        }
+    }
+    packed
+}
+
+fn append(packed: &mut Vec<u8>, tag: u8, bytes: &[u8]) {
+    let (tag, bytes) =
+        if packed.len() + bytes.len() > MAX_RECORD_BYTES { (b'>', &[][..]) } else { (tag, bytes) };
+    packed.extend_from_slice(&((bytes.len() as u32) << 8 | u32::from(tag)).to_le_bytes());
+    packed.extend_from_slice(bytes);
+}
+
+/// The inverse of [`pack`].
+pub(super) fn unpack(mut packed: &[u8]) -> io::Result<Vec<Result<Value<'_>>>> {
+    let mut values = Vec::new();
+    while !packed.is_empty() {
+        values.push(take(&mut packed).ok_or(io::ErrorKind::InvalidData)?);
+    }
+    Ok(values)
+}
+
+fn take<'a>(packed: &mut &'a [u8]) -> Option<Result<Value<'a>>> {
+    let head = u32::from_le_bytes(packed.split_off(..4)?.try_into().ok()?);
+    let bytes = packed.split_off(..(head >> 8) as usize)?;
+    Some(Ok(Value::Scalar(match head as u8 {
+        b'0' => Scalar::Null,
+        b'?' => Scalar::Bool(bytes == [1]),
+        b'i' => Scalar::I32(i32::from_le_bytes(*bytes.first_chunk()?)),
+        b'I' => Scalar::I64(i64::from_le_bytes(*bytes.first_chunk()?)),
+        b'f' => Scalar::F32(f32::from_le_bytes(*bytes.first_chunk()?)),
+        b'F' => Scalar::F64(f64::from_le_bytes(*bytes.first_chunk()?)),
+        b'T' => Scalar::Timestamp(Timestamp(i64::from_le_bytes(*bytes.first_chunk()?))),
+        b's' => Scalar::Str(str::from_utf8(bytes).ok()?),
+        b'b' => Scalar::Bytes(bytes),
+        b'v' => Scalar::Vector(VectorRef::from_le_bytes(bytes)),
+        b't' => return Some(Ok(Value::Text(str::from_utf8(bytes).ok()?))),
+        b'!' => return Some(Err(Error::invalid(str::from_utf8(bytes).ok()?))),
+        b'>' => return Some(Err(too_long())),
+        _ => return None,
+    })))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_value_reads_back_from_any_rank() {
+        use Scalar as S;
+        let vector = S::Vector(VectorRef::from_le_bytes(&[0, 0, 128, 63]));
+        let scalars = [
+            S::Null,
+            S::Bool(true),
+            S::I32(-1),
+            S::I64(2),
+            S::F32(0.1),
+            S::F64(-0.0),
+            S::Timestamp(Timestamp(-5)),
+            S::Str("é"),
+            S::Bytes(&[0xff]),
+            vector,
+        ];
+        let mut values = Vec::from(scalars.map(|scalar| Ok(Value::Scalar(scalar))));
+        values.extend([Ok(Value::Text("1.50")), Err(Error::invalid("broken"))]);
+        let rows = (0..1_000).map(|rank| Ok((1_000 - rank, pack(values.iter().cloned()))));
+        let (mut spill, mut packed) = (Spill::write(rows, &std::env::temp_dir()).unwrap(), Vec::new());
+        for rank in [700, 701, 0, 999] {
+            assert_eq!(spill.read(rank, &mut packed).unwrap(), 1_000 - rank);
+            assert_eq!(format!("{:?}", unpack(&packed).unwrap()), format!("{values:?}"));
+        }
+    }
+}
