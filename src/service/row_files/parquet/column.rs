@@ -316,6 +316,9 @@ mod tests {
             "abababab-abab-abab-abab-abababababab"
         );
         assert_eq!([0x3c00, 0xc100, 0x7c00, 1].map(float16), [1.0, -2.5, f32::INFINITY, 1.0 / 16_777_216.0]);
+        assert_eq!(text(wide_decimal(&[0xff; 32], 3)), "-0.001");
+        assert_eq!(text(wide_decimal(&i128::MIN.to_be_bytes(), 0)), i128::MIN.to_string());
+        assert_eq!(text(interval(&[1, 0, 0, 0, 2, 0, 0, 0, 0xe9, 3, 0, 0])), "P1M2DT1.001S");
         let micros = Logical::Timestamp { ticks_per_ms: 1_000, is_utc: true };
         assert!(matches!(int64(micros, -1), Cell::Fixed(Scalar::Timestamp(Timestamp(-1)))));
     }

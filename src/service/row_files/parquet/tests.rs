@@ -2,7 +2,7 @@ use std::{ops::Range, sync::Arc};
 
 use ::parquet::{
     basic::{Compression, Encoding},
-    data_type::Int64Type,
+    data_type::{ByteArray, ByteArrayType, Int64Type},
     file::{
         properties::{WriterProperties, WriterVersion},
         writer::SerializedFileWriter,
@@ -127,6 +127,30 @@ fn no_page_inflates_beyond_its_declared_size() {
             let error = first_batch(bytes).map(drop).unwrap_err();
             assert_eq!(error.class, Class::Invalid);
             assert_eq!(error.message.contains("inflates beyond"), compression == gzip, "{error}");
+        }
+    }
+}
+
+#[test]
+fn front_coded_text_reads_back() {
+    let texts: Vec<_> = (0..300).map(|number| format!("{}{number}", "x".repeat(number * 7 % 50))).collect();
+    let values: Vec<_> = texts.iter().map(|text| ByteArray::from(text.as_str())).collect();
+    for version in [WriterVersion::PARQUET_1_0, WriterVersion::PARQUET_2_0] {
+        let schema = Arc::new(parse_message_type("message m { optional binary a (UTF8); }").unwrap());
+        let properties = WriterProperties::builder()
+            .set_writer_version(version)
+            .set_dictionary_enabled(false)
+            .set_encoding(Encoding::DELTA_BYTE_ARRAY);
+        let mut file = SerializedFileWriter::new(Vec::new(), schema, Arc::new(properties.build())).unwrap();
+        let mut group = file.next_row_group().unwrap();
+        let mut column = group.next_column().unwrap().unwrap();
+        column.typed::<ByteArrayType>().write_batch(&values, Some(&[1; 300]), None).unwrap();
+        column.close().unwrap();
+        group.close().unwrap();
+        let footer = Footer::read(Arc::new(file.into_inner().unwrap())).unwrap();
+        let batch = footer.select([0]).unwrap().next_batch().unwrap().unwrap();
+        for (row, text) in (0..).zip(&texts) {
+            assert!(matches!(batch.value(0, row), Ok(Value::Scalar(Scalar::Str(found))) if found == text));
         }
     }
 }

@@ -1,0 +1,112 @@
+"""Parquet sources, on files that DuckDB has written."""
+
+import json
+from contextlib import closing
+
+import duckdb
+import pytest
+from harness import Cluster, eventually, reading, readings
+
+
+@pytest.fixture(scope="module")
+def node(tmp_path_factory):
+    with closing(Cluster(tmp_path_factory.mktemp("parquet"), 1)) as cluster:
+        cluster.apply(f'[connection.disk]\ntype = "files"\ndirectory = "{cluster.files}"\nshared = true\n')
+        yield cluster
+
+
+def write(node, name, query, options="compression snappy"):
+    path = node.files / f"{name}.parquet"
+    duckdb.sql(f"copy ({query}) to '{path}' (format parquet, {options})")
+    return path
+
+
+def table(name, **types):
+    columns = ", ".join(f'{{ name = "{column}", type = "{type}", nullable = true }}' for column, type in types.items())
+    return f'[map.{name}]\nkey = {{ name = "id", type = "i64" }}\ncolumns = [{columns}]\n'
+
+
+def source(name, more="", **columns):
+    text = f'[source.{name}]\nconnection = "disk"\npath = "{name}*.parquet"\nencoding = "parquet"\nmap = "{name}"\n{more}\n'
+    return text + "".join(f"columns.{column} = {json.dumps(expression)}\n" for column, expression in columns.items())
+
+
+def values(node, name, *columns):
+    return sorted(tuple(row[column] for column in ["id", *columns]) for row in node.rows(name))
+
+
+def test_version_2_is_read_with_every_codec(node):
+    node.apply(table("loaded", name="str", x="f64"))
+    for at, codec in enumerate(["uncompressed", "snappy", "gzip", "zstd", "lz4_raw", "brotli"]):
+        query = f"select {at} * 300 + i as id, if(i % 7 = 0, null, repeat('é', i % 40) || i) as name, i / 7 as x from range(300) t(i)"
+        node.run("map", "load", "loaded", write(node, f"second-{codec}", query, f"parquet_version v2, compression {codec}"))
+    files = f"'{node.files}/second*.parquet'"
+    encodings = duckdb.sql(f"select distinct encodings from parquet_metadata({files}) order by 1").fetchall()
+    assert encodings == [("BYTE_STREAM_SPLIT",), ("DELTA_BINARY_PACKED",), ("DELTA_LENGTH_BYTE_ARRAY",)]
+    node.apply(table("second", name="str", x="f64") + source("second"))
+    node.until_size("second", 1_800)
+    assert values(node, "second", "name", "x") == values(node, "loaded", "name", "x") == duckdb.sql(f"from {files} order by id").fetchall()
+
+
+def test_paths_and_logical_types_give_what_duckdb_gives(node):
+    path = write(node, "nested", """select i as id,
+        if(i % 5 = 0, null, [{'price': (j / 4)::decimal(20, 2), 'tags': [k || 'x' for k in range(j)]} for j in range(i % 4)]) as items,
+        {'ids': [9007199254740993 + i, null], 'doc': json_object('n', i)} as outer_,
+        map(['k' || i % 2, 'z'], [{'a': 0, 'b': [i]}, null]) as attributes,
+        time '10:00:00' + to_milliseconds(i * 250) as clock, uuid() as token, (4294967295 - i)::uinteger as big
+        from range(600) t(i)""")
+    columns = {
+        "price": ("f64", "items[2].price * 2"),
+        "tag": ("str", "items[3].tags[2]"),
+        "wide": ("i64", "outer_.ids[1]"),
+        "n": ("i64", "outer_.doc.n"),
+        "b": ("i64", "attributes.k1.b[1]"),
+        "clock": ("str", "clock"),
+        "token": ("str", "token"),
+        "big": ("i64", "big"),
+    }
+    map = table("nested", **{name: type for name, (type, _) in columns.items()})
+    node.apply(map + source("nested", **{name: expression for name, (_, expression) in columns.items()}))
+    node.until_size("nested", 600)
+    casts = ", ".join(f"({expression})::{dict(f64='double', i64='bigint', str='text')[type]}" for type, expression in columns.values())
+    assert values(node, "nested", *columns) == duckdb.sql(f"select id, {casts} from '{path}' order by id").fetchall()
+
+
+def shuffled(count):
+    """Readings in no order, of which those of a sensor come in pairs of equal times."""
+    time = f"epoch_ms({reading(0)['time']} + i // 10 * 60000)"
+    return f"select i as id, 's' || i % 5 as sensor, {time} as time, i / 4 as value, '' as note from range({count}) t(i) order by hash(i)"
+
+
+def test_unsorted_files_give_the_features_of_a_load(node):
+    for part in range(2):
+        write(node, f"unsorted{part}", f"from ({shuffled(1_500)}) where id // 10 % 2 = {part}")
+    node.apply(readings("oracle") + readings("unsorted") + source("unsorted", 'where = "id % 7 <> 0"', note="@id"))
+    node.run("map", "load", "oracle", write(node, "oracle", f"from ({shuffled(1_500)}) where id % 7 <> 0"))
+    node.until_size("unsorted", node.size("oracle"))
+    assert values(node, "unsorted", "n") == values(node, "oracle", "n")
+    numbers = duckdb.sql(f"select id, file_row_number + 1 from '{node.files}/unsorted*.parquet' where id % 7 <> 0 order by id")
+    assert [(id, int(note.split(":")[-1])) for id, note in values(node, "unsorted", "note")] == numbers.fetchall()
+
+
+def test_a_file_goes_on_in_the_order_in_which_it_was_begun(node):
+    for name in "ranked", "stored":
+        write(node, name, f"select *, time - to_hours(id % 9) as other from ({shuffled(2_000)})")
+    slow, by_split = "max_rate = 20\n", 'order = "split"\n'
+    node.apply(readings("ranked") + readings("stored") + source("ranked", slow) + source("stored", slow + by_split))
+    eventually(lambda: node.size("ranked") > 0 and node.size("stored") > 0)
+    node.restart()
+    node.apply(source("ranked", time="other") + source("stored"))
+    eventually(lambda: "sort it differently" in str(node.status("ranked")))
+    node.apply(source("ranked", by_split + 'where = "id < 1900"'))
+    node.until_size("ranked", 1_900)
+    assert values(node, "ranked", "n") == [(id, id // 5) for id in range(1_900)]
+    node.until_size("stored", 2_000)
+
+
+def test_the_changes_of_a_key_keep_their_order_when_a_file_is_sorted(node):
+    write(node, "changes", f"""select id, 's' as sensor, epoch_ms({reading(0)['time']} + ms) as time, value, __op from (values
+        (1, 5, 1, 'insert'), (1, 0, 2, 'update'), (2, 3, 1, 'insert'), (2, 3, 1, 'delete'),
+        (3, 4, 1, 'snapshot'), (3, 4, -1, 'update'), (4, 9, 1, 'insert')) t(id, ms, value, __op)""")
+    node.apply(readings("changes") + source("changes", 'where = "value > 0"'))
+    eventually(lambda: values(node, "changes", "value", "n") == [(1, 2, 2), (4, 1, 3)])
