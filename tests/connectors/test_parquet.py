@@ -66,6 +66,8 @@ def test_paths_and_logical_types_give_what_duckdb_gives(node):
         "big": ("i64", "big"),
     }
     map = table("nested", **{name: type for name, (type, _) in columns.items()})
+    for struct in "outer_", "items[1]":
+        assert "not a single value" in node.refusal(map + source("nested", f'where = "{struct} is null"'))
     node.apply(map + source("nested", **{name: expression for name, (_, expression) in columns.items()}))
     node.until_size("nested", 600)
     casts = ", ".join(f"({expression})::{dict(f64='double', i64='bigint', str='text')[type]}" for type, expression in columns.values())

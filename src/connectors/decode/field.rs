@@ -60,7 +60,7 @@ impl Field<'_> {
     }
 
     /// The value as a scalar; none for an unchanged one, an array, an object, and an integer beyond `i64`.
-    pub(super) fn as_scalar(&self) -> Option<Scalar<'_>> {
+    pub(crate) fn as_scalar(&self) -> Option<Scalar<'_>> {
         match self {
             Field::Scalar(value) => Some(*value),
             Field::Text(text) => Some(Scalar::Str(text)),

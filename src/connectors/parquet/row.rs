@@ -10,7 +10,7 @@ use crate::{
     source::Decoded,
 };
 use embergrid_base::{
-    row::{Scalar, SortKey},
+    row::{Scalar, SortKey, scalar_to_json},
     types::{Error, Result, nearest},
 };
 use embergrid_service::row_files::parquet::{self, Batch, Footer, Place, Value};
@@ -43,7 +43,9 @@ impl RowDecoder {
         };
         for input in mapping.inputs() {
             let found = locate(footer, input)?;
-            if found.is_none() && mapping.expects_in(path, input) {
+            // Taken as absent, a struct would make `refund IS NULL` true in every row.
+            let is_struct = || mapping.is_operand(input) && first_member(footer, input).is_some();
+            if found.is_none() && (mapping.expects_in(path, input) || is_struct()) {
                 return Err(no_column(footer, input));
             }
             inputs.push(found.map(|(place, rest)| (add(place), rest)));
@@ -90,14 +92,26 @@ fn locate(footer: &mut Footer, input: &Input) -> Result<Option<(Place, Vec<Step>
     }));
     let mut rest = &steps[..];
     let place = footer.locate(field, &mut rest)?;
+    if place.is_none() && rest.is_empty() {
+        return Err(not_a_value(input).hint("name one of its members or elements"));
+    }
     Ok(place.map(|place| (place, path[path.len() - rest.len()..].to_vec())))
 }
 
+fn first_member<'a>(footer: &'a Footer, input: &Input) -> Option<&'a str> {
+    footer.names().find(|name| name.strip_prefix(&input.name).is_some_and(|rest| rest.starts_with('.')))
+}
+
+fn not_a_value(input: &Input) -> Error {
+    Error::invalid(format!("`{}` is not a single value in the file", input.name))
+}
+
 fn no_column(footer: &Footer, input: &Input) -> Error {
+    if let Some(member) = first_member(footer, input) {
+        return not_a_value(input).hint(format!("name one of its members, such as `{member}`"));
+    }
     let error = Error::invalid(format!("the file has no column `{}`", input.name));
-    let member =
-        footer.names().find(|name| name.strip_prefix(&input.name).is_some_and(|rest| rest.starts_with('.')));
-    match member.or_else(|| nearest(&input.name, footer.names())) {
+    match nearest(&input.name, footer.names()) {
         Some(near) => error.hint(format!("did you mean `{near}`? Name it in the source's `columns`")),
         None => error.hint("name the file's column in the source's `columns`"),
     }
@@ -121,9 +135,8 @@ impl Row<'_> {
     pub(super) fn decode(&self) -> Result<Option<Decoded>> {
         let RowDecoder { mapping, op, .. } = self.decoder;
         let change = match op.map(|op| self.value(op)) {
-            // The row may have changed since the sink last wrote it, so only its key counts.
             Some(Ok(Value::Scalar(Scalar::Str(op)))) if op == Op::Delete.name() => {
-                Change::Delete(Old::Key(self))
+                Change::Delete(Old::Row(self))
             }
             Some(Ok(Value::Scalar(Scalar::Str(op)))) if op == Op::Update.name() => {
                 Change::Update { old: Old::Unknown, new: self }
@@ -150,7 +163,8 @@ impl Row<'_> {
                 Field::Scalar(Scalar::Str(text)) if text.len() > MAX_SHOWN_BYTES => None,
                 Field::Scalar(Scalar::Bytes(bytes)) if bytes.len() > MAX_SHOWN_BYTES => None,
                 Field::Scalar(Scalar::Vector(it)) if it.as_le_bytes().len() > MAX_SHOWN_BYTES => None,
-                field => Some((input.name.clone(), field.to_json())),
+                Field::Json(json) => Some((input.name.clone(), json)),
+                field => Some((input.name.clone(), scalar_to_json(field.as_scalar()?))),
             });
         serde_json::Value::Object(members.collect()).to_string().into()
     }

@@ -112,7 +112,7 @@ fn take<'a>(packed: &mut &'a [u8]) -> Option<Result<Value<'a>>> {
         b'b' => Scalar::Bytes(bytes),
         b'v' => Scalar::Vector(VectorRef::from_le_bytes(bytes)),
         b't' => return Some(Ok(Value::Text(str::from_utf8(bytes).ok()?))),
-        b'!' => return Some(Err(Error::invalid(str::from_utf8(bytes).ok()?))),
+        b'!' => return Some(Err(Error::invalid(str::from_utf8(bytes).ok()?.to_owned()))),
         b'>' => return Some(Err(too_long())),
         _ => return None,
     })))

@@ -101,10 +101,15 @@ impl Mapping {
     }
 
     /// The fields of the key and the affinity.
-    #[cfg(feature = "postgres")]
     pub(crate) fn key_inputs(&self) -> impl Iterator<Item = &Input> {
         let affinity = self.schema().and_then(Schema::affinity).and_then(|at| self.columns[at].as_ref());
         [&self.key].into_iter().chain(affinity).flat_map(|origin| self.inputs_of(origin))
+    }
+
+    /// The fields that [`Mapping::sort_key`] reads.
+    pub(crate) fn sort_inputs(&self, time: usize) -> impl Iterator<Item = &Input> {
+        let time = self.columns.get(time).into_iter().flatten();
+        self.key_inputs().chain(time.flat_map(|origin| self.inputs_of(origin)))
     }
 
     /// The fields of the column of this name.
@@ -126,7 +131,7 @@ impl Mapping {
     }
 
     /// Whether an expression computes with an input.
-    pub(super) fn is_operand(&self, input: &Input) -> bool {
+    pub(crate) fn is_operand(&self, input: &Input) -> bool {
         let formulas =
             self.columns.iter().flatten().chain([&self.key]).filter_map(Origin::formula).chain(&self.filter);
         formulas.flat_map(|formula| &formula.operands).any(|operand| operand.input() == Some(input.index))

@@ -12,7 +12,7 @@ use crate::{
 };
 use embergrid_base::{
     row::{
-        Builder, Column, Kind, MAX_ROW_BYTES, Patcher, RowRef, Scalar, Schema, require_affinity,
+        Builder, Column, Kind, MAX_ROW_BYTES, Patcher, RowRef, Scalar, Schema, SortKey, require_affinity,
         require_inputs, text::set_elements, with_affinity,
     },
     types::{Error, Key, KeyKind, Result, TimeUnit, WrongUnit, shown_name},
@@ -42,6 +42,24 @@ impl Mapping {
             .passes()?
             .then(|| if self.is_plain() { record.plain(bytes) } else { record.write() })
             .transpose()
+    }
+
+    /// The record's key and its value of the column `time`, whatever `where` says; none if either is invalid.
+    pub(crate) fn sort_key(
+        &self,
+        time: usize,
+        metadata: &Metadata<'_>,
+        fields: &dyn Fields,
+    ) -> Option<SortKey> {
+        let (record, schema) = (Record::new(self, metadata, fields), self.schema()?);
+        let mut builder = Builder::new(schema);
+        for at in schema.affinity().into_iter().chain([time]) {
+            record.set(&mut builder, at, self.columns.get(at)?.as_ref()?).ok()?;
+        }
+        let row = builder.finish_partial().ok()?;
+        let row = RowRef::trusted(schema, &row).ok()?;
+        let Scalar::Timestamp(time) = row.value(time) else { return None };
+        Some(SortKey { time, key: with_affinity(record.key().ok()?, row).ok()? })
     }
 
     /// The removal of the record's row, whatever `where` says. Only the key and the affinity are read.

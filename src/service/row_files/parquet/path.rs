@@ -41,7 +41,7 @@ impl Place {
         Place { field, picks: Vec::new() }
     }
 
-    /// Follows steps from a list or a map whose first leaf column is `leaf`, and consumes those that lead to a leaf. `field_of`
+    /// Follows steps from a list or a map whose first leaf column is `leaf`, and consumes those that the schema has. `field_of`
     /// gives the field that has the entries of a leaf.
     pub(super) fn find(
         mut node: &Type,
@@ -53,7 +53,7 @@ impl Place {
         // A repeated node outside an annotated list is both the list and its element.
         let (mut picks, mut is_bare_list) = (Vec::new(), is_repeated(node));
         while is_bare_list || node.is_group() {
-            match (node.get_basic_info().converted_type(), *steps.split_off_first()?) {
+            match (node.get_basic_info().converted_type(), *steps.first()?) {
                 (annotation, Step::Element(number)) if is_bare_list || annotation == LIST => {
                     picks.push(Pick::Index(number.checked_sub(1)?));
                     if !std::mem::take(&mut is_bare_list) {
@@ -79,6 +79,7 @@ impl Place {
                 }
                 (_, Step::Element(_)) => return None,
             }
+            *steps = &steps[1..];
         }
         Some(Place { field: field_of(leaf), picks })
     }

@@ -122,7 +122,7 @@ impl Footer {
         matches.min_by_key(|(_, field)| field.is_nested).map(|(at, _)| at)
     }
 
-    /// The place that a path leads to from a field; none if the schema has no such path. It consumes the steps through lists, maps
+    /// The place that a path leads to from a field; none if the schema has no value there. It consumes the steps through lists, maps
     /// and their structs, and leaves those that go into a value, such as JSON text. Fails with `invalid` for a corrupt schema.
     pub fn locate(&mut self, field: usize, steps: &mut &[Step<'_>]) -> Result<Option<Place>> {
         let (Form::Collection(node), [_, ..]) = (&self.fields[field].form, *steps) else {
