@@ -127,7 +127,7 @@ def test_a_rename_stores_no_null_in_a_backlog_or_in_a_column_that_was_added_late
 
     sql(postgres, "alter table drifting rename remark to comment; update drifting set comment = 'c' where id = 1")
     grid.apply(text + 'columns = { note = "comment" }')
-    until_notes("a", "c")
+    until_notes("b", "c")
     (letter,) = grid.rows("in-dead")
     assert "older than the column `comment`" in letter["error"]
     pg.delete_source(grid, postgres, "drifting")

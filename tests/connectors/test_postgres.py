@@ -92,10 +92,8 @@ def test_snapshot_and_changes_arrive_once_through_kills(three, postgres, table, 
     three.until_size("readings", end - 10)
     eventually(lambda: [row["id"] for row in three.rows("readings") if row["note"]] == [5])
     sql(postgres, f"truncate {table}")
-    assert "--skip" in three.until_state("in", "failed")["error"]
-    three.run("connector", "resume", "in", "--skip")
     insert(postgres, table, end, end + 10)
-    three.until_size("readings", end)
+    three.until_size("readings", 10)
     delete_source(three, postgres, table)
 
 
@@ -185,10 +183,10 @@ def test_a_stale_task_leaves_the_slot_of_its_successor_alone(three, postgres):
     three.apply(readings() + connection(postgres.port) + source("contested") + 'start = "latest"\n')
     three.until_state("in", "running")
     with connect(postgres) as blocker:
-        # The task is stopped in its last query before it replaces the slot: that of the partitions. It wakes up to the answer.
-        blocker.execute("begin; lock table contested_all")
+        # The task is stopped in a query just before it replaces the slot. It wakes up to the answer.
+        blocker.execute("begin; lock table pg_publication_rel")
         three.run("connector", "reset", "in", "--to", "earliest")
-        until_blocked(postgres, "contested_all")
+        until_blocked(postgres, "pg_publication_rel")
         with taken_over(three) as other:
             blocker.execute("commit")
             eventually(lambda: three.run("map", "size", "readings", through=other).split()[0] == "100")
@@ -203,7 +201,7 @@ def test_a_stale_task_leaves_the_slot_of_its_successor_alone(three, postgres):
     delete_source(three, postgres, "contested")
 
 
-def test_a_truncated_partition_and_a_lost_slot_fail_the_source(grid, postgres):
+def test_a_truncated_partition_is_followed_and_a_lost_slot_fails_the_source(grid, postgres):
     create(postgres, "parted", "partition by range (id)")
     sql(postgres, "create table low partition of parted for values from (0) to (10); alter table low replica identity full")
     # A partition may have its columns in another order.
@@ -221,14 +219,13 @@ def test_a_truncated_partition_and_a_lost_slot_fail_the_source(grid, postgres):
     sql(postgres, "update parted set note = (select string_agg(md5(i::text), '') from generate_series(1, 1000) i) where id = 15")
     sql(postgres, "update parted set value = -1 where id = 15")
     sql(postgres, "truncate low")
-    assert "partition" in grid.until_state("in", "failed")["error"]
+    grid.until_size("readings", 10)
     note = sql(postgres, "select note from parted where id = 15")[0]["note"]
     assert [(row["value"], row["note"]) for row in grid.rows("readings") if row["id"] == 15] == [(-1, note)]
     eventually(lambda: grid.status("in")["lag"]["wal_bytes"] is not None)
 
-    grid.run("connector", "resume", "in", "--skip")
     insert(postgres, "parted", 20, 30)
-    grid.until_size("readings", 30)
+    grid.until_size("readings", 20)
     grid.run("connector", "pause", "in")
     insert(postgres, "parted", 30, 40)
     eventually(lambda: sql(postgres, f"select pg_drop_replication_slot('{slot_of(postgres, 'parted')}')"), psycopg.errors.ObjectInUse)
@@ -237,8 +234,8 @@ def test_a_truncated_partition_and_a_lost_slot_fail_the_source(grid, postgres):
     assert "is lost" in error and "--skip" in error
     grid.run("connector", "resume", "in", "--skip")
     insert(postgres, "parted", 40, 50)
-    grid.until_size("readings", 40)
-    assert sorted(row["id"] for row in grid.rows("readings")) == [*range(30), *range(40, 50)]
+    grid.until_size("readings", 30)
+    assert sorted(row["id"] for row in grid.rows("readings")) == [*range(10, 30), *range(40, 50)]
     delete_source(grid, postgres, "parted")
 
 
@@ -263,7 +260,8 @@ def test_the_wal_of_a_stopped_source_is_still_measured(grid, postgres):
     grid.restart()
     until_more_wal()
     grid.run("connector", "resume", "in")
-    sql(postgres, "truncate watched")
+    grid.until_state("in", "running")
+    sql(postgres, "alter table watched drop note")
     grid.until_state("in", "failed")
     until_more_wal()
     delete_source(grid, postgres, "watched")
