@@ -16,7 +16,9 @@ impl RecordCounts {
                 self.removals += 1;
                 self.unmatched += u32::from(old.is_none());
             }
-            (RecordOp::Replace(replacement), Some(_)) if !replacement.has_new_key => {
+            (RecordOp::Replace(replacement), Some(_))
+                if !replacement.has_new_key && !replacement.if_present =>
+            {
                 self.replacements += 1;
                 self.unmatched += u32::from(old.is_none());
             }

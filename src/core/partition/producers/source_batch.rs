@@ -94,6 +94,8 @@ pub struct Replacement {
     pub revoked: Vec<u16>,
     /// Whether the row had another key or affinity before.
     pub has_new_key: bool,
+    /// Whether it is skipped if the map lacks the row: a resync refreshes rows that may have expired, or be older than the source.
+    pub if_present: bool,
 }
 
 impl RecordOp {

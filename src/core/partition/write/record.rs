@@ -30,6 +30,7 @@ pub(super) fn row_to_write<'a>(
             let (new, old) = (RowRef::trusted(schema, row)?, RowRef::trusted(schema, stored.value())?);
             merge(record, new, old, rules, map)?
         }
+        (_, None, RecordOp::Replace(replacement)) if replacement.if_present => return Ok(None),
         (Some(schema), None, RecordOp::Replace(replacement)) => {
             // The expired row would return without its features, and a sink would overwrite its good score.
             let has_features = map.plans().any(|(_, plan)| !plan.is_retired());
