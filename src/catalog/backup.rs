@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use super::{Catalog, RevisionBatch, resource::Stored};
 
 /// The most finished files in one step of a restore: less than 500 KB of JSON.
-const FILES_PER_STEP: usize = 10_000;
+const FILES_PER_STEP: usize = 5_000;
 
 /// The resources with their ids, which rows refer to. Users and authorities belong to the cluster, and are left out.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -35,7 +35,7 @@ impl Metadata {
         let mut steps = Vec::new();
         for (name, source) in &mut self.stored.connectors.sources {
             let finished = std::mem::take(&mut Arc::make_mut(source).finished);
-            let files: Vec<_> = finished.iter().map(|(key, mark)| (*key, *mark)).collect();
+            let files: Vec<_> = finished.iter().map(|(key, mark)| (*key, mark.clone())).collect();
             steps.extend(files.chunks(FILES_PER_STEP).map(|files| RestoreStep::FinishedFiles {
                 backup,
                 source: name.clone(),
@@ -75,7 +75,7 @@ pub enum RestoreStep {
         /// The source's name.
         source: String,
         /// Entries of [`Source::finished`](super::Source::finished).
-        files: Vec<(u64, u64)>,
+        files: Vec<(u64, Arc<str>)>,
     },
     /// The revision logs take some of their revisions. It is idempotent.
     Revisions {

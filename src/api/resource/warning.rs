@@ -55,10 +55,12 @@ pub enum WarningKind {
     BadFile,
     /// A file has changed after it was read.
     RewrittenFile,
-    /// A file equals an earlier one, and is not read.
+    /// A file equals an earlier one, or begins like it.
     DuplicateFile,
     /// A file was truncated or removed before it was read to its end.
     LostRecords,
+    /// Files wait, since the source has as many open splits as it may.
+    TooManyFiles,
 
     /// A publication, a replica identity or a setting of PostgreSQL does not fit the source.
     ReplicationSetup,

@@ -197,7 +197,7 @@ fn open_and_close(source: &mut Source, change: &SplitChange, last_id: &mut u64) 
     Ok(())
 }
 
-pub(super) fn remember_files(source: &mut Source, forget: &[u64], finish: &[(u64, u64)]) -> Result<()> {
+pub(super) fn remember_files(source: &mut Source, forget: &[u64], finish: &[(u64, Arc<str>)]) -> Result<()> {
     if forget.is_empty() && finish.is_empty() {
         return Ok(());
     }
@@ -205,7 +205,7 @@ pub(super) fn remember_files(source: &mut Source, forget: &[u64], finish: &[(u64
     for file in forget {
         finished.remove(file);
     }
-    finished.extend(finish.iter().copied());
+    finished.extend(finish.iter().cloned());
     if finished.len() > MAX_FINISHED_FILES {
         return Err(Error::invalid(format!(
             "a source remembers at most {MAX_FINISHED_FILES} finished files"

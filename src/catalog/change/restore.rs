@@ -122,7 +122,7 @@ fn begin(
     Ok(())
 }
 
-fn add_files(catalog: &mut Catalog, backup: u64, source: &str, files: &[(u64, u64)]) -> Result<()> {
+fn add_files(catalog: &mut Catalog, backup: u64, source: &str, files: &[(u64, Arc<str>)]) -> Result<()> {
     let is_open = catalog.restoring == Some(backup);
     let source = catalog.stored.connectors.sources.get_mut(source).filter(|_| is_open);
     let source = source.ok_or_else(not_being_restored)?;

@@ -1,5 +1,7 @@
 //! The commands that change the state of a connector.
 
+use std::sync::Arc;
+
 use serde::{Deserialize, Serialize};
 
 use super::{Checkpoint, Connector, Split};
@@ -72,7 +74,7 @@ pub struct SplitChange {
     /// The splits whose start is raised, to skip records.
     pub skip: Vec<(SplitId, Offset)>,
     /// The files to remember as [finished](super::Source::finished).
-    pub finish: Vec<(u64, u64)>,
+    pub finish: Vec<(u64, Arc<str>)>,
     /// The finished files to forget, before those are added.
     pub forget: Vec<u64>,
 }

@@ -131,8 +131,8 @@ pub struct Source {
     pub seek: Option<Seek>,
     /// The open splits, in the order of their opening.
     pub splits: BTreeMap<SplitId, Split>,
-    /// The files that were read to their end: the hash of each one's identity, and a number for its version or length.
-    pub finished: Arc<BTreeMap<u64, u64>>,
+    /// The files that were read to their end, each with its identity and position. Only the source's own code reads them.
+    pub finished: Arc<BTreeMap<u64, Arc<str>>>,
     /// For each partition, the generation whose watermarks the source trusts, or 0 if an operator has given them up.
     pub generations: Vec<Generation>,
 }

@@ -43,6 +43,20 @@ impl Pattern {
         Pattern::new(&format!("{}{}.parquet", glob::Pattern::escape(&sink.directory()), "[0-9]".repeat(20)))
     }
 
+    /// The pattern of all files in a directory, which is empty or ends with `/`.
+    pub fn of_directory(directory: &str) -> Result<Self> {
+        Pattern::new(&format!("{}*", glob::Pattern::escape(directory)))
+    }
+
+    /// Whether a directory may contain a match.
+    pub fn may_enter(&self, directory: &str) -> bool {
+        self.names
+            .iter()
+            .map_while(Option::as_ref)
+            .zip(directory.split('/'))
+            .all(|(glob, name)| glob.matches(name))
+    }
+
     /// The pattern of all files in the directories that this one looks into.
     pub fn siblings(&self) -> Result<Self> {
         match self.text.rsplit_once('/') {

@@ -258,7 +258,8 @@ fn a_source_goes_on_after_a_power_loss_but_not_after_an_operator_has_accepted_a_
 #[test]
 fn finished_files_are_restored_in_small_steps_that_may_repeat() {
     let mut original = defined();
-    let finish = (0..MAX_FINISHED_FILES as u64).map(|file| (u64::MAX - file, u64::MAX)).collect();
+    let finish =
+        (0..MAX_FINISHED_FILES as u64).map(|file| (u64::MAX - file, "m".repeat(51).into())).collect();
     let source = task(&original, "in");
     run(&mut original, ConnectorCommand::Splits(source, SplitChange { finish, ..opening(1) })).unwrap();
     let (mut catalog, mut metadata) = (founded(1), Box::new(original.metadata()));

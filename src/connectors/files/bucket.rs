@@ -1,16 +1,20 @@
 //! The bucket of an `s3` connection.
 
-use std::{error::Error as _, ops::Range, time::Duration};
+use std::{collections::BTreeSet, error::Error as _, ops::Range, time::Duration};
 
 use bytes::Bytes;
-use futures_util::TryStreamExt;
+use futures_util::{StreamExt, TryStreamExt};
 use object_store::{
     Certificate, ClientOptions, GetOptions, ObjectMeta, ObjectStore, ObjectStoreExt, PutMode, RetryConfig,
     aws::{AmazonS3, AmazonS3Builder},
     path::Path,
 };
 
-use super::{Object, directory::optional};
+use super::{
+    Object,
+    directory::optional,
+    tables::{FORMATS, MAX_NAMES, Table},
+};
 use crate::Options;
 use embergrid_api::resource::connection::S3Connection;
 use embergrid_base::types::{Error, Result};
@@ -110,25 +114,50 @@ impl Bucket {
     /// Checks host, key and bucket. A policy may allow listing only under the prefixes of the connectors.
     pub(super) async fn check(&self) -> Result<()> {
         match self.client.list(None).try_next().await {
-            Err(error) if !error.to_string().contains("<Code>AccessDenied") => {
-                Err(self.failed("list", "", &error))
-            }
+            Err(error) if !is_denied(&error) => Err(self.failed("list", "", &error)),
             _ => Ok(()),
         }
     }
 
-    pub(super) async fn list(&self, pattern: &Pattern) -> Result<Vec<Object>> {
+    pub(super) async fn list(&self, pattern: &Pattern) -> Result<(Vec<Object>, BTreeSet<Table>)> {
+        let mut tables = BTreeSet::new();
         let (mut listing, mut objects) = (self.client.list(Some(&key(&pattern.prefix)?)), Vec::new());
         while let Some(meta) =
             listing.try_next().await.map_err(|error| self.failed("list", &pattern.prefix, &error))?
         {
+            tables.extend(Table::of_metadata(meta.location.as_ref()));
             if pattern.matches(meta.location.as_ref()) {
                 objects.push(self.object(meta)?);
                 pattern.check_count(objects.len())?;
             }
         }
         objects.sort_unstable_by(|a, b| a.path.cmp(&b.path));
-        Ok(objects)
+        Ok((objects, tables))
+    }
+
+    /// A table in one of these directories, as far as the bucket's policy allows listing them.
+    pub(super) async fn find_table(&self, directories: &[String]) -> Result<Option<Table>> {
+        for directory in directories {
+            for (_, metadata, _) in FORMATS {
+                if let Some(table) = self.find_metadata(&format!("{directory}{metadata}"), directory).await? {
+                    return Ok(Some(table));
+                }
+            }
+        }
+        Ok(None)
+    }
+
+    async fn find_metadata(&self, path: &str, directory: &str) -> Result<Option<Table>> {
+        let mut listing = self.client.list(Some(&key(path)?)).take(MAX_NAMES);
+        while let Some(meta) = listing.next().await {
+            match meta.map(|meta| Table::of_metadata(meta.location.as_ref())) {
+                Ok(Some(table)) if table.directory == directory => return Ok(Some(table)),
+                Ok(_) => {}
+                Err(error) if is_denied(&error) => break,
+                Err(error) => return Err(self.failed("list", path, &error)),
+            }
+        }
+        Ok(None)
     }
 
     pub(super) async fn find(&self, path: &str) -> Result<Option<Object>> {
@@ -213,6 +242,10 @@ impl Bucket {
             }
         }
     }
+}
+
+fn is_denied(error: &object_store::Error) -> bool {
+    error.to_string().contains("<Code>AccessDenied")
 }
 
 fn key(path: &str) -> Result<Path> {

@@ -71,7 +71,7 @@ impl Confinement {
     }
 
     /// The root that contains `resolved`. Errors show `path`, and not where its links lead.
-    fn root_of(&self, resolved: &Path, path: &Path) -> Result<&Path> {
+    pub(super) fn root_of(&self, resolved: &Path, path: &Path) -> Result<&Path> {
         if self.is_private(resolved) {
             return Err(Error::invalid(format!(
                 "{} is in the node's data or secrets directory",
@@ -107,6 +107,17 @@ impl Confinement {
             ));
         }
         resolved.map_err(|error| failed("open", path, error))
+    }
+
+    /// The target of a link, relative to the directory of the connection. The error does not tell whether a target exists.
+    pub(super) fn target(&self, link: &Path) -> Result<String> {
+        let relative = |resolved: PathBuf| {
+            Some(resolved.strip_prefix(&self.scope.as_ref()?.resolved).ok()?.to_str()?.to_owned())
+        };
+        self.resolve(link).ok().and_then(relative).ok_or_else(|| {
+            Error::invalid("it is a symbolic link whose target is missing or not allowed")
+                .hint("the `directory` and the `paths` of the connection must include the target")
+        })
     }
 
     /// Opens a file or a directory for reading.

@@ -1,23 +1,29 @@
 //! The directory of a `files` connection. All calls block.
 
 use std::{
+    collections::BTreeSet,
     fs::{self, File, Metadata},
-    io::{self, ErrorKind, Read, Seek, SeekFrom, Write},
+    io::{self, ErrorKind, Write},
     ops::Range,
-    os::{fd::OwnedFd, unix::fs::MetadataExt},
+    os::{
+        fd::OwnedFd,
+        unix::fs::{FileExt, MetadataExt},
+    },
     path::{Path, PathBuf},
     sync::Arc,
 };
 
 use bytes::Bytes;
 use rustix::{
-    fs::{AtFlags, Mode, OFlags, fsync, linkat, mkdirat, openat, unlinkat},
+    fs::{AtFlags, Mode, OFlags, SeekFrom, fsync, linkat, mkdirat, openat, seek, unlinkat},
     io::Errno,
 };
+use xxhash_rust::xxh3::xxh3_64;
 
 use super::{
-    Object,
+    Object, blocking,
     confine::{Confinement, failed},
+    tables::Table,
 };
 use crate::Options;
 use embergrid_api::resource::connection::FilesConnection;
@@ -42,7 +48,7 @@ impl Directory {
         Directory { options: options.clone(), path: Path::new(&connection.directory).into(), allowed }
     }
 
-    fn for_reading(&self) -> Result<Confinement> {
+    pub(super) fn for_reading(&self) -> Result<Confinement> {
         Confinement::new(&self.options).within(&self.path, &self.allowed)
     }
 
@@ -57,8 +63,7 @@ impl Directory {
         work: impl FnOnce(&Directory) -> Result<T> + Send + 'static,
     ) -> Result<T> {
         let directory = self.clone();
-        let done = tokio::task::spawn_blocking(move || work(&directory)).await;
-        done.map_err(|_| Error::internal("a file operation has panicked or was cancelled"))?
+        blocking(move || work(&directory)).await
     }
 
     /// Checks that it exists and may be read.
@@ -67,40 +72,26 @@ impl Directory {
         fs::read_dir(resolved).map(drop).map_err(|error| failed("list", &self.path, error))
     }
 
-    fn join(&self, path: &str) -> Result<PathBuf> {
+    pub(super) fn join(&self, path: &str) -> Result<PathBuf> {
         Pattern::check_relative(path).map(|()| self.path.join(path))
     }
 
-    /// The regular files that match, by path. Wildcards follow links to files, but not to directories.
-    pub(super) fn list(&self, pattern: &Pattern) -> Result<Vec<(String, Metadata)>> {
-        // A directory that is not mounted must not look like one whose files were deleted.
-        self.check()?;
-        let confinement = self.for_reading()?;
-        let Some(top) = optional(confinement.resolve(&self.join(&pattern.prefix)?))? else {
-            return Ok(Vec::new());
-        };
-        let (mut files, mut pending) = (Vec::new(), vec![(top, pattern.prefix.clone(), 0)]);
-        while let Some((directory, prefix, depth)) = pending.pop() {
-            let unlisted = |error| failed("list", &directory, error);
-            for entry in optional(fs::read_dir(&directory).map_err(unlisted))?.into_iter().flatten() {
-                let entry = entry.map_err(unlisted)?;
-                let name = entry.file_name();
-                let Some(name) = name.to_str().filter(|name| !Pattern::is_hidden(name)) else { continue };
-                let (path, full) = (format!("{prefix}{name}"), entry.path());
-                if entry.file_type().is_ok_and(|kind| kind.is_dir()) {
-                    if depth < pattern.depth && !confinement.is_private(&full) {
-                        pending.push((full, path + "/", depth + 1));
-                    }
-                } else if pattern.matches(&path) {
-                    let metadata =
-                        optional(fs::metadata(&full).map_err(|error| failed("open", &full, error)))?;
-                    files.extend(metadata.filter(Metadata::is_file).map(|metadata| (path, metadata)));
-                    pattern.check_count(files.len())?;
-                }
-            }
+    /// A table in one of these relative directories, or above them within `connectors.roots`.
+    pub(super) fn find_table(&self, directories: &[String]) -> Result<Option<Table>> {
+        let (within, roots) = (self.for_reading()?, Confinement::new(&self.options));
+        let resolved: Vec<_> =
+            directories.iter().filter_map(|path| within.resolve(&self.path.join(path)).ok()).collect();
+        let all: BTreeSet<_> = resolved.iter().flat_map(|path| path.ancestors()).collect();
+        Ok(all.into_iter().filter(|path| roots.root_of(path, path).is_ok()).find_map(Table::at))
+    }
+
+    /// Opens the file with this [`file_id`]. Fails with `conflict` if the path names another one now.
+    pub(super) fn open_listed(&self, path: &str, id: u64) -> Result<OpenFile> {
+        let file = self.open(path)?;
+        if file_id(&file.metadata()?) != id {
+            return Err(Error::conflict(format!("the file `{path}` was replaced")));
         }
-        files.sort_unstable_by(|a, b| a.0.cmp(&b.0));
-        Ok(files)
+        Ok(file)
     }
 
     pub(super) fn open(&self, path: &str) -> Result<OpenFile> {
@@ -194,12 +185,31 @@ impl OpenFile {
 
     /// The bytes of a range; fewer if the file ends before.
     pub(super) fn read(&self, range: Range<u64>) -> Result<Vec<u8>> {
-        let (mut file, length) = (&self.file, range.end.saturating_sub(range.start));
-        let mut bytes = Vec::with_capacity(length as usize);
-        file.seek(SeekFrom::Start(range.start))
-            .and_then(|_| file.take(length).read_to_end(&mut bytes))
-            .map_err(|error| failed("read", &self.path, error))?;
+        let (mut bytes, mut length) = (vec![0; range.end.saturating_sub(range.start) as usize], 0);
+        while length < bytes.len() {
+            match self.file.read_at(&mut bytes[length..], range.start + length as u64) {
+                Ok(0) => bytes.truncate(length),
+                Ok(more) => length += more,
+                Err(error) if error.kind() == ErrorKind::Interrupted => {}
+                Err(error) => return Err(failed("read", &self.path, error)),
+            }
+        }
         Ok(bytes)
+    }
+
+    /// The number of zero bytes at its start, at most `size`. A sparse hole is skipped without reading it.
+    pub(super) fn leading_zeros(&self, size: u64) -> Result<u64> {
+        let mut zeros = match seek(&self.file, SeekFrom::Data(0)) {
+            Err(Errno::NXIO) => size,
+            data => data.unwrap_or(0).min(size),
+        };
+        loop {
+            let bytes = self.read(zeros..size.min(zeros + (16 << 10)))?;
+            match bytes.iter().position(|byte| *byte != 0) {
+                None if !bytes.is_empty() => zeros += bytes.len() as u64,
+                more => return Ok(zeros + more.unwrap_or(0) as u64),
+            }
+        }
     }
 }
 
@@ -207,7 +217,12 @@ pub(super) fn object(path: String, metadata: &Metadata) -> Object {
     Object { path, size: metadata.len(), version: version(metadata) }
 }
 
-fn version(metadata: &Metadata) -> String {
+/// A hash of device and inode.
+pub(super) fn file_id(metadata: &Metadata) -> u64 {
+    xxh3_64(&[metadata.dev().to_le_bytes(), metadata.ino().to_le_bytes()].concat())
+}
+
+pub(super) fn version(metadata: &Metadata) -> String {
     format!("{}-{}.{:09}", metadata.len(), metadata.mtime(), metadata.mtime_nsec())
 }
 
@@ -246,7 +261,7 @@ mod tests {
         assert!(whole.open("own/near/1").is_ok() && listed.open("own/1").is_ok());
         assert!(listed.create("own/new/1", b"x").unwrap());
         for refused in [
-            whole.list(&Pattern::new("own/far/*").unwrap()).map(drop),
+            whole.walk(&Pattern::new("own/far/*").unwrap()).map(drop),
             whole.open("own/far/1").map(drop),
             whole.open("own/far/missing").map(drop),
             listed.open("own/near/1").map(drop),
@@ -266,7 +281,7 @@ mod tests {
         assert_eq!(fs::read_dir(top.path()).unwrap().count(), 0);
         assert!(directory.create("a/b/1", b"first").unwrap());
         assert!(!directory.create("a/b/1", b"second").unwrap());
-        assert_eq!(directory.list(&Pattern::new("a/**/*").unwrap()).unwrap()[0].0, "a/b/1");
+        assert_eq!(directory.walk(&Pattern::new("a/**/*").unwrap()).unwrap().files[0].path, "a/b/1");
         let found = directory.find("a/b/1").unwrap().unwrap();
         assert_eq!(directory.read(&found, 1..4).unwrap(), "irs");
         fs::write(top.path().join("a/b/1"), "changed").unwrap();

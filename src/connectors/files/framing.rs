@@ -3,6 +3,7 @@
 use bytes::Bytes;
 
 use crate::decode::MAX_RECORD_BYTES;
+use embergrid_base::types::Offset;
 use embergrid_service::row_files::{Dialect, Records};
 
 const BOM: &[u8] = b"\xEF\xBB\xBF";
@@ -27,12 +28,35 @@ impl Layout {
     }
 }
 
+/// The length and the CRC-32 of a file's content so far, which are the two parts of an offset.
+///
+/// So each watermark commits a checksum of all that precedes it, and any task can tell whether a file still has that content.
+pub(super) struct Checksum {
+    length: u64,
+    crc: crc32fast::Hasher,
+}
+
+impl Checksum {
+    pub(super) fn at(offset: Offset) -> Self {
+        Checksum { length: offset.major, crc: crc32fast::Hasher::new_with_initial(offset.minor as u32) }
+    }
+
+    pub(super) fn update(&mut self, bytes: &[u8]) {
+        self.length += bytes.len() as u64;
+        self.crc.update(bytes);
+    }
+
+    pub(super) fn offset(&self) -> Offset {
+        Offset { major: self.length, minor: self.crc.clone().finalize().into() }
+    }
+}
+
 /// A record that is not blank.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Record {
-    /// The position after its line break.
-    pub(super) end: u64,
-    /// Without line break and byte order mark.
+    /// The offset after its line break.
+    pub(super) end: Offset,
+    /// Without line break, byte order mark and leading zero bytes.
     pub(super) bytes: Bytes,
     /// Whether only its first [`MAX_RECORD_BYTES`] were kept.
     pub(super) is_overlong: bool,
@@ -52,44 +76,59 @@ pub(super) struct Framer {
     /// The layout of the rest of the file.
     layout: Layout,
     quoting: Quoting,
-    /// The position after the last whole record or blank line.
-    end: u64,
-    /// The position after the last byte that it was given.
-    position: u64,
+    /// The offset after the last whole record or blank line.
+    end: Offset,
+    /// The position of the present record, after any hole.
+    start: u64,
+    /// Covers all bytes that it was given.
+    read: Checksum,
     partial: Vec<u8>,
 }
 
 impl Framer {
     /// Begins at the boundary of a record.
-    pub(super) fn new(layout: Layout, start: u64) -> Self {
-        Framer { layout, quoting: Quoting::Boundary, end: start, position: start, partial: Vec::new() }
+    pub(super) fn new(layout: Layout, start: Offset) -> Self {
+        Framer {
+            layout,
+            quoting: Quoting::Boundary,
+            end: start,
+            start: start.major,
+            read: Checksum::at(start),
+            partial: Vec::new(),
+        }
     }
 
     /// Goes on at the boundary of a later record.
-    pub(super) fn seek(&mut self, start: u64) {
+    pub(super) fn seek(&mut self, start: Offset) {
         *self = Framer::new(self.layout, start);
     }
 
-    pub(super) fn end(&self) -> u64 {
+    pub(super) fn end(&self) -> Offset {
         self.end
     }
 
     pub(super) fn position(&self) -> u64 {
-        self.position
+        self.read.length
     }
 
     /// Consumes input up to the end of the next record, or all of it.
     pub(super) fn next(&mut self, input: &mut &[u8]) -> Option<Record> {
         while !input.is_empty() {
+            if self.partial.is_empty() && input[0] == 0 {
+                let (hole, rest) = input.split_at(input.iter().take_while(|byte| **byte == 0).count());
+                self.read.update(hole);
+                (self.start, *input) = (self.read.length, rest);
+            }
             let line_break = self.find_break(input);
             let (line, rest) = input.split_at(line_break.map_or(input.len(), |at| at + 1));
             self.partial.extend_from_slice(&line[..line.len().min(MAX_RECORD_BYTES - self.partial.len())]);
-            (self.position, *input) = (self.position + line.len() as u64, rest);
+            self.read.update(line);
+            *input = rest;
             if line_break.is_some()
                 && let Some(record) = self.finish()
             {
                 if self.layout == Layout::CsvWithHeader {
-                    // After a malformed header every record is a dead letter, whatever the delimiter.
+                    // A malformed header sets the file aside, whatever the delimiter.
                     let header = Records::open(Box::new(&record.bytes[..]), &Dialect::default());
                     self.layout = Layout::Csv(header.map_or(b',', |header| header.delimiter));
                 }
@@ -99,14 +138,15 @@ impl Framer {
         None
     }
 
-    /// Ends the record here, as at the end of an immutable file.
+    /// Ends the record here, as at the end of a complete file.
     pub(super) fn finish(&mut self) -> Option<Record> {
-        let start = std::mem::replace(&mut self.end, self.position);
+        self.end = self.read.offset();
+        let start = std::mem::replace(&mut self.start, self.end.major);
         let whole = Bytes::from(std::mem::take(&mut self.partial));
         let line = whole.strip_prefix(BOM).filter(|_| start == 0).unwrap_or(&whole);
         let line = line.strip_suffix(b"\n").unwrap_or(line);
         let line = line.strip_suffix(b"\r").unwrap_or(line);
-        let is_overlong = self.end - start > MAX_RECORD_BYTES as u64;
+        let is_overlong = self.end.major - start > MAX_RECORD_BYTES as u64;
         (is_overlong || !line.trim_ascii().is_empty()).then(|| Record {
             end: self.end,
             bytes: whole.slice_ref(line),
@@ -117,11 +157,11 @@ impl Framer {
     fn find_break(&mut self, input: &[u8]) -> Option<usize> {
         let (layout, quoting) = (self.layout, &mut self.quoting);
         if layout == Layout::Lines {
-            return input.iter().position(|byte| *byte == b'\n');
+            return memchr::memchr(b'\n', input);
         }
         // A quote that is never closed takes at most one overlong record with it.
-        let limit = self.end + MAX_RECORD_BYTES as u64;
-        input.iter().zip(self.position..).position(|(&byte, at)| {
+        let limit = self.start + MAX_RECORD_BYTES as u64;
+        input.iter().zip(self.read.length..).position(|(&byte, at)| {
             let is_break = byte == b'\n' && (*quoting != Quoting::Quoted || at >= limit);
             *quoting = match (*quoting, byte) {
                 _ if is_break => Quoting::Boundary,
@@ -142,7 +182,7 @@ mod tests {
     use super::*;
 
     fn split(layout: Layout, input: &[u8], chunk_bytes: usize) -> Vec<Record> {
-        let (mut framer, mut records) = (Framer::new(layout, 0), Vec::new());
+        let (mut framer, mut records) = (Framer::new(layout, Offset::ZERO), Vec::new());
         for mut chunk in input.chunks(chunk_bytes) {
             records.extend(std::iter::from_fn(|| framer.next(&mut chunk)));
         }
@@ -155,13 +195,23 @@ mod tests {
         for chunk_bytes in 1..=input.len() {
             let records: Vec<_> = split(Layout::CsvWithHeader, input, chunk_bytes)
                 .into_iter()
-                .map(|one| (one.end, one.bytes))
+                .map(|one| (one.end.major, one.bytes))
                 .collect();
             assert_eq!(records, [(12, "\"a\nb\",c".into()), (29, Bytes::from("5\" disk,\"x\"\"\ny\""))]);
         }
         assert_eq!(
-            split(Layout::Lines, b"\"a\n \r\nb\nc", 2).iter().map(|one| one.end).collect::<Vec<_>>(),
+            split(Layout::Lines, b"\"a\n \r\nb\nc", 2).iter().map(|one| one.end.major).collect::<Vec<_>>(),
             [3, 8]
+        );
+    }
+
+    #[test]
+    fn a_hole_is_no_part_of_a_record_but_of_its_checksum() {
+        let input = [b"a\n", &vec![0; MAX_RECORD_BYTES][..], b"b\n"].concat();
+        let end = Offset { major: input.len() as u64, minor: crc32fast::hash(&input).into() };
+        assert_eq!(
+            split(Layout::Lines, &input, 1 << 16)[1],
+            Record { end, bytes: "b".into(), is_overlong: false }
         );
     }
 

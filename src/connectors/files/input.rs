@@ -1,213 +1,181 @@
-//! The files of a source and their records, in each of the three ways to read them.
+//! The files of a source, on disk or in a bucket.
 
-use std::{collections::BTreeMap, sync::Arc, time::Duration};
+use std::{collections::BTreeSet, sync::Arc};
 
-use xxhash_rust::xxh3::xxh3_64;
+use parking_lot::Mutex;
+use tokio_util::sync::{CancellationToken, DropGuard};
 
 use super::{
-    Object, Store,
-    directory::Directory,
-    is_compressed,
+    Store, blocking,
+    content::{Access, Content},
+    framing::Checksum,
+    inspector::Inspector,
+    is_outdated,
+    listing::{Body, File, Listing},
     logs::Logs,
-    plan::{Content, File, Listing, same_head},
-    records::Records,
+    plan::Contents,
+    reader::{CHUNK_BYTES, Reader, TextFile},
+    records::{Records, TextFormat},
+    tables::directories,
 };
-use crate::{definition::SourceDefinition, parquet::ParquetFile, source::Item};
-use embergrid_api::resource::{connection::ConnectionSpec, source::Encoding};
-use embergrid_base::types::{Error, Result};
+use crate::{
+    definition::SourceDefinition,
+    fault::{Fallible, Fault},
+    parquet::ParquetFile,
+};
+use embergrid_api::resource::source::Encoding;
+use embergrid_base::types::{Class, Error, Offset, Result};
 use embergrid_core::catalog::Pattern;
 
-/// The bytes of one read from a disk, and from a bucket.
-const LOG_CHUNK_BYTES: u64 = 256 << 10;
-const LAKE_CHUNK_BYTES: u64 = 2 << 20;
+/// A request to a bucket fetches so many chunks.
+const CHUNKS_PER_REQUEST: usize = 8;
+/// The interval at which a bucket is searched for a table above the pattern, in microseconds.
+const TABLE_CHECK_US: u64 = 60_000_000;
 
-/// Reads one file at a time: [`begin`](Self::begin), then [`next`](Self::next) until it returns none.
+/// Lists and opens the files of a source.
 pub(super) struct Input {
+    pub(super) inspector: Inspector,
     source: SourceDefinition,
-    store: Store,
-    /// The lake files of the last listing, by path.
-    objects: Vec<Object>,
-    format: Format,
-}
-
-enum Format {
-    Log(Arc<Logs>, Records),
-    LakeText(Records),
-    /// With the file that is being read, and the number of its last row that was.
-    Parquet(Option<Box<ParquetFile>>, u64),
+    access: Access,
+    pattern: Pattern,
+    /// None for Parquet.
+    text: Option<TextFormat>,
+    /// None for lake files.
+    logs: Option<Arc<Mutex<Logs>>>,
+    /// The time of the last search above the pattern, and the number of files then.
+    table_check: Option<(u64, usize)>,
+    _stop: DropGuard,
 }
 
 impl Input {
     pub(super) fn new(source: &SourceDefinition) -> Result<Self> {
-        let spec = &source.entry.spec;
-        let format = match (&*source.connection, spec.encoding) {
-            (_, Some(Encoding::Parquet)) => Format::Parquet(None, 0),
-            (ConnectionSpec::Files(files), _) => {
-                let (directory, records) = (Directory::new(&source.options, files), Records::new(source)?);
-                Format::Log(Logs::new(directory, spec.location(), records.layout)?, records)
-            }
-            _ => Format::LakeText(Records::new(source)?),
-        };
-        let store = Store::open(&source.options, &source.connection)?;
-        Ok(Input { source: source.clone(), store, objects: Vec::new(), format })
-    }
-
-    fn is_on_disk(&self) -> bool {
-        matches!(*self.source.connection, ConnectionSpec::Files(_))
-    }
-
-    /// The pause between listings. Those of a bucket are billed.
-    pub(super) fn poll_interval(&self) -> Duration {
-        Duration::from_millis(if self.is_on_disk() { 200 } else { 2_000 })
-    }
-
-    /// `known` has the keys of the open and the finished files, each log file with the position up to which it was read.
-    pub(super) async fn list(&mut self, known: BTreeMap<u64, u64>) -> Result<Listing> {
-        if let Format::Log(logs, _) = &self.format {
-            let shared = logs.clone();
-            return logs.directory.run(move |_| shared.list(&known)).await;
-        }
-        self.objects = self.store.list(Pattern::new(self.source.entry.spec.location())?).await?;
-        let file = |object: &Object| File {
-            path: object.path.clone(),
-            key: xxh3_64(object.path.as_bytes()),
-            size: object.size,
-            content: Content::of_version(&object.version),
-            is_wanted: object.size > 0,
-            is_rewritten: false,
-        };
-        Ok(Listing {
-            files: self.objects.iter().map(file).collect(),
-            has_match: !self.objects.is_empty(),
-            ..Listing::default()
+        let (spec, stop) = (&source.entry.spec, CancellationToken::new());
+        let access = Access { store: Store::open(&source.options, &source.connection)?, stop: stop.clone() };
+        let pattern = Pattern::new(spec.location())?;
+        let text = (spec.encoding != Some(Encoding::Parquet)).then(|| TextFormat::new(source)).transpose()?;
+        let logs = (access.store.directory().zip(text.as_ref())).map(|(directory, text)| {
+            Arc::new(Mutex::new(Logs::new(&access, directory, pattern.clone(), text.layout)))
+        });
+        let (source, inspector) = (source.clone(), Inspector::new(text.is_some().then(|| access.clone())));
+        Ok(Input {
+            inspector,
+            source,
+            access,
+            pattern,
+            text,
+            logs,
+            table_check: None,
+            _stop: stop.drop_guard(),
         })
     }
 
-    /// The entry that marks the present records of a file as read; none if it is still incomplete.
-    pub(super) async fn skipped(&self, file: &File) -> Result<Option<(u64, u64)>> {
-        match &self.format {
-            Format::Log(logs, _) => {
-                let (shared, file) = (logs.clone(), file.clone());
-                logs.directory.run(move |_| Ok(Some(file.finished(shared.last_boundary(&file)?)))).await
+    fn is_on_disk(&self) -> bool {
+        self.access.store.directory().is_some()
+    }
+
+    /// The least time between listings, in microseconds. Those of a bucket are billed.
+    pub(super) fn poll_us(&self) -> u64 {
+        if self.is_on_disk() { 200_000 } else { 2_000_000 }
+    }
+
+    /// Lists the files. The logs whose ids are in `unread` stay open even if they are deleted. A table is a fatal fault.
+    pub(super) async fn list(&mut self, unread: BTreeSet<u64>, now_us: u64) -> Fallible<Listing> {
+        let listing = match self.logs.clone() {
+            Some(logs) => blocking(move || logs.lock().list(&unread, now_us)).await?,
+            None => self.list_lake(now_us).await?,
+        };
+        self.inspector.refresh(&listing, now_us);
+        Ok(listing)
+    }
+
+    async fn list_lake(&mut self, now_us: u64) -> Fallible<Listing> {
+        let mut listing = Listing::default();
+        let (objects, mut tables) = self.access.store.survey(&self.pattern, &mut listing).await?;
+        if self.text.is_none() {
+            let paths = objects.iter().map(|object| &*object.path);
+            let used = directories(paths.chain([&*self.pattern.prefix]));
+            tables.retain(|table| used.contains(&*table.directory));
+            let is_due =
+                |(at_us, files): (u64, usize)| now_us >= at_us + TABLE_CHECK_US || files != objects.len();
+            if self.is_on_disk() || self.table_check.is_none_or(is_due) {
+                // The listing of a bucket has shown the tables from its prefix down.
+                let unseen = used
+                    .into_iter()
+                    .filter(|path| self.is_on_disk() || path.len() < self.pattern.prefix.len());
+                let unseen = unseen.map(str::to_owned).collect();
+                tables.extend(self.access.store.find_table(unseen).await?);
+                self.table_check = Some((now_us, objects.len()));
             }
-            Format::Parquet(..) if self.is_on_disk() => {
-                let object = object_of(&self.objects, file)?;
-                let magic = self.store.read(object, file.size.saturating_sub(4)..file.size).await?;
-                Ok((magic == "PAR1" && file.size > 4).then(|| file.finished(0)))
+            if let Some(table) = tables.first() {
+                return Err(Fault::Fatal(table.refusal()));
             }
-            _ => Ok(Some(file.finished(0))),
+        }
+        listing.has_match = !objects.is_empty();
+        listing.files =
+            objects.into_iter().filter(|object| object.size > 0).map(File::of_object).map(Arc::new).collect();
+        Ok(listing)
+    }
+
+    /// Opens a file at its start, for chunks of about this size. `name` is its `@topic`.
+    pub(super) async fn open(&self, file: &Arc<File>, name: &str, chunk_bytes: usize) -> Result<Reader> {
+        match (&self.text, &file.body) {
+            (Some(text), _) => {
+                let buffer_bytes = chunk_bytes * if self.is_on_disk() { 1 } else { CHUNKS_PER_REQUEST };
+                let (access, listed) = (self.access.clone(), file.clone());
+                let content = blocking(move || Content::open(&access, &listed, buffer_bytes)).await?;
+                let records = Records::new(text, name, file.head);
+                Ok(Reader::Text(Box::new(TextFile::new(content, records, chunk_bytes, file.is_complete))))
+            }
+            (None, Body::Lake(object)) => {
+                let id = format!("{:016x}:{:016x}", file.head, file.version);
+                Ok(Reader::Parquet(Box::new(
+                    ParquetFile::open(&self.source, &self.access.store, object, &id).await?,
+                )))
+            }
+            (None, Body::Log(_)) => Err(Error::internal("a log file is not Parquet")),
         }
     }
 
-    /// Turns to the records of a file after an offset. `name` is its path when its split was opened.
-    ///
-    /// Fails with `invalid` if the file cannot be read as it is now, such as a Parquet file without its footer.
-    pub(super) async fn begin(&mut self, file: &File, name: &str, start: u64) -> Result<()> {
-        match &mut self.format {
-            Format::Log(_, records) => records.begin(name, *same_head(file.key).start(), start),
-            Format::LakeText(_) if is_compressed(&file.path) => {
-                return Err(Error::invalid(format!("the file `{}` is compressed", file.path))
-                    .hint("store it uncompressed or as Parquet, or narrow `path`"));
-            }
-            Format::LakeText(records) => records.begin(name, xxh3_64(file.identity().as_bytes()), start),
-            Format::Parquet(reading, row) => {
-                *reading = None;
-                let (object, id) = (object_of(&self.objects, file)?, file.identity());
-                let opened = ParquetFile::open(&self.source, &self.store, object, &id).await;
-                let mut parquet = opened.map_err(|error| error.within(&file.path))?;
-                parquet.seek(start);
-                (*reading, *row) = (Some(Box::new(parquet)), start);
-            }
+    /// Decompresses a whole file, and sets it aside if that fails: only the checksum at its end shows damage.
+    pub(super) async fn is_intact(&self, file: &Arc<File>) -> Result<bool> {
+        let (mut inspector, file) = (self.inspector.clone(), file.clone());
+        blocking(move || Ok(inspector.length(&file).is_some())).await
+    }
+
+    /// Sets a file aside, or returns the error if it concerns the whole store.
+    pub(super) fn set_aside(&self, file: &File, error: Error) -> Result<()> {
+        if !self.is_on_disk() && error.class == Class::Unavailable {
+            return Err(error);
         }
+        self.inspector.set_aside(file, error);
         Ok(())
     }
 
-    /// Some further records, or possibly no record; none at the listed size of the file.
-    pub(super) async fn next(&mut self, file: &File) -> Result<Option<Vec<Item>>> {
-        match &mut self.format {
-            Format::Log(_, records) if records.position() >= file.size => Ok(None),
-            Format::Log(logs, records) => {
-                if records.needs_bytes() {
-                    let range = records.position()..file.size.min(records.position() + LOG_CHUNK_BYTES);
-                    let (shared, listed) = (logs.clone(), file.clone());
-                    let bytes = logs.directory.run(move |_| shared.read(&listed, range)).await?;
-                    records.fill(not_empty(bytes.into(), file)?);
-                }
-                Ok(Some(records.decode()))
-            }
-            Format::LakeText(records) if records.position() >= file.size => {
-                Ok(records.finish().map(|last| vec![last]))
-            }
-            Format::LakeText(records) => {
-                if records.needs_bytes() {
-                    let range = records.position()..file.size.min(records.position() + LAKE_CHUNK_BYTES);
-                    records.fill(not_empty(
-                        self.store.read(object_of(&self.objects, file)?, range).await?,
-                        file,
-                    )?);
-                }
-                Ok(Some(records.decode()))
-            }
-            Format::Parquet(None, _) => Ok(None),
-            Format::Parquet(Some(parquet), row) => {
-                let items = parquet.next().await?;
-                *row = items.iter().flatten().last().map_or(*row, |item| item.offset.major);
-                Ok(items)
-            }
+    /// Whether it is a Parquet file that lacks its footer, and so may still be being written.
+    pub(super) async fn is_unfinished(&self, file: &File) -> Result<bool> {
+        let (Body::Lake(object), true) = (&file.body, self.is_on_disk()) else { return Ok(false) };
+        match self.access.store.read(object, file.size.saturating_sub(4)..file.size).await {
+            Err(error) if is_outdated(&error) => Ok(true),
+            magic => Ok(magic? != "PAR1" || file.size <= 4),
         }
     }
 
-    /// The offset up to which the file is read.
-    pub(super) fn end(&self) -> u64 {
-        match &self.format {
-            Format::Log(_, records) | Format::LakeText(records) => records.end(),
-            Format::Parquet(_, row) => *row,
+    /// For `start = "latest"`: the offset of a log's last whole line, or zero for a lake file. None if it is unfinished.
+    pub(super) async fn last_offset(&self, file: &Arc<File>) -> Result<Option<Offset>> {
+        if file.is_lake() {
+            return Ok((!self.is_unfinished(file).await?).then_some(Offset::ZERO));
         }
+        let (access, file) = (self.access.clone(), file.clone());
+        blocking(move || {
+            let (mut checksum, mut last) = (Checksum::at(Offset::ZERO), Offset::ZERO);
+            Content::open(&access, &file, CHUNK_BYTES)?.scan(u64::MAX, |bytes| {
+                let (lines, rest) = bytes.split_at(memchr::memrchr(b'\n', bytes).map_or(0, |at| at + 1));
+                checksum.update(lines);
+                last = if lines.is_empty() { last } else { checksum.offset() };
+                checksum.update(rest);
+            })?;
+            Ok(Some(if file.is_complete { checksum.offset() } else { last }))
+        })
+        .await
     }
-
-    /// The bytes after that offset; for Parquet, in proportion to the rows.
-    pub(super) fn remaining_bytes(&self, file: &File) -> u64 {
-        match &self.format {
-            Format::Parquet(Some(parquet), row) => {
-                let rows = parquet.rows();
-                (u128::from(file.size) * u128::from(rows.saturating_sub(*row)) / u128::from(rows.max(1)))
-                    as u64
-            }
-            _ => file.size.saturating_sub(self.end()),
-        }
-    }
-
-    /// The unread bytes of a file that is not being read, whose split is at `end`.
-    pub(super) fn unread_bytes(&self, file: &File, end: u64) -> u64 {
-        if self.is_parquet() { file.size } else { file.size.saturating_sub(end) }
-    }
-
-    pub(super) fn is_parquet(&self) -> bool {
-        matches!(self.format, Format::Parquet(..))
-    }
-
-    /// Fails if the store does not serve a lake file.
-    pub(super) async fn check_access(&self, file: &File) -> Result<()> {
-        self.store.read(object_of(&self.objects, file)?, 0..1).await.map(drop)
-    }
-
-    /// Fails if the header of the file does not fit the map.
-    pub(super) fn check_header(&self) -> Result<()> {
-        match &self.format {
-            Format::Log(_, records) | Format::LakeText(records) => records.check_header(),
-            Format::Parquet(..) => Ok(()),
-        }
-    }
-}
-
-fn object_of<'a>(objects: &'a [Object], file: &File) -> Result<&'a Object> {
-    let at = objects.binary_search_by(|object| object.path.cmp(&file.path));
-    at.map(|at| &objects[at]).map_err(|_| Error::not_found(format!("the file `{}` is not listed", file.path)))
-}
-
-fn not_empty(bytes: bytes::Bytes, file: &File) -> Result<bytes::Bytes> {
-    if bytes.is_empty() {
-        return Err(Error::conflict(format!("the file `{}` is shorter than it was listed", file.path)));
-    }
-    Ok(bytes)
 }

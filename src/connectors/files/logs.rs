@@ -1,184 +1,281 @@
-//! Lists and reads log files, which grow and are rotated meanwhile.
+//! Lists log files, and holds them open so that a rotation cannot take their last lines. All calls block.
 
 use std::{
     cmp::Reverse,
-    collections::{BTreeMap, HashMap},
-    ops::Range,
+    collections::{BTreeMap, BTreeSet},
+    fs::Metadata,
     os::unix::fs::MetadataExt,
     sync::Arc,
 };
 
-use parking_lot::Mutex;
-use xxhash_rust::xxh3::xxh3_64;
+use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
 use super::{
-    directory::{Directory, OpenFile, optional},
+    content::{Access, Content, LogBytes, SMALL_BUFFER_BYTES, guard},
+    directory::{Directory, OpenFile, file_id, version},
     framing::{Framer, Layout},
-    is_compressed,
-    plan::{Content, File, Listing, Tail, inode_tag, log_key, log_order, same_head},
+    is_outdated,
+    listing::{Body, File, Listing, Place, log_order, stem, tag},
+    walk::Found,
 };
-use crate::decode::MAX_RECORD_BYTES;
-use embergrid_base::types::{Error, Result};
+use embergrid_base::types::{Class, Offset, Result};
 use embergrid_core::catalog::Pattern;
 
-/// The bytes that are tried first, and the most, for the hash of a file's first record.
-const HEAD_BYTES: [u64; 2] = [4 << 10, 64 << 10];
-/// The bytes at the end of a file that are compared with its possible original, or searched for a line break.
-const TAIL_BYTES: u64 = 64 << 10;
-/// The most files that a possible copy is compared with: the latest ones that begin alike.
-const MAX_ORIGINALS: usize = 8;
+/// The most descriptors that a source holds: those of the files that were written last.
+const MAX_HELD: usize = 512;
+/// The most bytes in the fingerprint of a file.
+const HEAD_BYTES: u64 = 64 << 10;
+/// A rotated or deleted file is complete after so long without a write. Until then, its writer may not have reopened the log.
+const QUIET_US: u64 = 5_000_000;
+/// A file that was moved out of the listed directories is followed until it has had no write for so long.
+const MOVED_US: u64 = 300_000_000;
 
-/// Inode, time of the last write, and size. A file is read again only when they change.
-type Stamp = (u64, (i64, i64), u64);
-
-/// The beginning of a file.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Head {
-    /// It has a whole record after its header, and so this key.
-    Key(u64),
-    /// It has none. Its header and blank lines end at this position.
-    Incomplete(u64),
+/// A file, as it is remembered from one listing to the next.
+struct Log {
+    name: String,
+    path: String,
+    metadata: Metadata,
+    place: Place,
+    /// Whether it matches, or did while it was held.
+    is_wanted: bool,
+    /// The time of the last listing that showed a write or a rename.
+    changed_us: u64,
+    handle: Option<Arc<OpenFile>>,
+    /// The beginning of this version, once it is read.
+    head: Option<Result<Head>>,
 }
 
-/// The log files of a source. All calls but those of `directory` block.
+/// The beginning of a file.
+#[derive(Clone, Default)]
+struct Head {
+    bytes: LogBytes,
+    /// The hash of header and first record, if there is a record.
+    hash: Option<u64>,
+    /// The position of that record or header, if it lacks its line break.
+    tail: Option<u64>,
+}
+
+/// The log files of a source.
 pub(super) struct Logs {
-    pub(super) directory: Directory,
+    access: Access,
+    directory: Directory,
     pattern: Pattern,
     layout: Layout,
-    /// The heads of the last listing.
-    heads: Mutex<HashMap<Stamp, Head>>,
+    /// By [`File::id`].
+    logs: BTreeMap<u64, Log>,
+    listed_us: u64,
 }
 
 impl Logs {
-    pub(super) fn new(directory: Directory, pattern: &str, layout: Layout) -> Result<Arc<Self>> {
-        Ok(Arc::new(Logs { directory, pattern: Pattern::new(pattern)?, layout, heads: Mutex::default() }))
+    pub(super) fn new(access: &Access, directory: &Directory, pattern: Pattern, layout: Layout) -> Self {
+        let (access, directory) = (access.clone(), directory.clone());
+        Logs { access, directory, pattern, layout, logs: BTreeMap::new(), listed_us: 0 }
     }
 
-    /// Lists all files beside those that match, for a rotation may give a file a name that does not.
-    pub(super) fn list(&self, known: &BTreeMap<u64, u64>) -> Result<Listing> {
-        let cached = std::mem::take(&mut *self.heads.lock());
-        let (mut listing, mut heads, mut files) = (Listing::default(), HashMap::new(), BTreeMap::new());
-        let mut entries = self.directory.list(&self.pattern.siblings()?)?;
-        // Of several names of one file, the last counts.
-        entries.sort_by_cached_key(|(path, _)| self.pattern.matches(path));
-        for (path, metadata) in entries.into_iter().filter(|(path, _)| !is_compressed(path)) {
-            let (inode, size, is_wanted) = (metadata.ino(), metadata.len(), self.pattern.matches(&path));
-            let stamp = (inode, (metadata.mtime(), metadata.mtime_nsec()), size);
-            let head = match cached
-                .get(&stamp)
-                .map_or_else(|| self.identify(&path, inode), |head| Ok(Some(*head)))
-            {
-                Ok(Some(head)) => head,
-                Err(error) if is_wanted => return Err(error),
-                _ => continue,
-            };
-            heads.insert(stamp, head);
-            listing.inodes.insert(inode_tag(inode));
-            listing.has_match |= is_wanted;
-            match head {
-                Head::Key(key) => {
-                    files.insert(
-                        key,
-                        (
-                            File { path, key, size, content: Content::Log, is_wanted, is_rewritten: false },
-                            stamp.1,
-                        ),
-                    );
-                }
-                Head::Incomplete(start) if is_wanted && size > start => {
-                    listing.tails.push(Tail { path, start })
-                }
-                Head::Incomplete(_) => {}
+    /// Lists the files that match and all beside them, since a rotation may give a file any name. Held files are listed
+    /// even without a path, at least while their ids are in `unread`.
+    pub(super) fn list(&mut self, unread: &BTreeSet<u64>, now_us: u64) -> Result<Listing> {
+        let mut listing = Listing::default();
+        let mut logs = self.find(&mut listing, now_us)?;
+        for (id, earlier) in std::mem::take(&mut self.logs) {
+            match logs.get_mut(&id) {
+                Some(log) => log.inherit(earlier),
+                None if earlier.is_abandoned(self.listed_us) && !unread.contains(&id) => {}
+                None => logs.extend(earlier.unlisted(now_us).map(|log| (id, log))),
             }
         }
-        *self.heads.lock() = heads;
-        for (file, _) in files.values() {
-            let mut originals = Vec::new();
-            if file.is_wanted && !known.contains_key(&file.key) {
-                originals.extend(known.range(same_head(file.key)).filter_map(|(key, _)| files.get(key)));
-                originals.sort_unstable_by_key(|(_, written)| Reverse(*written));
-            }
-            let mut is_wanted = file.is_wanted;
-            for (original, _) in originals.into_iter().take(MAX_ORIGINALS) {
-                is_wanted = is_wanted && self.differs(file, original)?;
-            }
-            let is_rewritten =
-                known.get(&file.key).map_or(Ok(false), |end| self.is_within_line(file, *end))?;
-            listing.files.push(File { is_wanted, is_rewritten, ..file.clone() });
+        self.hold(&mut logs);
+        for log in logs.values_mut() {
+            self.describe(log, &mut listing, now_us);
         }
-        let matches = |file: &File| self.pattern.matches(&file.path);
-        listing.files.sort_by(|a, b| (matches(a), log_order(&a.path)).cmp(&(matches(b), log_order(&b.path))));
+        listing.files.sort_by(|a, b| {
+            (log_order(&a.path), a.place, a.modified).cmp(&(log_order(&b.path), b.place, b.modified))
+        });
+        (self.logs, self.listed_us) = (logs, now_us);
         Ok(listing)
     }
 
-    /// The head of a listed file; none if the path now names another file.
-    fn identify(&self, path: &str, inode: u64) -> Result<Option<Head>> {
-        match optional(self.directory.open(path))? {
-            Some(file) if file.metadata()?.ino() == inode => self.head(&file).map(Some),
-            _ => Ok(None),
+    fn find(&self, listing: &mut Listing, now_us: u64) -> Result<BTreeMap<u64, Log>> {
+        let mut found = self.directory.walk(&self.pattern.siblings()?)?.report(&self.pattern, listing);
+        let links: BTreeMap<String, String> = (found.iter())
+            .filter_map(|file| Some((file.target.clone()?, file.path.clone())))
+            .filter(|(_, link)| self.pattern.matches(link))
+            .collect();
+        // A linked log is rotated in the directory of its target.
+        for directory in
+            links.keys().map(|target| target.trim_end_matches(|c| c != '/')).collect::<BTreeSet<_>>()
+        {
+            match self.directory.walk(&Pattern::of_directory(directory)?) {
+                Ok(walk) => found.extend(walk.files),
+                Err(error) => listing.faults.push((directory.to_owned(), error)),
+            }
+            self.pattern.check_count(found.len())?;
         }
+        let mut logs = BTreeMap::new();
+        for Found { path: name, target, metadata } in found {
+            let (id, is_wanted) = (file_id(&metadata), self.pattern.matches(&name));
+            let path = target.unwrap_or_else(|| name.clone());
+            if is_wanted {
+                listing.has_match = true;
+                listing.paths.insert(tag(&path), (path.clone(), inode(&metadata)));
+            } else if logs.contains_key(&id) {
+                continue;
+            }
+            let name = links.get(stem(&path)).filter(|_| !is_wanted).cloned().unwrap_or(name);
+            let place = Place::Listed;
+            logs.insert(
+                id,
+                Log { name, path, metadata, place, is_wanted, changed_us: now_us, handle: None, head: None },
+            );
+        }
+        Ok(logs)
     }
 
-    fn head(&self, file: &OpenFile) -> Result<Head> {
-        let (inode, mut end) = (file.metadata()?.ino(), 0);
-        for limit in HEAD_BYTES {
-            let head = file.read(0..limit)?;
-            let (mut framer, mut input) = (Framer::new(self.layout, 0), &head[..]);
-            let first = std::iter::from_fn(|| framer.next(&mut input))
-                .nth(usize::from(self.layout == Layout::CsvWithHeader));
-            match first {
-                Some(record) => return Ok(Head::Key(log_key(xxh3_64(&head[..record.end as usize]), inode))),
-                None if head.len() as u64 == HEAD_BYTES[1] => {
-                    return Ok(Head::Key(log_key(xxh3_64(&head), inode)));
-                }
-                None => end = framer.end(),
+    fn hold(&self, logs: &mut BTreeMap<u64, Log>) {
+        let mut wanted: Vec<_> = logs.iter_mut().filter(|(_, log)| log.is_wanted).collect();
+        wanted.sort_by_key(|(_, log)| (log.place, Reverse(log.metadata.mtime())));
+        for (rank, (id, log)) in wanted.into_iter().enumerate().rev() {
+            if rank >= MAX_HELD {
+                log.handle = None;
+            } else if log.handle.is_none() {
+                // A failure is reported when the file is read.
+                log.handle = self.directory.open_listed(&log.path, *id).ok().map(Arc::new);
             }
         }
-        Ok(Head::Incomplete(end))
     }
 
-    /// Whether a file is certainly not a copy of another. Between copy and truncation, `copytruncate` shows both.
-    fn differs(&self, file: &File, original: &File) -> Result<bool> {
-        let tail = file.size.saturating_sub(TAIL_BYTES)..file.size;
-        let read = |file| self.read_if_listed(file, tail.clone());
-        Ok(read(file)?.zip(read(original)?).is_some_and(|(ours, theirs)| ours != theirs))
-    }
-
-    /// Whether reading on from a position would certainly begin in the middle of a line.
-    fn is_within_line(&self, file: &File, position: u64) -> Result<bool> {
-        Ok((1..file.size).contains(&position)
-            && self.read_if_listed(file, position - 1..position)?.is_some_and(|before| before != b"\n"))
-    }
-
-    /// As [`read`](Self::read); none if the file has been rotated.
-    fn read_if_listed(&self, file: &File, range: Range<u64>) -> Result<Option<Vec<u8>>> {
-        match self.read(file, range) {
-            Err(error) if super::is_outdated(&error) => Ok(None),
-            read => read.map(Some),
+    fn describe(&self, log: &mut Log, listing: &mut Listing, now_us: u64) {
+        let is_reported = log.is_wanted && log.place == Place::Listed;
+        let Head { bytes, hash, tail } = match self.head(log) {
+            Ok(head) => head,
+            Err(error) => {
+                listing.unreadable.insert(inode(&log.metadata));
+                return listing
+                    .faults
+                    .extend((is_reported && !is_outdated(&error)).then(|| (log.name.clone(), error)));
+            }
+        };
+        let (matches, stem) = (|path: &str| listing.paths.contains_key(&tag(path)), stem(&log.path));
+        let is_rotated =
+            log.place != Place::Listed || !matches(&log.path) || stem != log.path && matches(stem);
+        let is_complete = !bytes.is_plain || is_rotated && now_us >= log.changed_us + QUIET_US;
+        match (hash, tail.filter(|_| !is_complete)) {
+            (_, Some(start)) => listing.tails.extend(is_reported.then(|| (log.name.clone(), start))),
+            (Some(head), None) => {
+                let bytes = LogBytes { handle: log.handle.clone(), ..bytes };
+                listing.files.push(Arc::new(File { head, is_complete, ..log.file(bytes) }));
+            }
+            (None, None) => {}
         }
     }
 
-    /// Some bytes of a file; fewer if it ends before. Fails with `conflict` or `not_found` if it has been rotated.
-    pub(super) fn read(&self, file: &File, range: Range<u64>) -> Result<Vec<u8>> {
-        let opened = self.directory.open(&file.path)?;
-        let bytes = opened.read(range)?;
-        // After the read, so that the bytes cannot be those of a file that was truncated and written again.
-        if self.head(&opened)? != Head::Key(file.key) {
-            return Err(Error::conflict(format!("the file `{}` was rotated while it was read", file.path)));
+    fn head(&self, log: &mut Log) -> Result<Head> {
+        if let Some(head) = &log.head {
+            return head.clone();
         }
-        Ok(bytes)
+        let open = || self.directory.open_listed(&log.path, file_id(&log.metadata)).map(Arc::new);
+        let head = self.read_head(log, log.handle.clone().map_or_else(open, Ok)?);
+        if head.as_ref().err().is_none_or(|error| error.class == Class::Invalid) {
+            log.head = Some(head.clone());
+        }
+        head
     }
 
-    /// The position after the last line break.
-    pub(super) fn last_boundary(&self, file: &File) -> Result<u64> {
-        for bytes in [TAIL_BYTES, MAX_RECORD_BYTES as u64] {
-            let start = file.size.saturating_sub(bytes);
-            match self.read(file, start..file.size)?.iter().rposition(|byte| *byte == b'\n') {
-                Some(at) => return Ok(start + at as u64 + 1),
-                None if start == 0 => return Ok(0),
-                None => {}
+    fn read_head(&self, log: &Log, handle: Arc<OpenFile>) -> Result<Head> {
+        let hole = handle.leading_zeros(log.metadata.len())?;
+        let mut bytes =
+            LogBytes { hole, guard: guard(&handle, hole, log.metadata.len() - hole)?, ..LogBytes::default() };
+        let file = Arc::new(log.file(LogBytes { handle: Some(handle), ..bytes.clone() }));
+        let mut content = Content::open(&self.access, &file, SMALL_BUFFER_BYTES)?;
+        bytes.is_plain = !content.is_compressed();
+        let (mut framer, mut records) = (Framer::new(self.layout, Offset::ZERO), Vec::new());
+        let wanted = 1 + usize::from(self.layout == Layout::CsvWithHeader);
+        for upto in [4 << 10, HEAD_BYTES] {
+            if records.len() < wanted {
+                content.scan(upto, |mut input| {
+                    let missing = wanted - records.len();
+                    records.extend(std::iter::from_fn(|| framer.next(&mut input)).take(missing));
+                })?;
             }
         }
-        Ok(file.size)
+        let (start, is_long, last) = (framer.end().major, framer.position() == HEAD_BYTES, framer.finish());
+        let tail = (last.is_some() && !is_long).then_some(start);
+        records.extend(last);
+        let hash = records
+            .iter()
+            .fold(partition_hash(&log.path), |hash, record| xxh3_64_with_seed(&record.bytes, hash));
+        Ok(Head { bytes, hash: (records.len() == wanted || is_long).then_some(hash), tail })
     }
+}
+
+impl Log {
+    fn inherit(&mut self, earlier: Log) {
+        // Without a descriptor, the inode may belong to another file by now.
+        self.is_wanted |= earlier.handle.is_some();
+        self.handle = earlier.handle;
+        let stamp = |metadata: &Metadata| (metadata.len(), metadata.mtime(), metadata.mtime_nsec());
+        if (stamp(&self.metadata), &self.path, self.place)
+            == (stamp(&earlier.metadata), &earlier.path, earlier.place)
+        {
+            (self.changed_us, self.head) = (earlier.changed_us, earlier.head);
+        }
+    }
+
+    /// Its present state by its descriptor, if it is held.
+    fn unlisted(self, now_us: u64) -> Option<Log> {
+        let metadata = self.handle.as_ref()?.metadata().ok()?;
+        let place = if metadata.nlink() == 0 { Place::Deleted } else { Place::Moved };
+        let (name, path) = (self.name.clone(), self.path.clone());
+        let mut log = Log {
+            name,
+            path,
+            metadata,
+            place,
+            is_wanted: true,
+            changed_us: now_us,
+            handle: None,
+            head: None,
+        };
+        log.inherit(self);
+        Some(log)
+    }
+
+    /// Whether it had neither a path nor a recent write at the time of a listing.
+    fn is_abandoned(&self, listed_us: u64) -> bool {
+        let is_plain = matches!(&self.head, Some(Ok(head)) if head.bytes.is_plain);
+        match self.place {
+            _ if !is_plain => true,
+            Place::Listed => false,
+            Place::Moved => listed_us >= self.changed_us + MOVED_US,
+            Place::Deleted => listed_us >= self.changed_us + QUIET_US,
+        }
+    }
+
+    /// The file, without what its content has to tell.
+    fn file(&self, bytes: LogBytes) -> File {
+        let metadata = &self.metadata;
+        File {
+            name: self.name.clone(),
+            path: self.path.clone(),
+            id: file_id(metadata),
+            inode: inode(metadata),
+            head: 0,
+            version: xxh3_64_with_seed(version(metadata).as_bytes(), metadata.ino()),
+            modified: (metadata.mtime(), metadata.mtime_nsec()),
+            size: metadata.len() - bytes.hole,
+            place: self.place,
+            is_wanted: self.is_wanted,
+            is_complete: false,
+            body: Body::Log(bytes),
+        }
+    }
+}
+
+fn inode(metadata: &Metadata) -> u32 {
+    tag(metadata.ino().to_le_bytes())
+}
+
+/// The hash of a path's hive partitions. They are fields of its records, so equal files in two partitions are no copies.
+fn partition_hash(path: &str) -> u64 {
+    xxh3_64(path.rsplit('/').skip(1).filter(|name| name.contains('=')).collect::<String>().as_bytes())
 }

@@ -2,22 +2,29 @@
 
 use bytes::Bytes;
 
-use super::records::Records;
-use crate::decode::Probe;
+use super::records::{Records, TextFormat};
+use crate::{decode::Probe, source::Item};
 use embergrid_base::types::{Key, Result};
 use embergrid_core::partition::RecordOp;
 
 impl Probe {
-    /// Splits a file that arrives in chunks into records, and decodes them.
+    /// Splits a file that arrives in chunks into records, and decodes them. A bad header is the only record.
     pub fn file(&self, file: &[u8], chunk_bytes: usize) -> Result<Vec<Result<(Key, RecordOp)>>> {
-        let (mut records, mut items) = (Records::new(&self.0)?, Vec::new());
-        records.begin("file", 0, 0);
-        for chunk in file.chunks(chunk_bytes) {
-            records.fill(Bytes::copy_from_slice(chunk));
-            while !records.needs_bytes() {
-                items.extend(records.decode());
-            }
-        }
-        Ok(items.into_iter().chain(records.finish()).map(|item| item.decoded.map(Self::parts)).collect())
+        Ok(match decode(Records::new(&TextFormat::new(&self.0)?, "file", 0), file, chunk_bytes) {
+            Ok(items) => items.into_iter().map(|item| item.decoded.and_then(Self::parts)).collect(),
+            Err(error) => vec![Err(error)],
+        })
     }
+}
+
+fn decode(mut records: Records, file: &[u8], chunk_bytes: usize) -> Result<Vec<Item>> {
+    let mut items = Vec::new();
+    for chunk in file.chunks(chunk_bytes) {
+        records.fill(Bytes::copy_from_slice(chunk));
+        while !records.needs_bytes() {
+            items.extend(records.decode()?);
+        }
+    }
+    items.extend(records.finish()?);
+    Ok(items)
 }

@@ -1,7 +1,9 @@
 //! Decodes the records of a file in `json`, `csv` or `text`.
 
-use std::fmt;
+use std::{fmt, sync::Arc};
 
+use bytes::Bytes;
+use parking_lot::Mutex;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::framing::{Framer, Layout, Record};
@@ -16,21 +18,14 @@ use embergrid_base::types::{Offset, Result};
 /// The most records that are decoded before they are passed on.
 const BATCH_RECORDS: usize = 512;
 
-/// Turns the bytes of one file after another into items. The caller reads at [`position`](Self::position).
-pub(super) struct Records {
+/// The layout and the decoder, which the files of a source share.
+#[derive(Clone)]
+pub(super) struct TextFormat {
     pub(super) layout: Layout,
-    decoder: Decoder,
-    framer: Framer,
-    /// None until the header of this file is read.
-    header: Option<Result<()>>,
-    start: u64,
-    path: String,
-    seed: u64,
-    /// The bytes at the position.
-    buffer: bytes::Bytes,
+    decoder: Arc<Mutex<Decoder>>,
 }
 
-impl Records {
+impl TextFormat {
     pub(super) fn new(source: &SourceDefinition) -> Result<Self> {
         let decoder = Decoder::new(source)?;
         let layout = match source.entry.spec.encoding {
@@ -38,24 +33,45 @@ impl Records {
             Some(Encoding::Csv) => Layout::Csv(b','),
             _ => Layout::Lines,
         };
-        Ok(Records {
-            layout,
-            decoder,
-            framer: Framer::new(layout, 0),
+        Ok(TextFormat { layout, decoder: Arc::new(Mutex::new(decoder)) })
+    }
+}
+
+/// Turns the bytes of one file into items. The caller reads at [`position`](Self::position).
+pub(super) struct Records {
+    format: TextFormat,
+    framer: Framer,
+    header: Option<Bytes>,
+    start: Offset,
+    path: String,
+    seed: u64,
+    /// The bytes at the position.
+    buffer: Bytes,
+}
+
+impl Records {
+    /// `seed` stands for the file in `@id`.
+    pub(super) fn new(format: &TextFormat, path: &str, seed: u64) -> Self {
+        let (format, start, path) = (format.clone(), Offset::ZERO, path.to_owned());
+        Records {
+            framer: Framer::new(format.layout, start),
+            format,
             header: None,
-            start: 0,
-            path: String::new(),
-            seed: 0,
-            buffer: bytes::Bytes::new(),
-        })
+            start,
+            path,
+            seed,
+            buffer: Bytes::new(),
+        }
     }
 
-    /// Turns to the records of a file after `start`; its header is read first. `seed` stands for the file in `@id`.
-    pub(super) fn begin(&mut self, path: &str, seed: u64, start: u64) {
-        let has_header = self.layout == Layout::CsvWithHeader;
-        self.framer = Framer::new(self.layout, if has_header { 0 } else { start });
-        self.header = (!has_header).then_some(Ok(()));
-        (self.path, self.seed, self.start, self.buffer) = (path.to_owned(), seed, start, bytes::Bytes::new());
+    /// Skips the records up to an offset. A header is still read first.
+    pub(super) fn resume(&mut self, start: Offset) {
+        self.start = start;
+        if !self.needs_header() && self.position() < start.major {
+            let skipped = (start.major - self.position()).min(self.buffer.len() as u64);
+            self.buffer = self.buffer.slice(skipped as usize..);
+            self.framer.seek(start);
+        }
     }
 
     /// The position of the next byte to decode.
@@ -63,60 +79,54 @@ impl Records {
         self.framer.position()
     }
 
-    /// The position after the last whole record or blank line.
-    pub(super) fn end(&self) -> u64 {
+    /// The offset of the last whole record or blank line.
+    pub(super) fn end(&self) -> Offset {
         self.framer.end().max(self.start)
     }
 
-    /// Fails if the header does not fit the map, which makes each record of the file a dead letter.
-    pub(super) fn check_header(&self) -> Result<()> {
-        self.header.clone().unwrap_or(Ok(()))
+    pub(super) fn needs_header(&self) -> bool {
+        self.format.layout == Layout::CsvWithHeader && self.header.is_none()
     }
 
     pub(super) fn needs_bytes(&self) -> bool {
         self.buffer.is_empty()
     }
 
-    pub(super) fn fill(&mut self, bytes: bytes::Bytes) {
+    pub(super) fn fill(&mut self, bytes: Bytes) {
         self.buffer = bytes;
     }
 
-    /// Decodes some of the bytes that it was given.
-    pub(super) fn decode(&mut self) -> Vec<Item> {
-        let buffer = std::mem::take(&mut self.buffer);
-        let (mut input, mut items) = (&buffer[..], Vec::new());
-        while items.len() < BATCH_RECORDS
-            && let Some(record) = self.framer.next(&mut input)
-        {
-            items.extend(self.item(record));
-            if self.framer.position() < self.start {
-                self.framer.seek(self.start);
-                return items;
-            }
+    /// Decodes some of the bytes that it was given. Fails if the header does not fit the map.
+    pub(super) fn decode(&mut self) -> Result<Vec<Item>> {
+        let (mut input, count) = (&self.buffer[..], if self.needs_header() { 1 } else { BATCH_RECORDS });
+        let records = std::iter::from_fn(|| self.framer.next(&mut input)).take(count).collect();
+        self.buffer = self.buffer.slice_ref(input);
+        self.items(records)
+    }
+
+    /// The last record of a complete file, if it has no line break.
+    pub(super) fn finish(&mut self) -> Result<Vec<Item>> {
+        let records = Vec::from_iter(self.framer.finish());
+        self.items(records)
+    }
+
+    fn items(&mut self, mut records: Vec<Record>) -> Result<Vec<Item>> {
+        if self.needs_header() {
+            self.header = records.pop().map(|record| record.bytes);
+            self.resume(self.start);
         }
-        self.buffer = buffer.slice_ref(input);
-        items
-    }
-
-    /// The last record of an immutable file, if it has no line break.
-    pub(super) fn finish(&mut self) -> Option<Item> {
-        self.framer.finish().and_then(|record| self.item(record))
-    }
-
-    /// None for the header.
-    fn item(&mut self, Record { end, bytes, is_overlong }: Record) -> Option<Item> {
-        let Some(header) = &self.header else {
-            self.header = Some(self.decoder.read_header(&bytes));
-            return None;
+        let mut decoder = self.format.decoder.lock();
+        // The decoder may have had another file since the last batch.
+        if let Some(header) = &self.header {
+            decoder.read_header(&self.path, header)?;
+        }
+        let item = |Record { end, bytes, is_overlong }| {
+            let id = RecordId { seed: self.seed, record: &bytes, end: end.major };
+            let metadata = Metadata { id: Some(&id), ..Metadata::of(&self.path) };
+            let decoded = if is_overlong { Err(too_long()) } else { decoder.decode(&metadata, &bytes) };
+            Item { offset: end, decoded, payload: bytes }
         };
-        let decoded = header.clone().and_then(|()| {
-            if is_overlong {
-                return Err(too_long());
-            }
-            let id = RecordId { seed: self.seed, record: &bytes, end };
-            self.decoder.decode(&Metadata { key: None, time: None, topic: &self.path, id: Some(&id) }, &bytes)
-        });
-        Some(Item { offset: Offset::new(end), decoded, payload: bytes })
+        Ok(records.into_iter().map(item).collect())
     }
 }
 

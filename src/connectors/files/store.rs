@@ -1,12 +1,16 @@
 //! A directory or a bucket, as a store of immutable files.
 
-use std::{ops::Range, sync::Arc};
+use std::{collections::BTreeSet, ops::Range, sync::Arc};
 
 use bytes::Bytes;
 
 #[cfg(feature = "s3")]
 use super::bucket::Bucket;
-use super::directory::{Directory, object};
+use super::{
+    directory::{Directory, object},
+    listing::Listing,
+    tables::Table,
+};
 use crate::Options;
 use embergrid_api::resource::connection::ConnectionSpec;
 use embergrid_base::types::{Error, Result};
@@ -57,13 +61,50 @@ impl Store {
 
     /// The files that match a glob pattern, by path. Names that begin with `.` or `_` are hidden.
     pub(crate) async fn list(&self, pattern: Pattern) -> Result<Vec<Object>> {
+        let mut listing = Listing::default();
+        let (objects, _) = self.survey(&pattern, &mut listing).await?;
+        listing.faults.pop().map_or(Ok(objects), |(path, error)| Err(error.within(&path)))
+    }
+
+    /// Like [`list`](Self::list), but adds the paths that it passes over to a listing. A bucket also shows the tables under the
+    /// pattern's prefix.
+    pub(super) async fn survey(
+        &self,
+        pattern: &Pattern,
+        listing: &mut Listing,
+    ) -> Result<(Vec<Object>, BTreeSet<Table>)> {
         match &self.0 {
             Backend::Directory(directory) => {
-                let files = directory.run(move |directory| directory.list(&pattern)).await?;
-                Ok(files.into_iter().map(|(path, metadata)| object(path, &metadata)).collect())
+                let owned = pattern.clone();
+                let files =
+                    directory.run(move |directory| directory.walk(&owned)).await?.report(pattern, listing);
+                Ok((
+                    files.into_iter().map(|file| object(file.path, &file.metadata)).collect(),
+                    BTreeSet::new(),
+                ))
             }
             #[cfg(feature = "s3")]
-            Backend::Bucket(bucket) => bucket.list(&pattern).await,
+            Backend::Bucket(bucket) => bucket.list(pattern).await,
+        }
+    }
+
+    /// A table in one of these directories.
+    pub(super) async fn find_table(&self, directories: Vec<String>) -> Result<Option<Table>> {
+        match &self.0 {
+            Backend::Directory(directory) => {
+                directory.run(move |directory| directory.find_table(&directories)).await
+            }
+            #[cfg(feature = "s3")]
+            Backend::Bucket(bucket) => bucket.find_table(&directories).await,
+        }
+    }
+
+    /// Its directory, if it is on disk.
+    pub(super) fn directory(&self) -> Option<&Directory> {
+        match &self.0 {
+            Backend::Directory(directory) => Some(directory),
+            #[cfg(feature = "s3")]
+            Backend::Bucket(_) => None,
         }
     }
 

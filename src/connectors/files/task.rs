@@ -1,47 +1,64 @@
-//! The task of a file source: it lists, carries out the [`Plan`], and reads, in rounds.
+//! The task of a file source: it lists, plans, changes its splits and reads, in rounds.
 
-use std::{collections::BTreeMap, time::Duration};
+use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use super::{
+    admission::{FirstEvents, is_readable},
+    blocking,
+    feed::{Feed, Round},
     input::Input,
-    is_outdated,
-    plan::{File, Listing, Loss, Plan, Planner, Progress, positions},
-    warnings::{Tails, no_match},
+    listing::{File, Listing},
+    mark::Extent,
+    plan::{Losses, Origin, Plan, Waiting, plan},
+    reader::{Reader, SAMPLE_BYTES},
+    registry::Registry,
+    warnings::{Finding, Warnings},
 };
 use crate::{
     fault::{Fallible, Fault},
-    source::{Positions, SourceTask, SplitWriter},
-    status::Observed,
+    source::{MergeWriter, Positions, SourceTask},
 };
 use embergrid_api::resource::source::Start;
-use embergrid_base::types::{Class, Error, Offset, Result, SplitId};
-use embergrid_core::catalog::{Seek, Split, SplitChange};
+use embergrid_base::types::{Class, Error, Offset, Result};
+use embergrid_core::catalog::{MAX_SPLITS, Seek, Split, SplitChange};
 
-/// An idle source pauses at least so many times as long as a listing takes.
+/// The time between two listings is at least so many times as long as one takes.
 const PAUSE_PER_LISTING: u64 = 10;
 
 pub(super) struct FileTask<'a> {
     task: &'a SourceTask,
     input: Input,
-    planner: Planner,
-    tails: Tails,
-    splits: BTreeMap<SplitId, Progress>,
-    writers: BTreeMap<SplitId, SplitWriter>,
-    /// The split that was read last, whose records may not be committed yet.
-    last_read: Option<SplitId>,
+    registry: Registry,
+    feed: Feed,
+    /// Whether it is decided if the feed merges.
+    is_order_chosen: bool,
+    first_events: FirstEvents,
+    warnings: Warnings,
+    /// The last listing, with its time and its duration.
+    listing: Arc<Listing>,
+    listed_us: u64,
+    listing_us: u64,
+    /// The time to read or pause until the next listing.
+    interval_us: u64,
+    /// The files that wait for a split, other than bad ones.
+    waiting: Vec<Waiting>,
 }
 
 impl<'a> FileTask<'a> {
-    pub(super) fn new(task: &'a SourceTask) -> Result<Self> {
-        let (input, planner) = (Input::new(&task.definition)?, Planner::default());
+    pub(super) fn new(task: &'a SourceTask) -> Fallible<Self> {
         Ok(FileTask {
             task,
-            input,
-            planner,
-            tails: Tails::default(),
-            splits: BTreeMap::new(),
-            writers: BTreeMap::new(),
-            last_read: None,
+            input: Input::new(&task.definition)?,
+            registry: Registry::new(&task.source().finished).ok_or_else(|| foreign_position(task))?,
+            feed: Feed::default(),
+            is_order_chosen: !task.definition.merges(),
+            first_events: FirstEvents::default(),
+            warnings: Warnings::default(),
+            listing: Arc::default(),
+            listed_us: 0,
+            listing_us: 0,
+            interval_us: 0,
+            waiting: Vec::new(),
         })
     }
 
@@ -50,47 +67,37 @@ impl<'a> FileTask<'a> {
         self.task.status.update(|observed| _ = observed.behind_since_us.get_or_insert(self.task.mono_us()));
         match self.task.seek() {
             Some(Seek::To(start)) => self.start(start).await?,
-            Some(Seek::Skip) => self.skip().await?,
+            Some(Seek::Skip) => return self.skip().await,
             None => {}
         }
-        loop {
-            self.open_splits().await?;
-            let listed_us = self.task.mono_us();
-            let (listing, mut plan) = self.plan().await?;
-            let pause = Duration::from_micros((self.task.mono_us() - listed_us) * PAUSE_PER_LISTING);
-            if let Some(loss) = plan.losses.first() {
-                return Err(self.lost(loss));
-            }
-            self.publish_warnings(&listing, &plan);
-            match self.hold_back_unreadable(&listing, &mut plan).await? {
-                Some(error) => self.task.status.retrying(error),
-                None => self.task.status.connected(),
-            }
-            let has_opened = !plan.change.open.is_empty() && !plan.is_in_doubt;
-            if !plan.is_in_doubt && plan.change != SplitChange::default() {
-                self.change(std::mem::take(&mut plan.change)).await?;
-            }
-            // A new split may come before those that are open, so another round decides the order.
-            if has_opened && self.task.source().splits.len() > self.splits.len() {
-                continue;
-            }
-            if !plan.is_in_doubt {
-                self.read_all(&listing, &plan).await?;
-            }
-            if plan.unread.is_empty() || plan.is_in_doubt {
-                tokio::time::sleep(pause.max(self.input.poll_interval())).await;
-            }
+        self.open_splits().await?;
+        // A proposal of an earlier task may still commit. The next task then starts from the catalog again.
+        while self.task.source().splits.keys().eq(self.feed.splits()) {
+            let Plan { waiting, mut findings, .. } = self.survey(Losses::Report).await?;
+            self.task.status.connected();
+            findings.extend(self.vanished());
+            self.waiting = waiting;
+            self.waiting.retain(|waiting| !self.input.inspector.is_set_aside(&waiting.file));
+            self.choose_order().await?;
+            self.change_splits(&mut findings).await?;
+            self.publish_warnings(findings);
+            self.read().await?;
         }
+        Ok(())
     }
 
     async fn start(&mut self, start: Start) -> Fallible<()> {
-        let mut change = SplitChange::default();
         match start {
             Start::Earliest => {}
             Start::Latest => {
-                let listing = self.input.list(Default::default()).await?;
-                for file in listing.files.iter().filter(|file| file.is_wanted) {
-                    change.finish.extend(self.input.skipped(file).await?);
+                self.list().await?;
+                let files = Vec::from_iter(self.listing.files.iter().filter(|file| file.is_wanted));
+                for file in files {
+                    match self.input.last_offset(file).await {
+                        Ok(Some(end)) => _ = self.registry.add(file, end, Extent::at_end(file, end)),
+                        Err(error) if error.class != Class::Invalid => return Err(error.into()),
+                        _ => {}
+                    }
                 }
             }
             Start::At(_) => {
@@ -99,166 +106,191 @@ impl<'a> FileTask<'a> {
                 return Err(Fault::Fatal(Error::invalid("a file source cannot start at a time").hint(hint)));
             }
         }
-        Ok(self.change(change).await?)
+        self.task.change_splits(self.registry.checkpoint()).await?;
+        Ok(())
     }
 
-    /// Gives up the files that are lost, and the records whose watermarks are.
+    /// Gives up the files that are lost or have changed, and the records whose watermarks are lost.
     async fn skip(&mut self) -> Fallible<()> {
         let mut skip = Vec::new();
         for (id, split) in self.task.splits() {
             let Positions { kept, furthest } = self.task.positions(id, &split).await?;
-            self.track(id, &split, kept, furthest)?;
+            self.registry.track(id, &split, kept, furthest).ok_or_else(|| foreign_position(self.task))?;
             skip.push((id, kept));
         }
-        // It takes two listings to miss a file.
-        self.plan().await?;
-        let (_, Plan { change, .. }) = self.plan().await?;
-        skip.retain(|(id, _)| !change.close.contains(id));
-        self.splits.clear();
-        Ok(self.change(SplitChange { skip, open: Vec::new(), ..change }).await?)
+        self.survey(Losses::Accept).await?;
+        self.task.change_splits(SplitChange { skip, ..self.registry.checkpoint() }).await?;
+        Ok(())
+    }
+
+    async fn list(&mut self) -> Fallible<()> {
+        let marks = self.registry.entries.values().map(|entry| entry.mark);
+        let read: BTreeSet<_> =
+            marks.filter(|mark| mark.extent != Extent::Unread).map(|mark| mark.version).collect();
+        let is_unread =
+            |file: &&Arc<File>| !read.contains(&file.version) && !self.input.inspector.is_set_aside(file);
+        let unread = self.listing.files.iter().filter(is_unread).map(|file| file.id).collect();
+        self.listed_us = self.task.mono_us();
+        self.listing = Arc::new(self.input.list(unread, self.listed_us).await?);
+        // One slow listing, which has met many new files, does not delay the next.
+        let earlier_us = std::mem::replace(&mut self.listing_us, self.task.mono_us() - self.listed_us);
+        self.interval_us = (earlier_us.min(self.listing_us) * PAUSE_PER_LISTING).max(self.input.poll_us());
+        Ok(())
+    }
+
+    /// Lists and plans; twice if a file is missing.
+    async fn survey(&mut self, losses: Losses) -> Fallible<Plan> {
+        let first = self.plan(losses).await?;
+        if !first.is_in_doubt {
+            return Ok(first);
+        }
+        tokio::time::sleep(Duration::from_micros(self.input.poll_us() / 4)).await;
+        let mut second = self.plan(losses).await?;
+        second.findings.extend(first.findings);
+        Ok(second)
+    }
+
+    async fn plan(&mut self, losses: Losses) -> Fallible<Plan> {
+        self.list().await?;
+        let (mut registry, mut inspector) =
+            (std::mem::take(&mut self.registry), self.input.inspector.clone());
+        let (listing, now_us) = (self.listing.clone(), self.listed_us);
+        let (planned, registry) =
+            blocking(move || Ok((plan(&mut registry, &listing, &mut inspector, losses, now_us), registry)))
+                .await?;
+        self.registry = registry;
+        self.feed.synchronize(&mut self.registry);
+        Ok(planned)
+    }
+
+    /// The files that waited in the round before, and have gone.
+    fn vanished(&self) -> Vec<Finding> {
+        let heads: BTreeSet<_> = self.listing.files.iter().map(|file| file.head).collect();
+        let gone = self.waiting.iter().filter(|waiting| !heads.contains(&waiting.file.head));
+        gone.map(|waiting| Finding::Vanished(waiting.file.name.clone())).collect()
+    }
+
+    /// Begins to merge if the source does, unless its first readable file is a sink's: those are one log of changes.
+    async fn choose_order(&mut self) -> Result<()> {
+        if self.is_order_chosen {
+            return Ok(());
+        }
+        let files =
+            Vec::from_iter(self.listing.files.iter().filter(|file| !self.input.inspector.is_set_aside(file)));
+        for file in files {
+            match self.input.open(file, &file.name, SAMPLE_BYTES).await {
+                Ok(reader) => {
+                    if !matches!(reader, Reader::Parquet(parquet) if parquet.is_change_log()) {
+                        self.feed.merge_by(self.task.merge());
+                    }
+                    self.is_order_chosen = true;
+                    break;
+                }
+                Err(error) => self.input.set_aside(file, error)?,
+            }
+        }
+        Ok(())
+    }
+
+    async fn change_splits(&mut self, findings: &mut Vec<Finding>) -> Fallible<()> {
+        let mut change = self.registry.checkpoint();
+        change.close.iter().for_each(|id| self.feed.close(*id));
+        change.open = self.admit(findings).await?;
+        if change != SplitChange::default() {
+            self.task.change_splits(change).await?;
+            self.open_splits().await?;
+        }
+        let is_crowded = !self.waiting.is_empty() && self.feed.splits().len() == MAX_SPLITS;
+        findings.extend(is_crowded.then_some(Finding::Crowded));
+        if !self.feed.hold_back(&self.registry, is_crowded) {
+            findings.push(Finding::Overtaken);
+        }
+        Ok(())
+    }
+
+    /// The splits for the next waiting files. A merge needs all that fit before it reads on.
+    async fn admit(&mut self, findings: &mut Vec<Finding>) -> Result<Vec<Split>> {
+        let (free, mut splits) = (MAX_SPLITS - self.feed.splits().len(), Vec::new());
+        if let Some(merge) = &self.feed.merge
+            && self.waiting.len() > free
+        {
+            self.first_events.sort(&mut self.waiting, &self.input, merge).await?;
+        }
+        let until_us =
+            if self.feed.merge.is_some() { u64::MAX } else { self.task.mono_us() + self.interval_us };
+        let mut waiting = std::mem::take(&mut self.waiting).into_iter();
+        while splits.len() < free
+            && self.task.mono_us() < until_us
+            && let Some(Waiting { file, origin }) = waiting.next()
+        {
+            let key = match origin {
+                Origin::Known(key) => key,
+                _ if !is_readable(&self.input, &file).await? => continue,
+                _ => self.registry.add(&file, Offset::ZERO, Extent::Unread),
+            };
+            findings.extend((origin == Origin::Alike).then(|| Finding::Alike(file.name.clone())));
+            splits.extend(self.registry.split(key));
+        }
+        self.waiting = waiting.collect();
+        Ok(splits)
     }
 
     async fn open_splits(&mut self) -> Fallible<()> {
-        for (id, split) in self.task.source().splits.iter() {
-            if !self.splits.contains_key(id) {
-                let writer = self.task.open(*id, split).await?;
-                self.track(*id, split, writer.start(), writer.furthest())?;
-                self.writers.insert(*id, writer);
+        let last = self.feed.splits().max().copied();
+        for (id, split) in self.task.source().splits.clone() {
+            if Some(id) > last {
+                let writer = self.task.open(id, &split).await?;
+                let key = self.registry.track(id, &split, writer.start(), writer.furthest());
+                self.feed.open(key.ok_or_else(|| foreign_position(self.task))?, writer);
             }
         }
         Ok(())
     }
 
-    /// Begins to track a split whose records are wanted after `start`.
-    fn track(&mut self, id: SplitId, split: &Split, start: Offset, furthest: Offset) -> Fallible<()> {
-        let progress = Progress::new(split, start.major).ok_or_else(|| self.foreign_split())?;
-        self.splits.insert(id, Progress { furthest: furthest.major, ..progress });
+    /// Reads until the next listing is due, and pauses if there was nothing to read.
+    async fn read(&mut self) -> Result<()> {
+        self.publish_lag();
+        let (task, listed_us, until_us) = (self.task, self.listed_us, self.task.mono_us() + self.interval_us);
+        let mut round = Round { task, input: &self.input, registry: &mut self.registry, listed_us, until_us };
+        let has_read = self.feed.read(&mut round).await?;
+        self.publish_lag();
+        if !has_read {
+            let due_us = self.feed.merge.as_ref().and_then(MergeWriter::deadline_us).unwrap_or(until_us);
+            tokio::time::sleep(Duration::from_micros(due_us.min(until_us).saturating_sub(task.mono_us())))
+                .await;
+        }
         Ok(())
     }
 
-    async fn plan(&mut self) -> Result<(Listing, Plan)> {
-        let finished = self.task.source().finished.clone();
-        let listing = self.input.list(positions(&self.splits, &finished)).await?;
-        for (id, split) in &mut self.splits {
-            let released = self.writers.get(id).and_then(SplitWriter::released);
-            split.is_released = released.is_some_and(|released| released.major >= split.end);
-        }
-        let plan = self.planner.plan(&listing, &self.splits, &finished);
-        for id in plan.unread.values() {
-            self.splits.entry(*id).and_modify(|split| split.drained = None);
-        }
-        Ok((listing, plan))
-    }
-
-    fn publish_warnings(&mut self, listing: &Listing, plan: &Plan) {
-        let (spec, now_us) = (&self.task.definition.entry.spec, self.task.mono_us());
-        self.tails.observe(&plan.tails, now_us);
-        let mut warnings = self.tails.warnings(spec.encoding, now_us);
-        warnings.extend(no_match(spec, listing));
-        self.task.status.update(|observed| observed.warnings = warnings);
-    }
-
-    /// Opens no split for a file that cannot be read yet, nor for those after it. Returns the reason.
-    async fn hold_back_unreadable(&mut self, listing: &Listing, plan: &mut Plan) -> Result<Option<Error>> {
-        for (count, &at) in plan.opened.iter().enumerate() {
-            let file = &listing.files[at];
-            match self.input.begin(file, &file.path, 0).await {
-                Ok(()) => {}
-                Err(error) if error.class == Class::Invalid || is_outdated(&error) => {
-                    plan.change.open.truncate(count);
-                    return Ok(Some(error));
-                }
-                Err(error) => return Err(error),
+    fn publish_lag(&self) {
+        let bytes = self.feed.lag(&self.registry, &self.input)
+            + self.waiting.iter().map(|one| one.file.size).sum::<u64>();
+        self.task.status.update(|observed| {
+            observed.lag.bytes = Some(bytes);
+            match bytes {
+                0 => observed.catch_up(),
+                _ => _ = observed.behind_since_us.get_or_insert(self.task.mono_us()),
             }
-        }
-        Ok(None)
+        });
     }
 
-    async fn change(&mut self, change: SplitChange) -> Result<()> {
-        for id in &change.close {
-            self.splits.remove(id);
-            self.writers.remove(id);
+    fn publish_warnings(&mut self, mut findings: Vec<Finding>) {
+        let (source, now_us, listing) = (&self.task.definition.entry, self.task.mono_us(), &self.listing);
+        findings.extend(self.input.inspector.findings());
+        findings.extend(listing.faults.iter().map(|(name, error)| Finding::bad(name, error)));
+        findings.extend(listing.tails.iter().map(|(name, start)| Finding::Tail(name.clone(), *start)));
+        findings.extend((!listing.has_match && listing.faults.is_empty()).then_some(Finding::NoMatch));
+        for event in self.warnings.observe(findings, now_us) {
+            tracing::warn!(connector = source.connector.name, "{}", event.text(source));
         }
-        self.task.change_splits(change).await.map(drop)
-    }
-
-    /// Reads each file up to its listed size. It stops early when the listing turns out to be outdated.
-    async fn read_all(&mut self, listing: &Listing, plan: &Plan) -> Fallible<()> {
-        let end_of = |id| self.splits.get(id).map_or(0, |split: &Progress| split.end);
-        let unread: Vec<_> = (plan.unread.iter())
-            .map(|(at, id)| {
-                (&listing.files[*at], *id, self.input.unread_bytes(&listing.files[*at], end_of(id)))
-            })
-            .collect();
-        let mut later_bytes = plan.waiting_bytes + unread.iter().map(|(.., bytes)| bytes).sum::<u64>();
-        set_lag(self.task, later_bytes);
-        for (file, id, bytes) in unread {
-            later_bytes -= bytes;
-            match self.read(file, id, later_bytes).await {
-                Ok(()) => {}
-                Err(error) if is_outdated(&error) => {
-                    tokio::time::sleep(self.input.poll_interval()).await;
-                    return Ok(());
-                }
-                Err(error) if error.class == Class::Invalid && self.input.is_parquet() => {
-                    // A refused login is `invalid` too, but it is no reason to give up the file.
-                    self.input.check_access(file).await?;
-                    let (name, path) = (&self.task.definition.entry.connector.name, &file.path);
-                    return Err(Fault::Fatal(error.hint(format!(
-                        "to go on without the rest of `{path}`, remove it and run `embergrid connector resume {name} --skip`"
-                    ))));
-                }
-                Err(error) => return Err(error.into()),
-            }
+        for (kind, texts) in self.warnings.texts(source, now_us) {
+            self.task.status.warn(kind, texts);
         }
-        if plan.waiting_bytes == 0 {
-            self.task.status.update(Observed::catch_up);
-        }
-        Ok(())
-    }
-
-    async fn read(&mut self, file: &File, id: SplitId, later_bytes: u64) -> Result<()> {
-        if let Some(earlier) = self.last_read.replace(id).filter(|earlier| *earlier != id)
-            && let Some(writer) = self.writers.get(&earlier)
-        {
-            writer.committed(Offset::new(u64::MAX)).await;
-        }
-        let (Some(split), Some(writer)) = (self.splits.get_mut(&id), self.writers.get(&id)) else {
-            return Ok(());
-        };
-        self.input.begin(file, &split.path, split.end).await?;
-        while let Some(items) = self.input.next(file).await? {
-            writer.send(items).await;
-            split.end = self.input.end();
-            writer.advance(Offset::new(split.end));
-            set_lag(self.task, later_bytes + self.input.remaining_bytes(file));
-        }
-        split.drained = Some(file.size);
-        Ok(())
-    }
-
-    fn lost(&self, loss: &Loss) -> Fault {
-        let name = &self.task.definition.entry.connector.name;
-        let message = match loss {
-            Loss::Vanished(path) => format!("the file `{path}` is gone, and may have had unread records"),
-            Loss::Changed(path) => format!("the file `{path}` has changed since it was read"),
-        };
-        Fault::Fatal(Error::conflict(message).hint(format!(
-            "restore it and run `embergrid connector resume {name}`, or go on without its missing records with \
-             `embergrid connector resume {name} --skip`"
-        )))
-    }
-
-    fn foreign_split(&self) -> Fault {
-        let name = &self.task.definition.entry.connector.name;
-        let hint = format!("run `embergrid connector reset {name} --to earliest`");
-        Fault::Fatal(Error::conflict("the source has a split that is not a file").hint(hint))
     }
 }
 
-fn set_lag(task: &SourceTask, bytes: u64) {
-    task.status.update(|observed| {
-        observed.lag.bytes = Some(bytes);
-        observed.behind_since_us.get_or_insert(task.mono_us());
-    });
+fn foreign_position(task: &SourceTask) -> Fault {
+    let hint =
+        format!("run `embergrid connector reset {} --to earliest`", task.definition.entry.connector.name);
+    Fault::Fatal(Error::conflict("the source has a position that is not that of a file").hint(hint))
 }

@@ -2,47 +2,180 @@
 
 use std::collections::BTreeMap;
 
-use super::plan::{Listing, Tail};
-use embergrid_api::resource::source::{Encoding, SourceSpec};
+use embergrid_api::resource::{source::Encoding, warning::WarningKind};
+use embergrid_base::types::Error;
+use embergrid_core::catalog::{MAX_SPLITS, Source};
 
-/// The age at which an incomplete record is reported. A younger one is likely still being written.
-const INCOMPLETE_US: u64 = 2_000_000;
-/// The most files that are named.
+/// The age at which a condition is reported if it is normal while a file is being written or rotated.
+const SETTLED_US: u64 = 2_000_000;
+/// The time for which an event is reported.
+const EVENT_US: u64 = 3_600_000_000;
+/// The most events that are kept.
+const MAX_EVENTS: usize = 1_000;
+/// The most files that the warnings of one kind name.
 const MAX_NAMED: usize = 5;
+const KINDS: [WarningKind; 7] = [
+    WarningKind::NoFiles,
+    WarningKind::LostRecords,
+    WarningKind::BadFile,
+    WarningKind::RewrittenFile,
+    WarningKind::DuplicateFile,
+    WarningKind::IncompleteRecord,
+    WarningKind::TooManyFiles,
+];
 
-/// The warning for a `path` without files.
-pub(super) fn no_match(spec: &SourceSpec, listing: &Listing) -> Option<String> {
-    let path = spec.location();
-    (!listing.has_match).then(|| {
-        format!("no file matches `{path}`: the source waits for one. Check `path` and the connection's directory or bucket")
-    })
+/// A condition that each round finds anew, or an [event](Self::is_event). Its first field is the name of a file.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Finding {
+    NoMatch,
+    /// The record at this position is incomplete.
+    Tail(String, u64),
+    /// It cannot be read, for this reason.
+    Bad(String, String),
+    /// Its split has unread records, and no file.
+    Lost(String),
+    /// A lake file has another version than the one that was read.
+    Changed(String),
+    Copy(String),
+    /// Files wait for a split.
+    Crowded,
+    /// It has gone while it waited for a split.
+    Vanished(String),
+    /// Its path has other content now, and no file has the former.
+    Replaced(String),
+    /// It is read as new, although it begins like another file.
+    Alike(String),
+    /// It continues a known file after so many bytes, without the signs of a rotation.
+    Continued(String, u64),
+    /// A merge has gone on without the files that wait for a split.
+    Overtaken,
 }
 
-/// The incomplete records of the last listing, each with the time when it was first seen, in microseconds.
-#[derive(Default)]
-pub(super) struct Tails(BTreeMap<Tail, u64>);
-
-impl Tails {
-    pub(super) fn observe(&mut self, tails: &[Tail], now_us: u64) {
-        self.0 =
-            tails.iter().map(|tail| (tail.clone(), self.0.get(tail).copied().unwrap_or(now_us))).collect();
+impl Finding {
+    pub(super) fn bad(name: &str, error: &Error) -> Self {
+        Finding::Bad(name.to_owned(), error.to_string())
     }
 
-    pub(super) fn warnings(&self, encoding: Option<Encoding>, now_us: u64) -> Vec<String> {
-        let cause = match encoding {
-            Some(Encoding::Csv) => {
-                "has an open quote or no line break: neither it nor later lines are read until it is complete"
+    fn is_event(&self) -> bool {
+        matches!(
+            self,
+            Self::Vanished(_) | Self::Replaced(_) | Self::Alike(_) | Self::Continued(..) | Self::Overtaken
+        )
+    }
+
+    fn delay_us(&self) -> u64 {
+        if matches!(self, Self::Tail(..) | Self::Bad(..) | Self::Copy(_)) { SETTLED_US } else { 0 }
+    }
+
+    fn kind(&self) -> WarningKind {
+        match self {
+            Self::NoMatch => WarningKind::NoFiles,
+            Self::Tail(..) => WarningKind::IncompleteRecord,
+            Self::Bad(..) => WarningKind::BadFile,
+            Self::Lost(_) | Self::Vanished(_) => WarningKind::LostRecords,
+            Self::Changed(_) | Self::Replaced(_) => WarningKind::RewrittenFile,
+            Self::Copy(_) | Self::Alike(_) | Self::Continued(..) => WarningKind::DuplicateFile,
+            Self::Crowded | Self::Overtaken => WarningKind::TooManyFiles,
+        }
+    }
+
+    pub(super) fn text(&self, source: &Source) -> String {
+        let skip = format!("`embergrid connector resume {} --skip`", source.connector.name);
+        match self {
+            Self::NoMatch => format!(
+                "no file matches `{}`: the source waits for one. Check `path` and the connection's directory or bucket",
+                source.spec.location()
+            ),
+            Self::Tail(name, start) if source.spec.encoding == Some(Encoding::Csv) => format!(
+                "the record at byte {start} of `{name}` has an open quote or no line break: neither it nor later lines are \
+                 read until it is complete"
+            ),
+            Self::Tail(name, start) => {
+                format!(
+                    "the record at byte {start} of `{name}` has no line break, and is not read until it has one"
+                )
             }
-            _ => "has no line break, and is not read until it has one",
-        };
-        let mut lasting = self.0.iter().filter(|(_, since_us)| now_us >= **since_us + INCOMPLETE_US);
-        let mut warnings: Vec<_> = (lasting.by_ref().take(MAX_NAMED))
-            .map(|(Tail { path, start }, _)| format!("the record at byte {start} of `{path}` {cause}"))
-            .collect();
-        let more = lasting.count();
-        warnings
-            .extend((more > 0).then(|| format!("further files that end in an incomplete record: {more}")));
-        warnings
+            Self::Bad(name, reason) => format!("`{name}` is set aside: {reason}"),
+            Self::Lost(name) => format!(
+                "the file `{name}` has vanished or was overwritten, and unread records may be lost: restore it, or accept \
+                 that with {skip}"
+            ),
+            Self::Changed(name) => format!(
+                "the file `{name}` has changed since it was read, and is not read again: rename it to have it read, or accept \
+                 that with {skip}"
+            ),
+            Self::Copy(name) => format!(
+                "the file `{name}` is a copy of another file, and is not read unless it comes to differ"
+            ),
+            Self::Crowded => format!(
+                "files wait, since {MAX_SPLITS} are open: each closes about a minute after its last record. Write fewer and \
+                 larger files"
+            ),
+            Self::Vanished(name) => {
+                format!("the file `{name}` vanished before its turn, and its records are lost: restore it")
+            }
+            Self::Replaced(name) => format!(
+                "the file `{name}` was rewritten, truncated or replaced, and no copy was found: it is read from its start, so \
+                 records may repeat, and the last ones before that may be missing"
+            ),
+            Self::Alike(name) => format!(
+                "the file `{name}` begins like an earlier file and then differs: it is read from its start, so the same \
+                 records may repeat"
+            ),
+            Self::Continued(name, bytes) => {
+                format!(
+                    "the file `{name}` is taken for a copy of an earlier file: its first {bytes} bytes are not read again"
+                )
+            }
+            Self::Overtaken => format!(
+                "more than {MAX_SPLITS} files overlap in time, so some events are read out of order: combine the files, or \
+                 use `map load`"
+            ),
+        }
+    }
+}
+
+/// The findings to report, each with the time when it was first made, in microseconds.
+#[derive(Default)]
+pub(super) struct Warnings {
+    conditions: BTreeMap<Finding, u64>,
+    events: BTreeMap<Finding, u64>,
+}
+
+impl Warnings {
+    /// Takes the findings of a round. Returns the new events.
+    pub(super) fn observe(&mut self, findings: Vec<Finding>, now_us: u64) -> Vec<Finding> {
+        let (mut events, conditions): (Vec<_>, Vec<_>) = findings.into_iter().partition(Finding::is_event);
+        let earlier = std::mem::take(&mut self.conditions);
+        for condition in conditions {
+            let since_us = earlier.get(&condition).copied().unwrap_or(now_us);
+            self.conditions.insert(condition, since_us);
+        }
+        self.events.retain(|_, at_us| now_us < *at_us + EVENT_US);
+        events.retain(|event| !self.events.contains_key(event));
+        let room = MAX_EVENTS - self.events.len();
+        self.events.extend(events.iter().take(room).map(|event| (event.clone(), now_us)));
+        events
+    }
+
+    fn due(&self, now_us: u64) -> impl Iterator<Item = &Finding> {
+        let all = self.conditions.iter().chain(&self.events);
+        all.filter(move |(finding, since_us)| now_us >= **since_us + finding.delay_us())
+            .map(|(finding, _)| finding)
+    }
+
+    /// The texts of every kind.
+    pub(super) fn texts(&self, source: &Source, now_us: u64) -> [(WarningKind, Vec<String>); KINDS.len()] {
+        KINDS.map(|kind| {
+            let mut due = self.due(now_us).filter(|finding| finding.kind() == kind);
+            let mut texts: Vec<_> =
+                due.by_ref().take(MAX_NAMED).map(|finding| finding.text(source)).collect();
+            let more = due.count();
+            texts.extend(
+                (more > 0).then(|| format!("further files with a warning of the kind `{kind}`: {more}")),
+            );
+            (kind, texts)
+        })
     }
 }
 
@@ -51,13 +184,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_a_record_that_stays_incomplete_is_reported() {
-        let (mut tails, tail) = (Tails::default(), |path: &str, start| Tail { path: path.into(), start });
-        tails.observe(&[tail("busy", 10), tail("stuck", 10)], 0);
-        tails.observe(&[tail("busy", 20), tail("stuck", 10)], INCOMPLETE_US);
-        let warnings = tails.warnings(None, INCOMPLETE_US);
-        assert!(warnings.len() == 1 && warnings[0].contains("byte 10 of `stuck`"), "{warnings:?}");
-        tails.observe(&(0..9).map(|start| tail("a", start)).collect::<Vec<_>>(), INCOMPLETE_US);
-        assert!(tails.warnings(None, 2 * INCOMPLETE_US)[MAX_NAMED].ends_with(": 4"));
+    fn a_condition_is_reported_while_it_lasts_and_an_event_for_an_hour() {
+        let (mut warnings, tail) =
+            (Warnings::default(), |name: &str, start| Finding::Tail(name.into(), start));
+        let events = warnings.observe(vec![tail("busy", 10), tail("stuck", 10), Finding::Overtaken], 0);
+        assert_eq!(events, [Finding::Overtaken]);
+        warnings.observe(vec![tail("busy", 20), tail("stuck", 10)], SETTLED_US);
+        assert_eq!(Vec::from_iter(warnings.due(SETTLED_US)), [&tail("stuck", 10), &Finding::Overtaken]);
+        warnings.observe(Vec::new(), EVENT_US);
+        assert_eq!(warnings.due(EVENT_US).count(), 0);
     }
 }

@@ -88,6 +88,11 @@ impl MergeWriter {
         }
     }
 
+    /// The key by which a record is merged; none if it is no event.
+    pub(crate) fn sort_key(&self, item: &Item) -> Option<SortKey> {
+        sort_key(&self.driver.map, item.decoded.as_ref().ok()?.as_ref()?, self.driver.grid.time_of_day())
+    }
+
     /// Whether records of a split are still held.
     pub(crate) fn holds(&self, id: SplitId) -> bool {
         self.merge.held_bytes(id) > 0

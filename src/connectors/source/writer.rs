@@ -161,7 +161,6 @@ impl SplitWriter {
     }
 
     /// The offset of the first record that was queued and is not committed, as a row or as a dead letter.
-    #[cfg(any(feature = "kafka", feature = "postgres"))]
     pub(crate) fn first_pending(&self) -> Option<Offset> {
         self.driver.state.lock().reader.first_pending(self.id)
     }

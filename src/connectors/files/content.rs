@@ -1,0 +1,255 @@
+//! The content of a text file: its bytes, decompressed and without a leading hole. All calls block.
+
+use std::{
+    io::{self, BufRead, BufReader, Read},
+    sync::Arc,
+};
+
+use flate2::bufread::MultiGzDecoder;
+use tokio::runtime::Handle;
+use tokio_util::sync::CancellationToken;
+use xxhash_rust::xxh3::xxh3_64;
+
+use super::{
+    Store,
+    directory::OpenFile,
+    framing::Checksum,
+    listing::{Body, File},
+};
+use embergrid_base::types::{Error, Offset, Result};
+
+/// The buffer of a reader that needs only the beginning of a file, and that of a decompressor.
+pub(super) const SMALL_BUFFER_BYTES: usize = 32 << 10;
+/// The first bytes of a log, which are compared after each read.
+const GUARD_BYTES: u64 = 4 << 10;
+/// Decompression bombs: content may have so many times the size of its file, and so many bytes more.
+const MAX_RATIO: u64 = 500;
+const FREE_BYTES: u64 = 64 << 20;
+/// The longest hole in a compressed file. It does not count towards the ratio.
+const MAX_HOLE_BYTES: u64 = 1 << 40;
+/// zstd's window is at most 8 MiB, which allows for levels up to 19.
+const MAX_WINDOW_LOG: u32 = 23;
+
+const GZIP: &[u8] = b"\x1f\x8b";
+const ZSTD: &[u8] = b"\x28\xb5\x2f\xfd";
+/// The formats that are not read: name, magic number if there is a safe one, and extension.
+const UNSUPPORTED: [(&str, &[u8], &str); 10] = [
+    ("bzip2", b"BZh91AY", ".bz2"),
+    ("xz", b"\xfd7zXZ", ".xz"),
+    ("LZ4", b"\x04\x22\x4d\x18", ".lz4"),
+    ("zip", b"PK\x03\x04", ".zip"),
+    ("Snappy", b"\xff\x06\x00\x00sNaPpY", ".snappy"),
+    ("LZO", b"\x89LZO", ".lzo"),
+    ("Brotli", b"", ".br"),
+    ("deflate", b"", ".deflate"),
+    ("tar", b"", ".tar.gz"),
+    ("tar", b"", ".tgz"),
+];
+
+/// The store of a source, for blocking threads.
+#[derive(Clone)]
+pub(super) struct Access {
+    pub(super) store: Store,
+    /// Ends long reads when their task is dropped.
+    pub(super) stop: CancellationToken,
+}
+
+/// The stored bytes of one version of a log.
+#[derive(Clone, Default)]
+pub(super) struct LogBytes {
+    /// Its descriptor, if it is held open.
+    pub(super) handle: Option<Arc<OpenFile>>,
+    /// The number of leading zero bytes. After `copytruncate`, a writer without `O_APPEND` goes on at its old offset.
+    pub(super) hole: u64,
+    /// The hash of the first bytes after them.
+    pub(super) guard: u64,
+    /// Whether it is known not to be compressed.
+    pub(super) is_plain: bool,
+}
+
+/// The [guard](LogBytes::guard) of a log with `size` bytes after its hole.
+pub(super) fn guard(file: &OpenFile, hole: u64, size: u64) -> Result<u64> {
+    Ok(xxh3_64(&file.read(hole..hole + size.min(GUARD_BYTES))?))
+}
+
+/// Reads the stored bytes of a file, up to its listed size.
+struct Stored {
+    access: Access,
+    file: Arc<File>,
+    position: u64,
+}
+
+impl Stored {
+    fn fetch(&self, length: u64) -> Result<bytes::Bytes> {
+        let Stored { access: Access { store, stop }, file, position } = self;
+        if stop.is_cancelled() {
+            return Err(Error::unavailable("the source has stopped"));
+        }
+        let (bytes, is_same) = match &file.body {
+            Body::Lake(object) => {
+                (Handle::current().block_on(store.read(object, *position..position + length))?, true)
+            }
+            Body::Log(log) => {
+                let handle = self.handle(log)?;
+                let bytes = handle.read(log.hole + position..log.hole + position + length)?;
+                // The guard is read last, so that the bytes cannot be those of a file that was truncated and written again.
+                (bytes.into(), guard(&handle, log.hole, file.size)? == log.guard)
+            }
+        };
+        if !is_same || bytes.len() as u64 != length {
+            return Err(Error::conflict(format!("the file `{}` changed while it was read", file.path)));
+        }
+        Ok(bytes)
+    }
+
+    fn handle(&self, log: &LogBytes) -> Result<Arc<OpenFile>> {
+        match (&log.handle, self.access.store.directory()) {
+            (Some(handle), _) => Ok(handle.clone()),
+            (None, Some(directory)) => directory.open_listed(&self.file.path, self.file.id).map(Arc::new),
+            (None, None) => Err(Error::internal("a log file is not on a disk")),
+        }
+    }
+}
+
+impl Read for Stored {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        let length = self.file.size.saturating_sub(self.position).min(buffer.len() as u64);
+        if length > 0 {
+            buffer[..length as usize].copy_from_slice(&self.fetch(length).map_err(io::Error::other)?);
+            self.position += length;
+        }
+        Ok(length as usize)
+    }
+}
+
+enum Stream {
+    Plain(Box<BufReader<Stored>>),
+    Compressed(BufReader<Box<dyn Read + Send + Sync>>),
+}
+
+/// A forward reader of a file's content.
+///
+/// Its calls fail with `conflict` or `not_found` if the file is no longer as listed, and with `invalid` if it is damaged.
+pub(super) struct Content {
+    stream: Stream,
+    position: u64,
+    limit: u64,
+}
+
+impl Content {
+    /// Detects compression by the first bytes. Each read from the store has `buffer_bytes`.
+    pub(super) fn open(access: &Access, file: &Arc<File>, buffer_bytes: usize) -> Result<Self> {
+        let stored = Stored { access: access.clone(), file: file.clone(), position: 0 };
+        let mut stored = BufReader::with_capacity(file.size.min(buffer_bytes as u64) as usize, stored);
+        let first = if file.is_plain() { &[] } else { stored.fill_buf().map_err(unreadable)? };
+        check_format(&file.path, first)?;
+        let stream = if first.starts_with(GZIP) {
+            after_hole(Box::new(MultiGzDecoder::new(stored)))?
+        } else if first.starts_with(ZSTD) {
+            let mut decoder = zstd::Decoder::with_buffer(stored).map_err(unreadable)?;
+            decoder.window_log_max(MAX_WINDOW_LOG).map_err(unreadable)?;
+            after_hole(Box::new(decoder))?
+        } else {
+            Stream::Plain(Box::new(stored))
+        };
+        Ok(Content {
+            stream,
+            position: 0,
+            limit: file.size.saturating_mul(MAX_RATIO).saturating_add(FREE_BYTES),
+        })
+    }
+
+    pub(super) fn is_compressed(&self) -> bool {
+        matches!(self.stream, Stream::Compressed(_))
+    }
+
+    /// Passes on the bytes up to a position, or up to the end.
+    pub(super) fn scan(&mut self, upto: u64, mut take: impl FnMut(&[u8])) -> Result<()> {
+        let reader: &mut dyn BufRead = match &mut self.stream {
+            Stream::Plain(reader) => reader,
+            Stream::Compressed(reader) => reader,
+        };
+        while self.position < upto {
+            let bytes = reader.fill_buf().map_err(unreadable)?;
+            let length = (upto - self.position).min(bytes.len() as u64) as usize;
+            if length == 0 {
+                break;
+            }
+            take(&bytes[..length]);
+            reader.consume(length);
+            self.position += length as u64;
+            if self.position > self.limit {
+                return Err(bomb());
+            }
+        }
+        Ok(())
+    }
+
+    fn skip_to(&mut self, position: u64) -> Result<()> {
+        if let Stream::Plain(reader) = &mut self.stream
+            && position > reader.get_ref().position
+        {
+            let buffered = reader.buffer().len();
+            reader.consume(buffered);
+            (reader.get_mut().position, self.position) = (position, position);
+        }
+        self.scan(position, |_| {})
+    }
+
+    /// The bytes from a position that was not passed yet; fewer at the end.
+    pub(super) fn read(&mut self, position: u64, length: usize) -> Result<Vec<u8>> {
+        let mut bytes = Vec::new();
+        self.skip_to(position)?;
+        self.scan(position + length as u64, |more| bytes.extend_from_slice(more))?;
+        Ok(bytes)
+    }
+
+    /// The offset at `upto`, or at an earlier end, given that at `from`.
+    pub(super) fn offset(mut self, from: Offset, upto: u64) -> Result<Offset> {
+        let mut checksum = Checksum::at(from);
+        self.skip_to(from.major)?;
+        self.scan(upto, |bytes| checksum.update(bytes))?;
+        Ok(checksum.offset())
+    }
+}
+
+fn after_hole(decoder: Box<dyn Read + Send + Sync>) -> Result<Stream> {
+    let (mut reader, mut hole) = (BufReader::with_capacity(SMALL_BUFFER_BYTES, decoder), 0);
+    while hole <= MAX_HOLE_BYTES {
+        let zeros = reader.fill_buf().map_err(unreadable)?.iter().take_while(|byte| **byte == 0).count();
+        if zeros == 0 {
+            return Ok(Stream::Compressed(reader));
+        }
+        reader.consume(zeros);
+        hole += zeros as u64;
+    }
+    Err(bomb())
+}
+
+fn check_format(path: &str, first: &[u8]) -> Result<()> {
+    if first.starts_with(b"PAR1\x15") {
+        return Err(
+            Error::invalid("it is a Parquet file").hint("set `encoding = \"parquet\"`, or narrow `path`")
+        );
+    }
+    for (name, magic, extension) in UNSUPPORTED {
+        if path.ends_with(extension) || !magic.is_empty() && first.starts_with(magic) {
+            return Err(Error::invalid(format!("it is compressed with {name}"))
+                .hint("use gzip or zstd, or narrow `path`"));
+        }
+    }
+    Ok(())
+}
+
+fn bomb() -> Error {
+    Error::invalid(format!("it decompresses to more than {MAX_RATIO} times its size"))
+        .hint("store it uncompressed")
+}
+
+/// The store's own error, or else the decompressor's.
+fn unreadable(error: io::Error) -> Error {
+    error.downcast().unwrap_or_else(|error| {
+        Error::invalid(format!("failed to decompress it: {error}"))
+            .hint("it is read once it is complete and intact")
+    })
+}

@@ -1,0 +1,288 @@
+//! Reads the open splits of a file source: one after another, or merged by event time.
+
+use std::{
+    collections::{BTreeMap, VecDeque},
+    sync::Arc,
+};
+
+use super::{
+    input::Input,
+    is_outdated,
+    listing::File,
+    mark::Extent,
+    reader::{CHUNK_BYTES, Reader, SAMPLE_BYTES},
+    registry::{Entry, Registry},
+};
+use crate::source::{Item, MergeWriter, SourceTask, SplitWriter};
+use embergrid_base::types::{Offset, Result, SplitId};
+use embergrid_core::ingest::Tail;
+
+/// In a merge of more files, a reader is opened only when its first event has passed. With more readers, those of Parquet keep
+/// no pages between their turns.
+const FEW_FILES: usize = 16;
+
+/// The open splits.
+#[derive(Default)]
+pub(super) struct Feed {
+    /// None if files are read in turn.
+    pub(super) merge: Option<MergeWriter>,
+    cursors: BTreeMap<SplitId, Cursor>,
+    /// The splits that have yet to be read in this pass. Passes keep a busy file from starving later ones.
+    pass: VecDeque<SplitId>,
+    /// The split that was read last, whose records may not be committed yet.
+    last_read: Option<SplitId>,
+    /// The split after whose first event a merge would overtake the files that wait for a split.
+    gate: Option<SplitId>,
+}
+
+struct Cursor {
+    /// Its key in the registry.
+    key: u64,
+    writer: Arc<SplitWriter>,
+    /// The version of the file that is being read, and the time of its listing.
+    goal: Option<(Arc<File>, u64)>,
+    reader: Option<Reader>,
+    /// Whether the merge has got its first event.
+    has_begun: bool,
+}
+
+/// The result of one read.
+enum Step {
+    Records(Vec<Item>, Offset),
+    /// The goal is reached, or the file is set aside.
+    End,
+    /// The file is no longer as it was listed.
+    Outdated,
+}
+
+/// The reading between two listings.
+pub(super) struct Round<'a> {
+    pub(super) task: &'a SourceTask,
+    pub(super) input: &'a Input,
+    pub(super) registry: &'a mut Registry,
+    pub(super) listed_us: u64,
+    pub(super) until_us: u64,
+}
+
+impl Feed {
+    /// Merges the splits from now on.
+    pub(super) fn merge_by(&mut self, mut merge: MergeWriter) {
+        self.cursors.values().for_each(|cursor| merge.open(cursor.writer.clone()));
+        self.merge = Some(merge);
+    }
+
+    pub(super) fn splits(&self) -> impl ExactSizeIterator<Item = &SplitId> {
+        self.cursors.keys()
+    }
+
+    pub(super) fn open(&mut self, key: u64, writer: SplitWriter) {
+        let writer = Arc::new(writer);
+        self.merge.iter_mut().for_each(|merge| merge.open(writer.clone()));
+        self.cursors.insert(writer.id(), Cursor { key, writer, goal: None, reader: None, has_begun: false });
+    }
+
+    pub(super) fn close(&mut self, id: SplitId) {
+        self.merge.iter_mut().for_each(|merge| merge.close(id));
+        self.cursors.remove(&id);
+    }
+
+    fn holds(&self, id: SplitId) -> bool {
+        self.merge.as_ref().is_some_and(|merge| merge.holds(id))
+    }
+
+    /// After a listing: drops the readers of replaced files, and tells the registry what is committed.
+    pub(super) fn synchronize(&mut self, registry: &mut Registry) {
+        for (id, cursor) in &mut self.cursors {
+            let Some(entry) = registry.entries.get_mut(&cursor.key) else { continue };
+            let both = entry.unread().zip(cursor.goal.as_ref());
+            if !both.is_some_and(|(file, (goal, _))| file.version == goal.version || file.extends(goal)) {
+                (cursor.goal, cursor.reader) = (None, None);
+            }
+            if let Some(split) = &mut entry.split {
+                let is_held = self.merge.as_ref().is_some_and(|merge| merge.holds(*id));
+                split.is_committed = !is_held && cursor.writer.first_pending().is_none();
+                split.is_released =
+                    cursor.writer.released().is_some_and(|released| released >= entry.mark.end);
+            }
+        }
+    }
+
+    /// While files wait for a split, a merge stops at the first event of the last one that got one, until another split closes.
+    /// Returns false if it has to go on, since none will.
+    pub(super) fn hold_back(&mut self, registry: &Registry, has_waiting: bool) -> bool {
+        self.gate = None;
+        let (Some(merge), Some((&last, cursor)), true) =
+            (&self.merge, self.cursors.last_key_value(), has_waiting)
+        else {
+            return true;
+        };
+        let is_done = |id: SplitId, cursor: &Cursor| {
+            !self.holds(id)
+                && registry.entries.get(&cursor.key).is_some_and(|entry| entry.mark.extent != Extent::Unread)
+        };
+        let is_reached = cursor.has_begun && !self.holds(last) && merge.wanted().all(|id| id == last);
+        let can_wait = !is_reached || self.cursors.iter().any(|(id, cursor)| is_done(*id, cursor));
+        self.gate = can_wait.then_some(last);
+        can_wait
+    }
+
+    /// The stored bytes that are yet to be read.
+    pub(super) fn lag(&self, registry: &Registry, input: &Input) -> u64 {
+        let unread = |cursor: &Cursor| {
+            let entry = registry.entries.get(&cursor.key)?;
+            let file = readable(entry, input)?;
+            let known = if file.is_plain() { entry.mark.end.major } else { 0 };
+            Some(
+                file.size
+                    .saturating_sub(cursor.reader.as_ref().map_or(known, |reader| reader.bytes_read(file))),
+            )
+        };
+        self.cursors.values().filter_map(unread).sum()
+    }
+
+    /// Reads until the round ends, or nothing is left. Returns whether there were records.
+    pub(super) async fn read(&mut self, round: &mut Round<'_>) -> Result<bool> {
+        if self.merge.is_some() { self.read_merged(round).await } else { self.read_in_turn(round).await }
+    }
+
+    async fn read_in_turn(&mut self, round: &mut Round<'_>) -> Result<bool> {
+        if self.pass.is_empty() {
+            self.pass.extend(self.cursors.keys());
+        }
+        let mut has_read = false;
+        while let Some(&id) = self.pass.front().filter(|_| round.task.mono_us() < round.until_us) {
+            let step = match self.cursors.get_mut(&id) {
+                Some(cursor) => cursor.step(round, CHUNK_BYTES).await?,
+                None => Step::End,
+            };
+            match step {
+                Step::Records(items, end) => {
+                    has_read |= !items.is_empty();
+                    self.send(id, items, end, round.registry).await;
+                }
+                Step::End => _ = self.pass.pop_front(),
+                Step::Outdated => break,
+            }
+        }
+        Ok(has_read)
+    }
+
+    async fn send(&mut self, id: SplitId, items: Vec<Item>, end: Offset, registry: &mut Registry) {
+        let earlier = self.last_read.replace(id).filter(|earlier| *earlier != id);
+        if let Some(Cursor { writer, .. }) = earlier.and_then(|earlier| self.cursors.get(&earlier)) {
+            writer.committed(Offset::new(u64::MAX)).await;
+        }
+        if let Some(Cursor { key, writer, .. }) = self.cursors.get(&id) {
+            writer.send(items).await;
+            writer.advance(end);
+            registry.entries.entry(*key).and_modify(|entry| entry.advance(end));
+        }
+    }
+
+    async fn read_merged(&mut self, round: &mut Round<'_>) -> Result<bool> {
+        let Feed { merge: Some(merge), cursors, gate, .. } = self else { return Ok(false) };
+        cursors.iter_mut().for_each(|(id, cursor)| merge.set_tail(*id, cursor.aim(round)));
+        let (mut has_read, is_crowded) = (false, cursors.len() > FEW_FILES);
+        loop {
+            merge.flush(round.listed_us).await;
+            let readers = cursors.values().filter(|cursor| cursor.reader.is_some()).count();
+            let closed = gate.filter(|gate| cursors.get(gate).is_some_and(|cursor| cursor.has_begun));
+            let wanted = merge
+                .wanted()
+                .find(|id| Some(*id) != closed)
+                .filter(|_| round.task.mono_us() < round.until_us);
+            let Some((id, cursor)) = wanted.and_then(|id| Some((id, cursors.get_mut(&id)?))) else {
+                return Ok(has_read);
+            };
+            let is_sample = is_crowded && !cursor.has_begun;
+            let chunk_bytes = if is_sample { SAMPLE_BYTES } else { merge.chunk_bytes() };
+            match cursor.step(round, chunk_bytes).await? {
+                Step::Records(mut items, mut end) => {
+                    let first = items.iter().position(|item| merge.sort_key(item).is_some());
+                    if let Some(first) = first.filter(|_| is_sample) {
+                        items.truncate(first + 1);
+                        (end, cursor.reader) = (items[first].offset, None);
+                    }
+                    if let Some(Reader::Parquet(parquet)) =
+                        cursor.reader.as_mut().filter(|_| readers > FEW_FILES)
+                    {
+                        parquet.release();
+                    }
+                    cursor.has_begun |= first.is_some();
+                    has_read |= !items.is_empty();
+                    merge.push(
+                        id,
+                        items,
+                        end,
+                        cursor.goal.as_ref().map_or(round.listed_us, |(_, seen_us)| *seen_us),
+                    );
+                    round.registry.entries.entry(cursor.key).and_modify(|entry| entry.advance(end));
+                }
+                Step::End => merge.set_tail(id, cursor.aim(round)),
+                Step::Outdated => return Ok(has_read),
+            }
+        }
+    }
+}
+
+impl Cursor {
+    /// Makes the listed version its goal, unless it has one. Returns the state of its split.
+    fn aim(&mut self, round: &Round<'_>) -> Tail {
+        let Some(entry) = round.registry.entries.get(&self.key) else { return Tail::Finished };
+        if self.goal.is_none() {
+            self.goal = readable(entry, round.input).map(|file| (file.clone(), round.listed_us));
+        }
+        match &entry.file {
+            _ if self.goal.is_some() => Tail::Behind,
+            Some(file) if !file.is_complete => Tail::AtEnd,
+            _ => Tail::Finished,
+        }
+    }
+
+    async fn step(&mut self, round: &mut Round<'_>, chunk_bytes: usize) -> Result<Step> {
+        self.aim(round);
+        let (Some((file, _)), Some(entry)) = (self.goal.clone(), round.registry.entries.get_mut(&self.key))
+        else {
+            return Ok(Step::End);
+        };
+        let step = match self.next(&file, entry, round.input, chunk_bytes).await {
+            Ok(Some((items, end))) => {
+                round.input.inspector.clear(&file);
+                return Ok(Step::Records(items, end));
+            }
+            Ok(None) => {
+                round.input.inspector.clear(&file);
+                entry.drain(&file);
+                Step::End
+            }
+            Err(error) if is_outdated(&error) => Step::Outdated,
+            Err(error) => round.input.set_aside(&file, error).map(|()| Step::End)?,
+        };
+        (self.goal, self.reader) = (None, None);
+        Ok(step)
+    }
+
+    async fn next(
+        &mut self,
+        file: &Arc<File>,
+        entry: &Entry,
+        input: &Input,
+        chunk_bytes: usize,
+    ) -> Result<Option<(Vec<Item>, Offset)>> {
+        let reader = match &mut self.reader {
+            Some(reader) => reader,
+            empty => {
+                let name = entry.split.as_ref().map_or(&file.name, |split| &split.name);
+                let reader = empty.insert(input.open(file, name, chunk_bytes).await?);
+                reader.resume(entry.mark.end, entry.position());
+                reader
+            }
+        };
+        Ok(reader.next().await?.map(|items| (items, reader.end())))
+    }
+}
+
+/// The file of an entry, if it has unread records and is not set aside.
+fn readable<'a>(entry: &'a Entry, input: &Input) -> Option<&'a Arc<File>> {
+    entry.unread().filter(|file| !input.inspector.is_set_aside(file))
+}

@@ -1,0 +1,141 @@
+//! The files that a source finds at one moment.
+
+use std::{
+    cmp::Reverse,
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
+
+use xxhash_rust::xxh3::xxh3_64;
+
+use super::{Object, content::LogBytes};
+use embergrid_base::types::Error;
+
+/// The files of one listing.
+#[derive(Default)]
+pub(super) struct Listing {
+    /// The files with a record, in reading order.
+    pub(super) files: Vec<Arc<File>>,
+    /// Path and inode of each matching log file, even an empty one, by the [`tag`] of the path.
+    pub(super) paths: BTreeMap<u32, (String, u32)>,
+    /// Whether any file matches, even an empty one.
+    pub(super) has_match: bool,
+    /// The matching log files whose first record is incomplete, with its position.
+    pub(super) tails: Vec<(String, u64)>,
+    /// The matching files, links and directories that cannot be read.
+    pub(super) faults: Vec<(String, Error)>,
+    /// The inodes of the log files that cannot be read.
+    pub(super) unreadable: BTreeSet<u32>,
+    /// Whether a directory could not be listed.
+    pub(super) is_partial: bool,
+}
+
+/// One version of a listed file.
+#[derive(Clone)]
+pub(super) struct File {
+    /// The path by which it matches: that of its link, if it has one.
+    pub(super) name: String,
+    pub(super) path: String,
+    /// Unique on this node: the hash of device and inode, or of a lake file's path.
+    pub(super) id: u64,
+    /// The [`tag`] of its inode, which is the same on all nodes; 0 for a lake file.
+    pub(super) inode: u32,
+    /// Fingerprint: the hash of a log's first record, or of a lake file's path.
+    pub(super) head: u64,
+    /// A hash that changes with each write.
+    pub(super) version: u64,
+    /// The time of a log's last write, in seconds and nanoseconds.
+    pub(super) modified: (i64, i64),
+    /// Its stored bytes, without a leading hole.
+    pub(super) size: u64,
+    pub(super) place: Place,
+    /// Whether it may be read as a new file. Otherwise it can only continue a known one.
+    pub(super) is_wanted: bool,
+    /// Whether no more writes are expected, so that its last record needs no line break.
+    pub(super) is_complete: bool,
+    pub(super) body: Body,
+}
+
+/// Whether a file still has its path. If not, it is reached through its open descriptor.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Place {
+    Deleted,
+    Moved,
+    Listed,
+}
+
+/// The way to a file's bytes.
+#[derive(Clone)]
+pub(super) enum Body {
+    /// Text on disk, which grows and is rotated.
+    Log(LogBytes),
+    /// Parquet, or an object in a bucket.
+    Lake(Object),
+}
+
+impl File {
+    pub(super) fn of_object(object: Object) -> Self {
+        let id = xxh3_64(object.path.as_bytes());
+        File {
+            name: object.path.clone(),
+            path: object.path.clone(),
+            id,
+            inode: 0,
+            head: id,
+            version: xxh3_64(object.version.as_bytes()),
+            modified: (0, 0),
+            size: object.size,
+            place: Place::Listed,
+            is_wanted: true,
+            is_complete: true,
+            body: Body::Lake(object),
+        }
+    }
+
+    pub(super) fn is_lake(&self) -> bool {
+        matches!(self.body, Body::Lake(_))
+    }
+
+    /// Whether it is an uncompressed log, whose `size` is the length of its content.
+    pub(super) fn is_plain(&self) -> bool {
+        matches!(&self.body, Body::Log(log) if log.is_plain)
+    }
+
+    /// Whether it is an earlier file with more bytes, as after an append.
+    pub(super) fn extends(&self, earlier: &File) -> bool {
+        self.is_plain() && self.id == earlier.id && self.size > earlier.size
+    }
+}
+
+/// A short hash.
+pub(super) fn tag(bytes: impl AsRef<[u8]>) -> u32 {
+    xxh3_64(bytes.as_ref()) as u32
+}
+
+/// The reading order of log files: by name, but `a.log.2.gz`, `a.log.1` and `a.log-20270131` come before `a.log`.
+pub(super) fn log_order(path: &str) -> (&str, bool, Reverse<u16>, &str) {
+    let path = path.strip_suffix(".gz").or_else(|| path.strip_suffix(".zst")).unwrap_or(path);
+    let stem = path.trim_end_matches(|c: char| c.is_ascii_digit() || matches!(c, '.' | '-' | '_'));
+    let suffix = &path[stem.len()..];
+    let number = suffix
+        .strip_prefix('.')
+        .filter(|digits| digits.len() <= 3 && !digits.starts_with('0'))
+        .and_then(|digits| digits.parse().ok());
+    (stem, suffix.is_empty(), Reverse(number.unwrap_or(0)), suffix)
+}
+
+/// The path that a log had before its rotation.
+pub(super) fn stem(path: &str) -> &str {
+    log_order(path).0
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn rotated_files_come_first() {
+        let order = "a.log.10.gz a.log.2 a.log b.log-20270130.zst b.log-20270131 b.log c1.log c2.log";
+        assert!(order.split(' ').is_sorted_by_key(log_order));
+    }
+}

@@ -1,0 +1,167 @@
+//! The registry of a file source: the files that it knows, and the changes that keep the catalog up to date. No I/O.
+
+use std::{collections::BTreeMap, sync::Arc};
+
+use super::{
+    listing::File,
+    mark::{Extent, Mark},
+};
+use embergrid_base::types::{Offset, SplitId};
+use embergrid_core::catalog::{Split, SplitChange};
+
+/// The known files, by a key that stays the same through renames, copies and compression.
+#[derive(Default)]
+pub(super) struct Registry {
+    pub(super) entries: BTreeMap<u64, Entry>,
+    /// The finished files of the catalog.
+    stored: BTreeMap<u64, Mark>,
+}
+
+/// A known file.
+pub(super) struct Entry {
+    pub(super) mark: Mark,
+    /// The listed file that has its content.
+    pub(super) file: Option<Arc<File>>,
+    /// The time of the first listing without one.
+    pub(super) missing_us: Option<u64>,
+    /// An offset shortly before the mark's, from which a long file is verified after an append.
+    pub(super) anchor: Offset,
+    pub(super) split: Option<OpenSplit>,
+}
+
+/// The open split of a file.
+pub(super) struct OpenSplit {
+    pub(super) id: SplitId,
+    /// The name of the file when the split was opened.
+    pub(super) name: String,
+    /// The greatest watermark. It is beyond the mark while records are read again.
+    pub(super) furthest: Offset,
+    /// The mark of an earlier task that read the file to its end and then saw it go.
+    pub(super) farewell: Option<Mark>,
+    /// Whether its watermarks lie beyond what any file has. It closes without waiting for their release.
+    pub(super) is_cut: bool,
+    /// Whether all records that were read are committed.
+    pub(super) is_committed: bool,
+    /// Whether they are also no longer needed (protocol rule 74).
+    pub(super) is_released: bool,
+}
+
+impl Entry {
+    fn new(mark: Mark) -> Self {
+        Entry { mark, file: None, missing_us: None, anchor: Offset::ZERO, split: None }
+    }
+
+    /// The offset up to which any task has read.
+    pub(super) fn position(&self) -> Offset {
+        self.split.as_ref().map_or(self.mark.end, |split| split.furthest.max(self.mark.end))
+    }
+
+    /// Its file, if that has unread records.
+    pub(super) fn unread(&self) -> Option<&Arc<File>> {
+        self.file.as_ref().filter(|_| self.mark.extent == Extent::Unread)
+    }
+
+    /// Notes that the records up to an offset were read.
+    pub(super) fn advance(&mut self, end: Offset) {
+        if end > self.mark.end {
+            self.anchor = std::mem::replace(&mut self.mark.end, end);
+        }
+    }
+
+    /// Notes that a version of its file was read to its end.
+    pub(super) fn drain(&mut self, file: &File) {
+        if file.version == self.mark.version {
+            self.mark.extent = Extent::at_end(file, self.mark.end);
+        }
+    }
+}
+
+impl Extent {
+    /// The extent of a file whose last whole record ends at an offset.
+    pub(super) fn at_end(file: &File, end: Offset) -> Self {
+        if file.is_plain() && end.major < file.size { Extent::Tail } else { Extent::Read }
+    }
+}
+
+impl Registry {
+    /// None if a mark is malformed.
+    pub(super) fn new(finished: &BTreeMap<u64, Arc<str>>) -> Option<Self> {
+        let stored: BTreeMap<_, _> =
+            finished.iter().map(|(key, mark)| Some((*key, Mark::decode(mark)?))).collect::<Option<_>>()?;
+        Some(Registry {
+            entries: stored.iter().map(|(key, mark)| (*key, Entry::new(*mark))).collect(),
+            stored,
+        })
+    }
+
+    /// Adds a file, and returns its key.
+    pub(super) fn add(&mut self, file: &Arc<File>, end: Offset, extent: Extent) -> u64 {
+        let mut key = file.head ^ u64::from(file.inode);
+        while self.entries.contains_key(&key) {
+            key = key.wrapping_add(1);
+        }
+        self.entries
+            .insert(key, Entry { file: Some(file.clone()), ..Entry::new(Mark::new(file, end, extent)) });
+        key
+    }
+
+    /// The split that reads on in a file.
+    pub(super) fn split(&self, key: u64) -> Option<Split> {
+        let entry = self.entries.get(&key)?;
+        let file = entry.unread()?;
+        // A task that repeats the proposal of its predecessor must give the same identity, even if the log has grown.
+        let mark = Mark { version: if file.is_lake() { file.version } else { 0 }, ..entry.mark };
+        Some(Split { name: file.name.clone(), identity: format!("{key}:{}", mark.encode()), start: mark.end })
+    }
+
+    /// Tracks an open split by its least and greatest watermark. Returns its key; none if it is not that of a file.
+    pub(super) fn track(
+        &mut self,
+        id: SplitId,
+        split: &Split,
+        start: Offset,
+        furthest: Offset,
+    ) -> Option<u64> {
+        let (key, mark) = split.identity.split_once(':')?;
+        let (key, mark): (u64, _) = (key.parse().ok()?, Mark { end: start, ..Mark::decode(mark)? });
+        let entry = self.entries.entry(key).or_insert_with(|| Entry::new(mark));
+        if entry.file.is_none() {
+            entry.mark = mark;
+        }
+        let farewell = self
+            .stored
+            .get(&key)
+            .copied()
+            .filter(|mark| mark.end.major == furthest.major && furthest > split.start);
+        let name = split.name.clone();
+        entry.split = Some(OpenSplit {
+            id,
+            name,
+            furthest,
+            farewell,
+            is_cut: false,
+            is_committed: true,
+            is_released: false,
+        });
+        Some(key)
+    }
+
+    /// Closes the splits that are done, and returns the change that brings the catalog up to date.
+    pub(super) fn checkpoint(&mut self) -> SplitChange {
+        let mut change = SplitChange::default();
+        for (key, entry) in self.entries.iter_mut().filter(|(_, entry)| entry.mark.extent != Extent::Unread) {
+            let closed =
+                entry.split.take_if(|split| split.is_committed && (split.is_released || split.is_cut));
+            change.close.extend(closed.map(|split| split.id));
+            let is_final =
+                entry.split.as_ref().is_none_or(|split| split.is_committed && entry.file.is_none());
+            if is_final && self.stored.insert(*key, entry.mark) != Some(entry.mark) {
+                change.finish.push((*key, entry.mark.encode().into()));
+            }
+        }
+        change
+            .forget
+            .extend(self.stored.extract_if(.., |key, _| !self.entries.contains_key(key)).map(|(key, _)| key));
+        change
+    }
+}
