@@ -62,7 +62,7 @@ pub(crate) struct Observed {
     /// Whether a record has had a time that suggests a wrong unit.
     pub(crate) has_time_in_1970: bool,
     /// The [expected fields](crate::source::Decoded::absent) that every record so far has lacked; none before the first.
-    unseen_fields: Option<Vec<Arc<str>>>,
+    unseen_fields: Option<Vec<(u16, Arc<str>)>>,
     pub(crate) stopped_fields: StoppedFields,
     /// The count of filtered records when the task got its assignment.
     filtered_before: u64,
@@ -146,11 +146,18 @@ impl Observed {
     }
 
     /// Notes the expected fields that a record lacks.
-    pub(crate) fn note_absent(&mut self, fields: Vec<Arc<str>>) {
+    pub(crate) fn note_absent(&mut self, fields: &[(u16, Arc<str>)]) {
         match &mut self.unseen_fields {
             Some(unseen) if *unseen == fields => {}
             Some(unseen) => unseen.retain(|field| fields.contains(field)),
-            None => self.unseen_fields = Some(fields),
+            None => self.unseen_fields = Some(fields.to_vec()),
+        }
+    }
+
+    /// Stops expecting the fields of some columns.
+    pub(crate) fn excuse_absent(&mut self, is_excused: impl Fn(usize) -> bool) {
+        if let Some(unseen) = &mut self.unseen_fields {
+            unseen.retain(|(column, _)| !is_excused(usize::from(*column)));
         }
     }
 
@@ -171,7 +178,8 @@ impl Observed {
     }
 
     fn missing_fields(&self) -> Option<Warning> {
-        let fields = self.unseen_fields.as_ref().filter(|unseen| !unseen.is_empty())?.join("`, `");
+        let fields = self.unseen_fields.as_ref().filter(|unseen| !unseen.is_empty())?;
+        let fields = Vec::from_iter(fields.iter().map(|(_, field)| &**field)).join("`, `");
         let text =
             format!("no record so far has had `{fields}`: if a field has another name, give it in `columns`");
         Some(Warning::new(WarningKind::FieldMissing, text))
@@ -198,7 +206,7 @@ impl Observed {
             (
                 self.unmatched_share.exceeds(0.5),
                 WarningKind::UnmatchedRemovals,
-                "most tombstones and deletes match no row: unless their rows have expired or were filtered, \
+                "most tombstones, deletes and updates match no row: unless their rows have expired or were filtered, \
                  check that they give the same key and affinity as the other records",
             ),
             (

@@ -24,7 +24,7 @@ use crate::{
 use embergrid_api::resource::source::Order;
 use embergrid_base::{
     row::{RowRef, to_json},
-    types::{Error, NodeId, Offset, PartitionId, Result, SplitId},
+    types::{ConnectorId, Error, NodeId, Offset, PartitionId, Result, SplitId},
 };
 use embergrid_core::{
     ingest::{DeadLetter, Progress, Refused, SourceReader},
@@ -44,6 +44,7 @@ type Replies = Vec<(PartitionId, Result<BatchReply>)>;
 
 /// The state that the writers of a source's splits share with the task that sends their records.
 pub(super) struct Driver {
+    source: ConnectorId,
     pub(super) grid: Grid,
     pub(super) state: Mutex<State>,
     /// Wakes the sending task.
@@ -119,6 +120,7 @@ impl Driver {
             fastrand::u64(..),
         );
         Driver {
+            source: definition.entry.connector.id,
             grid: grid.clone(),
             state: Mutex::new(State {
                 reader,
@@ -201,8 +203,20 @@ impl Driver {
         round
     }
 
+    /// Whether another source of the map lists a column in its `set`.
+    fn is_set_by_another(&self, column: usize) -> bool {
+        let (catalog, map) = (self.grid.catalog(), &self.map.map);
+        let others = catalog
+            .sources()
+            .values()
+            .filter(|other| other.connector.map == map.id && other.connector.id != self.source);
+        let mut names = others.flat_map(|other| other.spec.set.iter().flatten());
+        map.schema().is_some_and(|schema| names.any(|name| schema.column(name) == Some(column)))
+    }
+
     fn count_effects(&self, replies: &Replies) {
         self.status.update(|observed| {
+            observed.excuse_absent(|column| self.is_set_by_another(column));
             for (_, reply) in replies {
                 let Ok(BatchReply::Taken { too_late, counts, .. }) = reply else { continue };
                 observed.has_too_late_event |= too_late;

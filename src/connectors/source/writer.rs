@@ -21,8 +21,8 @@ pub(crate) struct Decoded {
     /// With the affinity, and of the map's key type.
     pub(crate) key: Key,
     pub(crate) op: RecordOp,
-    /// The fields that it lacks, of those that `columns` or `set` name, and of those that a put sets to null.
-    pub(crate) absent: Vec<Arc<str>>,
+    /// The fields that it lacks, each with its column: of those that `columns` or `set` name, and of those that a put sets to null.
+    pub(crate) absent: Vec<(u16, Arc<str>)>,
     /// Whether one of its times suggests that its expression has the wrong unit.
     pub(crate) has_time_in_1970: bool,
 }
@@ -111,12 +111,13 @@ impl Driver {
                     Ok(Some(Decoded { key, op, absent, has_time_in_1970 })) => {
                         observed.has_time_in_1970 |= has_time_in_1970;
                         if !matches!(op, RecordOp::Remove | RecordOp::Keep) {
-                            observed.note_absent(absent);
+                            observed.note_absent(&absent);
                         }
                         if let Some(entity) = key.affinity().filter(|_| *samples_entities) {
                             observed.sample_entity(xxh3_64(entity), split);
                         }
-                        let record = SourceRecord::new(split, offset, key, op);
+                        let absent = absent.iter().map(|(column, _)| *column).collect();
+                        let record = SourceRecord { absent, ..SourceRecord::new(split, offset, key, op) };
                         let (partition, event) =
                             (grid.partition_of(&record.key), RecordEvent::of(map, &record));
                         let is_new = state.reader.push(partition, record, event, payload);

@@ -112,6 +112,9 @@ impl Mapping {
         let may_enter = had_passed.is_none() && removal.is_none() && !self.rows_expire;
         if !may_enter && let Ok(Some(written)) = &mut write {
             mark_as_replacement(&mut written.op, removal.is_some());
+            if let (Old::Row(_), RecordOp::Replace(replacement)) = (old, &mut written.op) {
+                replacement.revoked = before.labels_revoked_by(&replacement.row);
+            }
         }
         Writes { removal: removal.map(Ok), write: Some(write) }
     }

@@ -34,6 +34,7 @@ pub(crate) struct Mapping {
     /// For each of those, whether the status should warn when no record has its fields.
     is_expected: Vec<bool>,
     model_inputs: Vec<usize>,
+    labels: Vec<usize>,
     /// The columns of times that expressions compute, perhaps with the wrong unit.
     computed_times: Vec<usize>,
     /// The glob pattern of a source of files, if they can be in directories, and so in hive partitions.

@@ -63,6 +63,9 @@ impl Mapping {
             computed_times: (0..columns.len()).filter(is_computed_time).collect(),
             columns,
             model_inputs,
+            labels: (0..written.len())
+                .filter(|at| map.enrichment.labels.contains(&written[*at].name))
+                .collect(),
             nested_files: spec.path.clone().filter(|pattern| pattern.contains('/') || pattern.contains("**")),
             rows_expire: map.may_have_lost_rows(),
             target: Target::new(map, spec.write)?,

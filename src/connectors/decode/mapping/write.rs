@@ -90,6 +90,20 @@ impl<'a> Record<'a> {
         Ok(Decoded { key, op: RecordOp::Remove, absent: Vec::new(), has_time_in_1970: false })
     }
 
+    /// The `bool` labels that are true in this record, and not in the packed row that follows it.
+    pub(super) fn labels_revoked_by(&self, next: &[u8]) -> Vec<u16> {
+        let is_revoked = |at: usize| {
+            let (schema, origin) = self.mapping.schema().zip(self.mapping.columns[at].as_ref())?;
+            let is_true = |row: &[u8]| {
+                RowRef::trusted(schema, row).is_ok_and(|row| row.value(at) == Scalar::Bool(true))
+            };
+            let mut builder = Builder::new(schema);
+            self.set(&mut builder, at, origin).ok()?;
+            Some(is_true(&builder.finish_partial().ok()?) && !is_true(next))
+        };
+        self.mapping.labels.iter().filter(|at| is_revoked(**at) == Some(true)).map(|at| *at as u16).collect()
+    }
+
     fn plain(&self, bytes: &[u8]) -> Result<Decoded> {
         if bytes.len() > MAX_ROW_BYTES {
             return Err(Error::invalid(format!(
@@ -183,9 +197,9 @@ impl<'a> Record<'a> {
         self.mapping.columns.iter().enumerate().filter_map(|(at, origin)| Some((at, origin.as_ref()?)))
     }
 
-    fn note_absent(&self, column: usize, lacked: &Operand, absent: &mut Vec<Arc<str>>) {
+    fn note_absent(&self, column: usize, lacked: &Operand, absent: &mut Vec<(u16, Arc<str>)>) {
         if self.mapping.is_expected[column] {
-            absent.push(lacked.name.clone());
+            absent.push((column as u16, lacked.name.clone()));
         }
     }
 
