@@ -1,0 +1,156 @@
+"""Updates at the origin, rows with several writers, and the rows that a resync removes (protocol rules 97 and 98)."""
+
+import json
+
+import pytest
+from clients import sql
+from harness import Cluster, eventually, reading, readings
+from test_files import directory
+from test_postgres import connection, create, insert
+
+LABEL = '{ name = "faulty", type = "bool", nullable = true, label = true },'
+REMARK = '{ name = "remark", type = "str", nullable = true },'
+
+
+@pytest.fixture(scope="module")
+def shared(tmp_path_factory, postgres):
+    cluster = Cluster(tmp_path_factory.mktemp("changes"), 1)
+    cluster.apply(connection(postgres.port) + directory(cluster))
+    yield cluster
+    cluster.close()
+
+
+@pytest.fixture
+def follow(shared):
+    """Applies a map, and a source that reads the table of its name. Deletes the source afterwards, to free its slot."""
+    names = []
+
+    def start(name, text, settings=""):
+        shared.apply(text + table_source(name) + settings)
+        names.append(name)
+        shared.until_state(name, "running")
+
+    yield start
+    for name in names:
+        shared.run("delete", "source", name, "--yes")
+
+
+def table_source(name):
+    return f'[source.{name}]\nconnection = "db"\ntable = "{name}"\nmap = "{name}"\n'
+
+
+def log_source(name, target):
+    return f'[source.{name}]\nconnection = "files"\npath = "{name}.log"\nmap = "{target}"\n'
+
+
+def append(cluster, name, record):
+    with (cluster.files / f"{name}.log").open("a") as log:
+        log.write(json.dumps(record) + "\n")
+
+
+def with_columns(name, columns):
+    return readings(name).replace("columns = [", "columns = [" + columns)
+
+
+def until_rows(cluster, name, columns, expected):
+    def check():
+        assert {row["id"]: tuple(row[column] for column in columns.split()) for row in cluster.rows(name)} == expected
+
+    eventually(check)
+
+
+def test_an_update_of_a_row_that_is_gone_is_skipped_where_rows_expire(shared, postgres, follow):
+    create(postgres, "expired")
+    insert(postgres, "expired", 0, 1)
+    follow("expired", readings("expired").replace("key =", 'ttl = "1h"\nkey ='))
+    shared.until_size("expired", 1)
+    shared.run("map", "remove", "expired", 0, "--affinity", "s0")
+    sql(postgres, "update expired set note = 'settled'")
+    insert(postgres, "expired", 50, 51)
+    until_rows(shared, "expired", "n", {50: (1,)})
+    eventually(lambda: shared.status("expired")["unmatched"] == 1)
+
+
+def test_no_window_counts_a_moved_row_again_and_an_update_takes_a_label_back(shared, postgres, follow):
+    create(postgres, "relabelled")
+    sql(postgres, "alter table relabelled add faulty bool default false")
+    windows = """
+[map.relabelled.context]
+deadline_ms = 5000
+[[map.relabelled.context.windows]]
+entity = "note"
+features = [{ name = "noted", agg = "count", over = "30d" }]
+[[map.relabelled.context.windows]]
+entity = "note"
+on = "faulty"
+features = [{ name = "faults", agg = "count", over = "30d" }]
+"""
+    follow("relabelled", with_columns("relabelled", LABEL) + windows, "live = true\n")
+
+    def add(number):
+        sql(postgres, f"insert into relabelled values ({number}, 's', now() + interval '{number} s', 1, 'x')")
+
+    add(1)
+    add(2)
+    sql(postgres, "update relabelled set faulty = true")
+    sql(postgres, "update relabelled set faulty = false where id = 1")
+    sql(postgres, "update relabelled set id = 3 where id = 2")
+    rows = {1: (False, 0, 0, 0), 3: (True, None, None, None)}
+    until_rows(shared, "relabelled", "faulty n noted faults", rows)
+    add(30)
+    until_rows(shared, "relabelled", "faulty n noted faults", {**rows, 30: (False, 2, 2, 1)})
+
+
+@pytest.mark.parametrize(("name", "limit", "remark"), [("listed", 'set = ["note", "faulty"]', None), ("unlisted", "", "first")])
+def test_a_put_keeps_labels_and_the_columns_of_another_source(shared, name, limit, remark):
+    updates = log_source(f"{name}-notes", name) + f'write = "update"\n{limit}\n'
+    append(shared, name, {**reading(0), "remark": "first"})
+    shared.apply(with_columns(name, LABEL + REMARK) + log_source(name, name) + updates)
+    shared.until_size(name, 1)
+    append(shared, f"{name}-notes", {"id": 0, "sensor": "s0", "note": "checked", "faulty": True})
+    until_rows(shared, name, "note", {0: ("checked",)})
+    append(shared, name, {**reading(0), "value": 1})
+    until_rows(shared, name, "value note faulty remark", {0: (1, "checked", True, remark)})
+    append(shared, name, {**reading(0), "value": 2, "remark": None})
+    until_rows(shared, name, "value note faulty remark", {0: (2, "checked", True, None)})
+    assert ("field_missing" in shared.status(name).get("warning_kinds", [])) == (not limit)
+
+
+def test_a_resync_removes_only_its_own_rows_whatever_has_changed_them(shared, postgres, follow):
+    create(postgres, "marked")
+    insert(postgres, "marked", 0, 7)
+    follow("marked", readings("marked") + log_source("beside", "marked"))
+    shared.until_size("marked", 7)
+    shared.run("map", "put", "marked", 0, json.dumps({"sensor": "s0", "time": reading(0)["time"], "value": 0}))
+    append(shared, "beside", {**reading(1), "note": "taken over"})
+    append(shared, "update", {"id": 2, "sensor": "s2", "note": "updated"})
+    shared.run("map", "update", "marked", shared.files.joinpath("update.log").rename(shared.files / "update.jsonl"))
+    # The backfill repacks every row.
+    shared.apply(readings("marked").replace("features = [", 'features = [{ name = "m", agg = "count", over = "1d" }, '))
+    notes = {1: "taken over", 2: "updated"}
+    until_rows(shared, "marked", "m note", {number: (0, notes.get(number)) for number in range(7)})
+    shared.run("connector", "pause", "marked")
+    shared.restart()
+
+    # Row 4 cannot be decoded, and the partition refuses row 5.
+    sql(postgres, "delete from marked where id < 4; update marked set value = null where id = 4")
+    sql(postgres, "update marked set time = now() + interval '1 day' where id = 5")
+    shared.run("connector", "reset", "marked", "--to", "earliest")
+    insert(postgres, "marked", 7, 8)
+    shared.until_size("marked-dead", 2)
+    until_rows(shared, "marked", "value", {number: (number / 4,) for number in (0, 1, 4, 5, 6, 7)})
+
+
+@pytest.mark.long
+def test_a_resync_finds_its_rows_after_a_restore(grid, three, postgres):
+    create(postgres, "restored_marks")
+    insert(postgres, "restored_marks", 0, 10_000)
+    grid.apply(readings("restored_marks") + connection(postgres.port) + table_source("restored_marks"))
+    grid.until_size("restored_marks", 10_000)
+    grid.run("backup", grid.directory / "backup")
+    grid.run("delete", "source", "restored_marks", "--yes")
+    sql(postgres, "delete from restored_marks where id >= 10")
+    three.run("restore", grid.directory / "backup")
+    three.run("connector", "reset", "restored_marks", "--to", "earliest")
+    until_rows(three, "restored_marks", "n", {number: (0,) for number in range(10)})
+    three.run("delete", "source", "restored_marks", "--yes")
