@@ -47,6 +47,17 @@ impl<'a> Planner<'a> {
     fn find_same(&mut self, entry: &mut Entry) -> bool {
         let earlier = entry.file.take();
         let Some(file) = self.free_file(entry.mark.head, entry.mark.inode) else { return false };
+        // rsync replaces a file by a longer one, which need not wait until the deleted file is let go.
+        let is_spent = file.place == Place::Deleted && file.version == entry.mark.version;
+        let is_replacement = |new: &&Arc<File>| new.place == Place::Listed && new.path == file.path;
+        if is_spent
+            && let Some(new) = self.candidates(entry).into_iter().find(is_replacement)
+            && entry.mark.extent != Extent::Unread
+            && self.continues(entry, new, Offset::ZERO) == Some(true)
+        {
+            self.bind(entry, new);
+            return true;
+        }
         let is_append = earlier.is_some_and(|earlier| file.extends(&earlier)) && file.size > SHORT_BYTES;
         let from = if is_append { entry.anchor } else { Offset::ZERO };
         let is_unchanged = file.version == entry.mark.version;
