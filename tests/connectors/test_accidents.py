@@ -174,8 +174,7 @@ def test_a_log_that_is_rewritten_is_not_read_from_the_middle_of_a_line(grid):
     grid.until_size("readings", 2)
     with (grid.files / "app.log").open("r+") as log:
         log.writelines(json.dumps(row) + "\n" for row in [reading(0), reading(1) | {"note": "longer"}, reading(2)])
-    assert "has changed" in grid.until_state("in", "failed")["error"]
-    grid.run("connector", "resume", "in", "--skip")
+    eventually(lambda: "was rewritten" in warnings(grid, "in"))
     eventually(lambda: {row["id"]: row["note"] for row in grid.rows("readings")} == {0: None, 1: "longer", 2: None})
     assert grid.size("in-dead") == 0
 

@@ -239,27 +239,28 @@ def test_a_source_warns_of_a_path_without_files_and_of_incomplete_records(grid):
     until_warnings(grid, connector="table")
 
 
-def test_a_changed_file_fails_its_source_until_it_is_skipped_or_reset(grid):
+def test_a_changed_file_is_set_aside_until_it_is_skipped_or_reset(grid):
     def change(first, end):
         write_parquet(grid.files / "a.parquet", first, end, "gzip")
-        assert "`a.parquet` has changed" in grid.until_state("in", "failed")["error"]
+        until_warnings(grid, "`a.parquet` has changed")
 
     write_parquet(grid.files / "a.parquet", 0, 10, "gzip")
     assert "warning" not in grid.apply(readings() + directory(grid) + source("*.parquet", PARQUET))
     grid.until_size("readings", 10)
     change(0, 20)
     write_parquet(grid.files / "b.parquet", 100, 110, "zstd")
-    grid.command("connector", "resume", "in")
-    grid.until_state("in", "failed")
+    grid.until_size("readings", 20)
     grid.run("connector", "resume", "in", "--skip")
-    eventually(lambda: ids(grid) == [*range(10), *range(100, 110)])
+    grid.until_state("in", "running")
+    until_warnings(grid)
+    assert ids(grid) == [*range(10), *range(100, 110)]
     change(0, 30)
     grid.run("connector", "reset", "in", "--to", "earliest")
     eventually(lambda: ids(grid) == [*range(30), *range(100, 110)])
 
 
 @pytest.mark.long
-def test_a_log_that_has_shrunk_fails_its_source_until_it_is_skipped(grid):
+def test_a_log_that_has_shrunk_is_read_from_its_start(grid):
     log = grid.files / "app.log"
     append(log, 0, 1)
     first = log.stat().st_size
@@ -267,9 +268,8 @@ def test_a_log_that_has_shrunk_fails_its_source_until_it_is_skipped(grid):
     grid.apply(readings() + directory(grid) + source("app.log"))
     grid.until_size("readings", 50)
     os.truncate(log, first)
-    assert "`app.log` has changed" in grid.until_state("in", "failed")["error"]
+    until_warnings(grid, "`app.log` was rewritten", "`app.log` begins like")
     append(log, 50, 60)
-    grid.run("connector", "resume", "in", "--skip")
     grid.until_size("readings", 60)
     check_readings(grid.rows("readings"), 60)
 
