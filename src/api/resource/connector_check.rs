@@ -9,7 +9,7 @@ use super::{
     },
     map::Checked,
     sink::{Delivery, SinkSpec},
-    source::{Encoding, Order, SourceSpec, Start, Tombstones, WriteMode},
+    source::{Encoding, KeyEncoding, Order, SourceSpec, Start, Tombstones, WriteMode},
 };
 use embergrid_base::types::{Error, Result, check_name, shown_name};
 
@@ -205,6 +205,8 @@ impl SourceSpec {
         }
         needs("publication", self.publication.is_some(), "`table`", self.table.is_some())?;
         expect("publication", self.publication.as_deref().is_none_or(is_text), "the name of a publication")?;
+        let has_trees = matches!(self.encoding.unwrap_or_default(), Encoding::Json | Encoding::Avro);
+        needs("envelope", self.envelope.is_some(), "the encoding `json` or `avro`", has_trees)?;
         needs("header", self.header.is_some(), "`encoding = \"csv\"`", is(Encoding::Csv))?;
         expect("header", self.header.as_ref().is_none_or(|names| !names.is_empty()), "at least one name")?;
         expect(
@@ -243,6 +245,9 @@ impl SourceSpec {
         connection.check_start(self.start)?;
         let is_kafka = matches!(connection, ConnectionSpec::Kafka(_));
         connection.refuse_if(!is_kafka && self.tombstones != Tombstones::Ignore, "tombstones")?;
+        connection.refuse_if(!is_kafka && self.key_encoding.is_some(), "key_encoding")?;
+        connection.refuse_if(self.table.is_some() && self.envelope.is_some(), "envelope")?;
+        let has_avro = self.encoding == Some(Encoding::Avro) || self.key_encoding == Some(KeyEncoding::Avro);
         let has_messages = is_kafka || matches!(connection, ConnectionSpec::Mqtt(_));
         let has_one_split = matches!(connection, ConnectionSpec::Mqtt(_) | ConnectionSpec::Postgres(_));
         connection.refuse_if(has_one_split && self.order != Order::Time, "order")?;
@@ -250,7 +255,7 @@ impl SourceSpec {
         let unfit = |name: &str| Err(connection.unfit(&format!("the encoding `{name}`")));
         match (self.encoding, connection) {
             (Some(_), ConnectionSpec::Postgres(_)) => connection.refuse_if(true, "encoding"),
-            (Some(Encoding::Avro), ConnectionSpec::Kafka(kafka)) if kafka.schema_registry.is_none() => {
+            (_, ConnectionSpec::Kafka(kafka)) if has_avro && kafka.schema_registry.is_none() => {
                 Err(Error::invalid("the encoding `avro` needs a schema registry")
                     .hint("add `schema_registry = { url = \"...\" }` to the connection"))
             }

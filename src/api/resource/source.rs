@@ -35,6 +35,12 @@ pub struct SourceSpec {
     /// The encoding of the records: `json` by default. PostgreSQL has none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub encoding: Option<Encoding>,
+    /// Kafka: the encoding of the records' keys. By default it is detected, and a key that is ambiguous is a dead letter.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub key_encoding: Option<KeyEncoding>,
+    /// With `json` or `avro`: the records are changes of a table in this format, and not rows.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub envelope: Option<Envelope>,
     /// With `text`: a regular expression whose named groups are the fields.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub pattern: Option<String>,
@@ -64,7 +70,7 @@ pub struct SourceSpec {
     /// columns take the field of their own name, and other fields are ignored.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub columns: BTreeMap<String, String>,
-    /// Kafka: the effect of a record without a value.
+    /// Kafka: the effect of a record without a value. With an `envelope` it is always a delete.
     #[serde(default)]
     pub tombstones: Tombstones,
     /// Kafka, files and S3: the order in which a map with rolling features gets the events of several partitions or files.
@@ -119,6 +125,30 @@ pub enum Encoding {
     Protobuf,
     /// The rows of Parquet files.
     Parquet,
+}
+
+/// The encoding of the keys of Kafka records.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum KeyEncoding {
+    /// UTF-8 text, as it is.
+    Text,
+    /// A JSON value, with or without Kafka Connect's `schema` and `payload`.
+    Json,
+    /// Avro, with the writer's schema from the schema registry.
+    Avro,
+    /// 8 bytes, as from Java's `LongSerializer`.
+    Long,
+    /// 4 bytes, as from Java's `IntegerSerializer`.
+    Int,
+}
+
+/// The format of change records.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum Envelope {
+    /// Debezium's change events, as they are or flattened by `ExtractNewRecordState`.
+    Debezium,
 }
 
 /// The effect of a record.
