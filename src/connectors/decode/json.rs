@@ -8,7 +8,7 @@ use serde::de::{self, DeserializeSeed, Deserializer, IgnoredAny, MapAccess, SeqA
 use serde_json::{Map, Value};
 
 use super::{
-    Field, Fields, Input, Mapping, Step,
+    Field, Fields, Input, Mapping, Step, debezium,
     path::{Name, in_text},
 };
 use embergrid_base::{
@@ -55,7 +55,7 @@ struct Leaf {
 
 /// The values of one record.
 struct Members<'a> {
-    /// Two for each input: the member of exactly its name, then the nested one.
+    /// Two for each input: the member of exactly its name, then the nested one. The last is for Debezium's `__deleted`.
     slots: Vec<Option<Field<'a>>>,
     wide: WideIntegers<'a>,
     uses: &'a [Use],
@@ -80,6 +80,10 @@ impl JsonReader {
                 nested.leaf = Some(Leaf { slot: leaf.slot + 1, ..leaf });
             }
         }
+        if debezium::overlooks_deletes(mapping) {
+            let slot = 2 * mapping.inputs().len();
+            root.child(debezium::DELETED).leaf = Some(Leaf { slot, depth: Depth::Scalar, is_base64: false });
+        }
         let is_single = |kind: &Kind| matches!(kind, Kind::F32 | Kind::Vector(_));
         let uses = mapping.inputs().iter().map(|input| {
             let is_text = mapping.kinds(input).any(|kind| kind == Kind::Str);
@@ -96,6 +100,10 @@ impl JsonReader {
     /// Parses a record, and passes its fields to `convert`.
     pub(super) fn read<T>(&self, record: &[u8], convert: &dyn Fn(&dyn Fields) -> Result<T>) -> Result<T> {
         let text = object(record).ok_or_else(|| Error::invalid("the record is not a JSON object"))?;
+        let convert = |members: &Members<'_>| match members.slots.last() {
+            Some(Some(deleted)) => debezium::refuse_delete(deleted).and_then(|()| convert(members)),
+            _ => convert(members),
+        };
         with_bare_words(text, |text| Ok(convert(&self.parse(text)?)))
             .map_err(|error| Error::invalid(format!("the record is not a JSON object: {error}")))?
     }
@@ -104,7 +112,7 @@ impl JsonReader {
         // UTF-8 is validated once, not string by string.
         let text = str::from_utf8(text).map_err(<serde_json::Error as de::Error>::custom)?;
         let mut json = serde_json::Deserializer::from_str(text);
-        let (mut slots, has_embedded) = (vec![None; 2 * self.uses.len()], Cell::new(false));
+        let (mut slots, has_embedded) = (vec![None; 2 * self.uses.len() + 1], Cell::new(false));
         Seed { node: &self.root, slots: &mut slots, has_embedded: &has_embedded }.deserialize(&mut json)?;
         json.end()?;
         Ok(Members {

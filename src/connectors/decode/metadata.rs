@@ -58,23 +58,34 @@ impl<'a> Metadata<'a> {
 
     /// Whether the key has fields, and is not a single value.
     pub(super) fn has_key_fields(&self) -> bool {
-        let is_record = |key: &dyn Fields| {
-            matches!(key.get(&Input::new(0, Vec::new())), Ok(Some(Field::Json(Value::Object(_)))))
-        };
-        self.key.and_then(json::object).is_some() || self.decoded_key.is_some_and(is_record)
+        match self.decoded_key {
+            Some(key) => {
+                matches!(key.get(&Input::new(0, Vec::new())), Ok(Some(Field::Json(Value::Object(_)))))
+            }
+            None => self.key.and_then(json::object).is_some(),
+        }
     }
 
-    /// The value at a path within the key. The whole of a JSON object is its text.
+    /// The value at a path within the key. A whole key with one field is that field, and one with several is their JSON.
     pub(super) fn in_key(&self, input: &Input) -> Result<Option<Field<'a>>> {
-        let object = self.key.and_then(json::object);
-        match (self.decoded_key.map(|key| key.get(input)).transpose()?, object.or(self.key)) {
-            (Some(Some(Field::Json(Value::Object(_)))), Some(text))
-                if object.is_some() && input.path.is_empty() =>
-            {
-                Ok(Some(Field::Scalar(Scalar::Bytes(text))))
-            }
-            (Some(field), _) => Ok(field),
-            (None, raw) => raw.map_or(Ok(None), |raw| Field::Scalar(Scalar::Bytes(raw)).follow(&input.path)),
+        let Some(key) = self.decoded_key else {
+            let raw = self.key.and_then(json::object).or(self.key);
+            return raw.map_or(Ok(None), |raw| Field::Scalar(Scalar::Bytes(raw)).follow(&input.path));
+        };
+        match key.get(input)? {
+            Some(Field::Json(Value::Object(fields))) if input.path.is_empty() => match fields.keys().next() {
+                Some(only) if fields.len() == 1 => key.get(&Input::named(only)),
+                _ => Ok(Some(Field::Text(Value::Object(fields).to_string().into()))),
+            },
+            field => Ok(field),
+        }
+    }
+
+    /// The bytes of a header; none if it is absent or null.
+    pub(super) fn header(&self, name: &Input) -> Option<&'a [u8]> {
+        match self.headers?.get(name) {
+            Ok(Some(Field::Scalar(Scalar::Bytes(bytes)))) => Some(bytes),
+            _ => None,
         }
     }
 }

@@ -7,7 +7,7 @@
 //! - A **put** needs the key, every column that cannot be null, and every input of a model, be it as an explicit null.
 //! - An **update** needs the key and the affinity, and sets the columns whose fields the record has.
 //! - A **plain map** stores the bytes of the record unchanged. They are parsed only if the key or `where` reads their fields.
-//! - A key is a string or an integer, and never empty. `@key` is UTF-8 text, unless its key or column is of type `bytes`.
+//! - A key is a string or an integer, and never empty. `@key` is decoded, unless its key or column is of type `bytes`.
 //! - A **tombstone** removes the row of `@key`. If the row's key is a field and `@key` is a JSON object, that object gives
 //!   the key and the affinity; a binary `@key` is refused then, unless keys are of type `bytes`.
 //!
@@ -23,7 +23,9 @@
 //!
 //! The error for a record may quote its values, so it belongs only in the record's dead letter.
 
+mod changes;
 mod csv;
+mod debezium;
 mod field;
 mod hive;
 mod json;
@@ -36,10 +38,12 @@ mod testing;
 #[cfg(test)]
 mod tests;
 mod text;
+pub(crate) mod tree;
 
 pub use self::probe::Probe;
 use self::{
     csv::CsvReader,
+    debezium::Debezium,
     json::JsonReader,
     protobuf::{MAX_DESCRIPTOR_BYTES, ProtobufReader},
     text::TextReader,
@@ -51,21 +55,23 @@ pub(crate) use self::{
     path::Input,
 };
 use crate::{definition::SourceDefinition, source::Decoded};
-use embergrid_api::resource::source::Encoding;
+use embergrid_api::resource::source::{Encoding, Envelope};
 use embergrid_base::types::{Error, Result};
 pub(crate) use embergrid_core::expr::{Part, Step};
 
 /// The largest record that is decoded.
 pub(crate) const MAX_RECORD_BYTES: usize = 4 << 20;
 
-/// Decodes the records of the encodings `json`, `csv`, `text` and `protobuf`.
+/// Decodes the records of the encodings `json`, `csv`, `text` and `protobuf`, and takes those of `avro` as trees.
 pub(crate) struct Decoder {
     mapping: Mapping,
     reader: Reader,
+    /// Present if the source has that `envelope`.
+    debezium: Option<Debezium>,
 }
 
 enum Reader {
-    /// No field is read.
+    /// No field is read from the record's bytes.
     Opaque,
     Json(JsonReader),
     /// CSV with the header of the source's spec.
@@ -79,11 +85,14 @@ enum Reader {
 impl Decoder {
     /// Fails if the source's `columns`, `pattern` or `descriptor` cannot work. For `protobuf` it reads a file.
     pub(crate) fn new(source: &SourceDefinition) -> Result<Self> {
-        let mapping = Mapping::of_any_map(source)?;
+        let spec = &source.entry.spec;
+        let needs_columns = spec.envelope.is_some() || spec.encoding == Some(Encoding::Avro);
+        let mapping = if needs_columns { Mapping::new(source)? } else { Mapping::of_any_map(source)? };
+        let debezium = spec.envelope.map(|Envelope::Debezium| Debezium::new(source));
         let reader = Reader::new(source, &mapping)?;
         let is_opaque =
             mapping.is_plain() && mapping.inputs().is_empty() && !matches!(reader, Reader::CsvFile(_));
-        Ok(Decoder { reader: if is_opaque { Reader::Opaque } else { reader }, mapping })
+        Ok(Decoder { reader: if is_opaque { Reader::Opaque } else { reader }, mapping, debezium })
     }
 
     pub(crate) fn mapping(&self) -> &Mapping {
@@ -104,8 +113,8 @@ impl Decoder {
         Ok(())
     }
 
-    /// Decodes one record, without its line break; none if `where` drops it. A record of `csv` may have line breaks within quotes.
-    pub(crate) fn decode(&mut self, metadata: &Metadata<'_>, record: &[u8]) -> Result<Option<Decoded>> {
+    /// Decodes one row, without its line break; none if `where` drops it. A record of `csv` may have line breaks within quotes.
+    fn decode(&mut self, metadata: &Metadata<'_>, record: &[u8]) -> Result<Option<Decoded>> {
         check_size(record)?;
         let write = |fields: &dyn Fields| self.mapping.write_record(metadata, fields, record);
         match &mut self.reader {
@@ -159,7 +168,8 @@ impl Reader {
                     .map_err(|error| error.within("`descriptor`"))?;
                 Reader::Protobuf(ProtobufReader::new(mapping, &descriptor_set, message)?)
             }
-            Encoding::Avro | Encoding::Parquet => {
+            Encoding::Avro => Reader::Opaque,
+            Encoding::Parquet => {
                 return Err(Error::invalid("expected the encoding `json`, `csv`, `text` or `protobuf`"));
             }
         })

@@ -8,7 +8,7 @@ use serde::{
 };
 use serde_json::{Value, value::RawValue};
 
-use super::{Field, Fields, Step, field::whole};
+use super::{Field, Step, field::whole};
 use embergrid_base::{
     row::Scalar,
     types::{Error, Result},
@@ -30,6 +30,11 @@ impl Input {
     pub(super) fn new(index: usize, path: Vec<Step>) -> Self {
         let name: String = path.iter().map(Step::to_string).collect();
         Input { index, name: name.strip_prefix('.').unwrap_or(&name).to_owned(), path, is_required: false }
+    }
+
+    /// The field of a name in a key or in headers, which are not read by index.
+    pub(super) fn named(name: &str) -> Self {
+        Input::new(0, vec![Step::Member(name.to_owned())])
     }
 
     #[cfg(test)]
@@ -63,15 +68,6 @@ impl Field<'_> {
                 Ok(vector.iter().nth(number - 1).map(|element| Field::Scalar(Scalar::F32(element))))
             }
             (Field::Scalar(_), _) => Ok(None),
-        }
-    }
-}
-
-impl Fields for Value {
-    fn get(&self, input: &Input) -> Result<Option<Field<'_>>> {
-        match Value::get(self, &input.name) {
-            Some(member) => in_value(member, &[]),
-            None => in_value(self, &input.path),
         }
     }
 }

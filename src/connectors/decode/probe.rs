@@ -26,7 +26,7 @@ impl Probe {
 
     /// Decodes one record in the source's encoding.
     pub fn record(&self, record: &[u8]) -> Result<(Key, RecordOp)> {
-        Decoder::new(&self.0)?.decode(&Self::METADATA, record).and_then(Self::parts)
+        Decoder::new(&self.0)?.writes(&Self::METADATA, record).single().and_then(Self::parts)
     }
 
     /// Decodes the key of a tombstone.
@@ -38,7 +38,7 @@ impl Probe {
     pub fn protobuf(&self, descriptor_set: &[u8], name: &str, record: &[u8]) -> Result<(Key, RecordOp)> {
         let mapping = Mapping::new(&self.0)?;
         let reader = Reader::Protobuf(ProtobufReader::new(&mapping, descriptor_set, name)?);
-        Decoder { mapping, reader }.decode(&Self::METADATA, record).and_then(Self::parts)
+        Decoder { mapping, reader, debezium: None }.decode(&Self::METADATA, record).and_then(Self::parts)
     }
 
     pub(crate) fn parts(decoded: Option<Decoded>) -> Result<(Key, RecordOp)> {

@@ -288,7 +288,7 @@ fn descriptor_set() -> Vec<u8> {
 fn protobuf_decoder() -> Decoder {
     let mapping = Mapping::new(&source("")).unwrap();
     let reader = ProtobufReader::new(&mapping, &descriptor_set(), "shop.Payment").unwrap();
-    Decoder { mapping, reader: Reader::Protobuf(reader) }
+    Decoder { mapping, reader: Reader::Protobuf(reader), debezium: None }
 }
 
 /// A payment after Confluent's prefix, with all fields but `amount`.

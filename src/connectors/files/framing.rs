@@ -54,6 +54,8 @@ impl Checksum {
 /// A record that is not blank.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Record {
+    /// The offset of the record or blank line before it.
+    pub(super) start: Offset,
     /// The offset after its line break.
     pub(super) end: Offset,
     /// Without line break, byte order mark and leading zero bytes.
@@ -140,7 +142,7 @@ impl Framer {
 
     /// Ends the record here, as at the end of a complete file.
     pub(super) fn finish(&mut self) -> Option<Record> {
-        self.end = self.read.offset();
+        let previous = std::mem::replace(&mut self.end, self.read.offset());
         let start = std::mem::replace(&mut self.start, self.end.major);
         let whole = Bytes::from(std::mem::take(&mut self.partial));
         let line = whole.strip_prefix(BOM).filter(|_| start == 0).unwrap_or(&whole);
@@ -148,6 +150,7 @@ impl Framer {
         let line = line.strip_suffix(b"\r").unwrap_or(line);
         let is_overlong = self.end.major - start > MAX_RECORD_BYTES as u64;
         (is_overlong || !line.trim_ascii().is_empty()).then(|| Record {
+            start: previous,
             end: self.end,
             bytes: whole.slice_ref(line),
             is_overlong,
@@ -208,10 +211,11 @@ mod tests {
     #[test]
     fn a_hole_is_no_part_of_a_record_but_of_its_checksum() {
         let input = [b"a\n", &vec![0; MAX_RECORD_BYTES][..], b"b\n"].concat();
+        let start = Offset { major: 2, minor: crc32fast::hash(b"a\n").into() };
         let end = Offset { major: input.len() as u64, minor: crc32fast::hash(&input).into() };
         assert_eq!(
             split(Layout::Lines, &input, 1 << 16)[1],
-            Record { end, bytes: "b".into(), is_overlong: false }
+            Record { start, end, bytes: "b".into(), is_overlong: false }
         );
     }
 

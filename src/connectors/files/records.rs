@@ -17,6 +17,13 @@ use embergrid_base::types::{Offset, Result};
 
 /// The most records that are decoded before they are passed on.
 const BATCH_RECORDS: usize = 512;
+/// Added to the checksum at the start of a record, it gives the offset of the first of the record's two writes.
+const WITHIN: u64 = 1 << 32;
+
+/// The last boundary of records at or before a watermark.
+pub(super) fn boundary(watermark: Offset) -> Offset {
+    Offset { minor: watermark.minor & !WITHIN, ..watermark }
+}
 
 /// The layout and the decoder, which the files of a source share.
 #[derive(Clone)]
@@ -120,13 +127,16 @@ impl Records {
         if let Some(header) = &self.header {
             decoder.read_header(&self.path, header)?;
         }
-        let item = |Record { end, bytes, is_overlong }| {
+        let mut items = Vec::with_capacity(records.len());
+        for Record { start, end, bytes, is_overlong } in records {
             let id = RecordId { seed: self.seed, record: &bytes, end: end.major };
             let metadata = Metadata { id: Some(&id), ..Metadata::of(&self.path) };
-            let decoded = if is_overlong { Err(too_long()) } else { decoder.decode(&metadata, &bytes) };
-            Item { offset: end, decoded, payload: bytes }
-        };
-        Ok(records.into_iter().map(item).collect())
+            let writes = if is_overlong { too_long().into() } else { decoder.writes(&metadata, &bytes) };
+            for (offset, decoded) in writes.at(Offset { minor: start.minor | WITHIN, ..start }, end) {
+                items.push(Item { offset, decoded, payload: bytes.clone() });
+            }
+        }
+        Ok(items)
     }
 }
 

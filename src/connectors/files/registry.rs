@@ -5,6 +5,7 @@ use std::{collections::BTreeMap, sync::Arc};
 use super::{
     listing::File,
     mark::{Extent, Mark},
+    records::boundary,
 };
 use embergrid_base::types::{Offset, SplitId};
 use embergrid_core::catalog::{Split, SplitChange};
@@ -122,6 +123,7 @@ impl Registry {
         start: Offset,
         furthest: Offset,
     ) -> Option<u64> {
+        let (start, furthest) = (boundary(start), boundary(furthest));
         let (key, mark) = split.identity.split_once(':')?;
         let (key, mark): (u64, _) = (key.parse().ok()?, Mark { end: start, ..Mark::decode(mark)? });
         let entry = self.entries.entry(key).or_insert_with(|| Entry::new(mark));

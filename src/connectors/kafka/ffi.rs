@@ -224,19 +224,21 @@ pub(super) fn cached_high_watermark(
     u64::try_from(high).ok()
 }
 
-/// The value of the last header of a name. The crate's own accessors panic on a name that is not UTF-8.
-pub(super) fn last_header(message: &BorrowedMessage<'_>, name: &CStr) -> Option<Box<[u8]>> {
-    let (mut headers, mut value, mut len) = (ptr::null_mut(), ptr::null(), 0);
-    // SAFETY: the headers and their values belong to the message, and each is used only after its call has succeeded.
+/// Visits the name and the value of each header. The crate's own accessors panic on a name that is not UTF-8.
+pub(super) fn for_each_header(message: &BorrowedMessage<'_>, mut visit: impl FnMut(&[u8], Option<&[u8]>)) {
+    let (mut headers, mut name, mut value, mut len) = (ptr::null_mut(), ptr::null(), ptr::null(), 0);
+    // SAFETY: the headers, their names and their values belong to the message, and each is used only after its call has succeeded.
     unsafe {
-        let is_found = Code::from(sys::rd_kafka_message_headers(message.ptr(), &raw mut headers))
-            == Code::NoError
-            && Code::from(sys::rd_kafka_header_get_last(
-                headers,
-                name.as_ptr(),
-                &raw mut value,
-                &raw mut len,
-            )) == Code::NoError;
-        (is_found && !value.is_null()).then(|| slice::from_raw_parts(value.cast::<u8>(), len).into())
+        if Code::from(sys::rd_kafka_message_headers(message.ptr(), &raw mut headers)) != Code::NoError {
+            return;
+        }
+        for at in 0.. {
+            let code = sys::rd_kafka_header_get_all(headers, at, &raw mut name, &raw mut value, &raw mut len);
+            if Code::from(code) != Code::NoError {
+                return;
+            }
+            let value = (!value.is_null()).then(|| slice::from_raw_parts(value.cast::<u8>(), len));
+            visit(CStr::from_ptr(name).to_bytes(), value);
+        }
     }
 }

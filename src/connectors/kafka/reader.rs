@@ -16,6 +16,7 @@ use super::{
     client::{Callbacks, Client, Endpoint, POLL},
     errors::Failure,
     ffi,
+    headers::Headers,
 };
 use embergrid_base::types::{Error, Result, Timestamp};
 
@@ -47,25 +48,25 @@ pub(super) struct Record {
     pub(super) key: Option<Box<[u8]>>,
     /// None for a tombstone.
     pub(super) value: Option<Bytes>,
-    /// The header `__value_schema_id`, or of a tombstone `__key_schema_id`.
-    pub(super) schema_id: Option<Box<[u8]>>,
+    pub(super) headers: Headers,
 }
 
 impl Record {
     pub(super) fn copy(message: &BorrowedMessage<'_>) -> Self {
-        let header = if message.payload().is_some() { c"__value_schema_id" } else { c"__key_schema_id" };
+        let mut headers = Headers::default();
+        ffi::for_each_header(message, |name, value| headers.push(name, value));
         Record {
             partition: message.partition(),
             offset: message.offset().cast_unsigned(),
             time: message.timestamp().to_millis().map(Timestamp).filter(|time| time.is_in_range()),
             key: message.key().map(Box::from),
             value: message.payload().map(Bytes::copy_from_slice),
-            schema_id: ffi::last_header(message, header),
+            headers,
         }
     }
 
     pub(super) fn size(&self) -> usize {
-        let parts = [self.key.as_deref(), self.value.as_deref(), self.schema_id.as_deref()];
+        let parts = [self.key.as_deref(), self.value.as_deref(), Some(&self.headers.0[..])];
         size_of::<Self>() + parts.iter().flatten().map(|part| part.len()).sum::<usize>()
     }
 }

@@ -1,104 +1,138 @@
 //! From Kafka records to the items of a source.
 
+use std::collections::HashMap;
+
+use xxhash_rust::xxh3::xxh3_128;
+
 use super::{
-    avro::Datum,
+    key::KeyDecoder,
     reader::Record,
     registry::{Registry, SchemaId},
 };
 use crate::{
-    decode::{Decoder, Mapping, Metadata, check_size},
+    decode::{Decoder, Fields, Metadata, Writes},
     definition::SourceDefinition,
-    source::{Decoded, Item},
+    source::Item,
 };
 use embergrid_api::resource::{
     connection::KafkaConnection,
-    source::{Encoding, Tombstones},
+    source::{Encoding, Tombstones, WriteMode},
 };
 use embergrid_base::types::{Error, Offset, Result};
 
 /// Decodes the records of one source.
 pub(super) struct RecordDecoder {
     topic: String,
-    tombstones: Tombstones,
-    format: Format,
+    decoder: Decoder,
+    keys: KeyDecoder,
+    /// Whether the keys of records with values are decoded.
+    reads_keys: bool,
+    /// The registry of the values, if they are Avro.
+    registry: Option<Registry>,
+    /// The subject whose defaults complete old values. An update has none: it sets only the fields that its record has.
+    subject: Option<String>,
+    tombstones: TombstoneRule,
 }
 
-enum Format {
-    Avro(Box<(Mapping, Registry)>),
-    Other(Box<Decoder>),
+/// The tombstones that remove a row.
+enum TombstoneRule {
+    Never,
+    Always,
+    /// All but those that follow the delete of their key, as Debezium's do until the topic is compacted. For each partition whose
+    /// last record has left no row, it has the hash of that record's key.
+    UnlessDeleted(HashMap<i32, u128>),
 }
 
 impl RecordDecoder {
     pub(super) fn new(source: &SourceDefinition, connection: &KafkaConnection) -> Result<Self> {
-        let spec = &source.entry.spec;
-        let format = match spec.encoding.unwrap_or_default() {
-            Encoding::Avro => {
-                let registry = Registry::new(&source.options, connection)?.ok_or_else(|| {
-                    Error::invalid("Avro records need a schema registry")
-                        .hint("set `schema_registry` in the connection")
-                })?;
-                Format::Avro(Box::new((Mapping::new(source)?, registry)))
-            }
-            _ => Format::Other(Box::new(Decoder::new(source)?)),
+        let (spec, decoder) = (&source.entry.spec, Decoder::new(source)?);
+        let registry = match spec.encoding {
+            Some(Encoding::Avro) => Some(Registry::new(&source.options, connection)?.ok_or_else(|| {
+                Error::invalid("Avro records need a schema registry")
+                    .hint("set `schema_registry` in the connection")
+            })?),
+            _ => None,
         };
-        Ok(RecordDecoder { topic: spec.location().to_owned(), tombstones: spec.tombstones, format })
+        Ok(RecordDecoder {
+            topic: spec.location().to_owned(),
+            keys: KeyDecoder::new(source, connection)?,
+            reads_keys: spec.envelope.is_some() || decoder.mapping().reads_key(),
+            decoder,
+            registry,
+            subject: (spec.write == WriteMode::Put).then(|| format!("{}-value", spec.location())),
+            tombstones: match (spec.envelope, spec.tombstones) {
+                (Some(_), _) if spec.write == WriteMode::Update => TombstoneRule::Never,
+                (Some(_), _) => TombstoneRule::UnlessDeleted(HashMap::new()),
+                (None, Tombstones::Remove) => TombstoneRule::Always,
+                (None, Tombstones::Ignore) => TombstoneRule::Never,
+            },
+        })
     }
 
-    /// Decodes records of the split with this identity. It fails only if the schema registry does.
+    /// Decodes records of the split with this identity, each into up to two items. It fails only if the schema registry does.
     pub(super) async fn decode(&mut self, split: &str, records: &[Record]) -> Result<Vec<Item>> {
         let mut items = Vec::with_capacity(records.len());
         for record in records {
-            if record.value.is_none() && self.tombstones == Tombstones::Ignore {
+            if record.value.is_none() && !self.tombstones.removes(record) {
                 continue;
             }
-            if let Format::Avro(avro) = &mut self.format
-                && let Some(data) = avro_data(&avro.0, record)
-                && let Ok((id, _)) = SchemaId::split(record.schema_id.as_deref(), data)
-            {
-                avro.1.load(id).await?;
+            let writes = self.writes(split, record).await?;
+            self.tombstones.note(record, &writes);
+            let within = Offset { major: record.offset, minor: 1 };
+            for (offset, decoded) in writes.at(within, Offset::new(record.offset + 1)) {
+                items.push(Item { offset, decoded, payload: record.value.clone().unwrap_or_default() });
             }
-            items.push(Item {
-                offset: Offset::new(record.offset + 1),
-                decoded: self.decode_one(split, record),
-                payload: record.value.clone().unwrap_or_default(),
-            });
         }
         Ok(items)
     }
 
-    fn decode_one(&mut self, split: &str, record: &Record) -> Result<Decoded> {
+    async fn writes(&mut self, split: &str, record: &Record) -> Result<Writes> {
+        let (value, header) = (record.value.as_deref(), record.headers.last("__value_schema_id").flatten());
+        let key = if self.reads_keys || value.is_none() { self.keys.decode(record).await? } else { None };
+        let avro = match (&mut self.registry, value) {
+            (Some(registry), Some(value)) => {
+                Some(registry.decode(header, value, self.subject.as_deref()).await?)
+            }
+            _ => None,
+        };
         let id = format_args!("{split}/{}", record.offset);
-        let metadata =
-            Metadata { key: record.key.as_deref(), time: record.time, topic: &self.topic, id: Some(&id) };
-        match (&mut self.format, record.value.as_deref()) {
-            (Format::Other(decoder), Some(value)) => {
-                if let Some((_, indexes)) = record.schema_id.as_deref().and_then(SchemaId::parse) {
-                    decoder.check_message_indexes(indexes)?;
-                }
-                decoder.decode(&metadata, value)
-            }
-            (Format::Other(decoder), None) => decoder.tombstone(&metadata),
-            (Format::Avro(avro), value) => {
-                let (mapping, registry) = &**avro;
-                let Some(data) = avro_data(mapping, record) else { return mapping.tombstone(&metadata) };
-                check_size(data)?;
-                let (id, body) = SchemaId::split(record.schema_id.as_deref(), data)?;
-                let schema = registry.schema(id)?;
-                if value.is_some() {
-                    return mapping.write(&metadata, &schema.decode(body)?);
-                }
-                match schema.decode_any(body)? {
-                    fields @ Datum::Record(_) => mapping.remove(&metadata, &fields),
-                    key => mapping.remove_key(&metadata, key.field()),
-                }
-            }
-        }
+        let metadata = Metadata {
+            key: record.key.as_deref(),
+            decoded_key: key.as_ref().map(|key| key as &dyn Fields),
+            headers: (!record.headers.0.is_empty()).then_some(&record.headers as &dyn Fields),
+            time: record.time,
+            topic: &self.topic,
+            id: Some(&id),
+        };
+        let decoder = &mut self.decoder;
+        Ok(match (avro, value) {
+            (Some(tree), _) => decoder.tree_writes(&metadata, tree),
+            (None, Some(value)) => match header.and_then(SchemaId::parse) {
+                Some((_, indexes)) if let Err(error) = decoder.check_message_indexes(indexes) => error.into(),
+                _ => decoder.writes(&metadata, value),
+            },
+            (None, None) => Writes::of_removal(decoder.tombstone(&metadata)),
+        })
     }
 }
 
-/// The part of a record whose Avro fields are read: its value, or the key of a tombstone if that has a schema id.
-fn avro_data<'a>(mapping: &Mapping, record: &'a Record) -> Option<&'a [u8]> {
-    let has_schema_id = |key: &&[u8]| record.schema_id.is_some() || key.starts_with(&[0]);
-    let key = record.key.as_deref().filter(|key| mapping.is_key_a_field() && has_schema_id(key));
-    record.value.as_deref().or(key)
+impl TombstoneRule {
+    fn removes(&self, tombstone: &Record) -> bool {
+        match self {
+            Self::Never => false,
+            Self::Always => true,
+            Self::UnlessDeleted(deleted) => tombstone
+                .key
+                .as_deref()
+                .is_some_and(|key| deleted.get(&tombstone.partition) != Some(&xxh3_128(key))),
+        }
+    }
+
+    fn note(&mut self, record: &Record, writes: &Writes) {
+        let Self::UnlessDeleted(deleted) = self else { return };
+        match (&record.key, &writes.write) {
+            (Some(key), None | Some(Ok(None))) => deleted.insert(record.partition, xxh3_128(key)),
+            _ => deleted.remove(&record.partition),
+        };
+    }
 }

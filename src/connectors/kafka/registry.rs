@@ -5,10 +5,16 @@ use std::{collections::HashMap, fmt};
 use serde_json::Value;
 
 use super::{
-    avro::{Schema, uuid_text},
+    avro::Schema,
     http::{Http, escape},
 };
-use crate::Options;
+use crate::{
+    Options,
+    decode::{
+        check_size,
+        tree::{Datum, uuid_text},
+    },
+};
 use embergrid_api::resource::connection::KafkaConnection;
 use embergrid_base::types::{Error, Result};
 
@@ -16,6 +22,8 @@ use embergrid_base::types::{Error, Result};
 const MAX_CACHED: usize = 256;
 /// The most schemas that one may refer to, directly or not.
 const MAX_REFERENCES: usize = 64;
+/// The most versions of a subject that are searched for a writer's schema.
+const MAX_VERSIONS: usize = 100;
 
 /// The id of a writer's schema.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -26,13 +34,15 @@ pub(super) enum SchemaId {
 
 impl SchemaId {
     /// The id from its header or else from the prefix of the value or key, and the Avro data.
-    pub(super) fn split<'a>(header: Option<&[u8]>, value: &'a [u8]) -> Result<(Self, &'a [u8])> {
+    fn split<'a>(header: Option<&[u8]>, value: &'a [u8]) -> Result<(Self, &'a [u8])> {
         let found = match header {
             Some(header) => Self::parse(header).map(|(id, _)| (id, value)),
             None => Self::parse(value),
         };
         found.ok_or_else(|| {
-            Error::invalid("expected a schema id in the header `__value_schema_id` or in the record's prefix")
+            Error::invalid(
+                "expected a schema id in a prefix, or in the header `__value_schema_id` or `__key_schema_id`",
+            )
         })
     }
 
@@ -71,6 +81,8 @@ pub(super) struct Registry {
     http: Http,
     url: String,
     schemas: HashMap<SchemaId, Result<Schema>>,
+    /// The latest version of the subject whose defaults the cached schemas have.
+    version: i64,
 }
 
 impl Registry {
@@ -84,6 +96,7 @@ impl Registry {
             http,
             url: registry.url.trim_end_matches('/').to_owned(),
             schemas: HashMap::new(),
+            version: 0,
         }))
     }
 
@@ -92,8 +105,27 @@ impl Registry {
         self.get(&SchemaId::Number(0).path()).await.map(drop)
     }
 
+    /// Decodes Avro data by the schema that its header or prefix names, with the defaults of `subject`. The outer error is the
+    /// registry's, and the inner one the record's.
+    pub(super) async fn decode<'a>(
+        &'a mut self,
+        header: Option<&[u8]>,
+        data: &'a [u8],
+        subject: Option<&str>,
+    ) -> Result<Result<Datum<'a>>> {
+        let (id, body) = match check_size(data).and_then(|()| SchemaId::split(header, data)) {
+            Ok(parts) => parts,
+            Err(error) => return Ok(Err(error)),
+        };
+        if !self.schemas.contains_key(&id) {
+            // Boxed, since this future is made for each record, and that of a request is large.
+            Box::pin(self.load(id, subject)).await?;
+        }
+        Ok(self.schema(id).and_then(|schema| schema.decode(body)))
+    }
+
     /// A schema that was just [loaded](Self::load). An error is the record's.
-    pub(super) fn schema(&self, id: SchemaId) -> Result<&Schema> {
+    fn schema(&self, id: SchemaId) -> Result<&Schema> {
         let known = self
             .schemas
             .get(&id)
@@ -101,31 +133,69 @@ impl Registry {
         known.as_ref().map_err(|error| error.clone().within(format_args!("schema {id}")))
     }
 
-    /// Fetches a schema with its references, unless it is cached. An error is the registry's.
-    pub(super) async fn load(&mut self, id: SchemaId) -> Result<()> {
-        if self.schemas.contains_key(&id) {
-            return Ok(());
-        }
-        let (mut paths, mut texts) = (vec![id.path()], Vec::new());
-        while let Some(path) = paths.get(texts.len()).filter(|_| texts.len() <= MAX_REFERENCES) {
-            let Some(found) = self.get(path).await? else { return Ok(()) };
-            for reference in found["references"].as_array().into_iter().flatten().take(MAX_REFERENCES) {
-                let subject = escape(reference["subject"].as_str().unwrap_or_default());
-                let path = format!(
-                    "subjects/{subject}/versions/{}?deleted=true",
-                    reference["version"].as_i64().unwrap_or(-1)
-                );
-                if !paths.contains(&path) {
-                    paths.push(path);
+    /// Fetches a schema into the cache. It gains the fields that later versions of `subject` have added. An error is the
+    /// registry's.
+    async fn load(&mut self, id: SchemaId, subject: Option<&str>) -> Result<()> {
+        let Some(entry) = self.get(&id.path()).await? else { return Ok(()) };
+        let Some(mut schema) = self.resolve(&entry).await? else { return Ok(()) };
+        if let (Ok(schema), Some(subject)) = (&mut schema, subject) {
+            for later in self.versions_after(&entry, subject).await?.iter().rev() {
+                if let Some(Ok(later)) = self.resolve(later).await? {
+                    schema.add_fields_of(&later);
                 }
             }
-            texts.push(found["schema"].as_str().unwrap_or_default().to_owned());
         }
         if self.schemas.len() == MAX_CACHED {
             self.schemas.clear();
         }
-        self.schemas.insert(id, Schema::parse(&texts));
+        self.schemas.insert(id, schema);
         Ok(())
+    }
+
+    /// The number of a subject's latest version; none if there is no such subject, or the login may not read it.
+    pub(super) async fn latest_version(&self, subject: &str) -> Result<Option<i64>> {
+        let latest = self.get(&format!("subjects/{}/versions/latest", escape(subject))).await?;
+        Ok(latest.and_then(|latest| latest["version"].as_i64()))
+    }
+
+    /// The versions of a subject that follow a writer's schema, newest first. Empty if that schema is not one of the subject's.
+    async fn versions_after(&mut self, writer: &Value, subject: &str) -> Result<Vec<Value>> {
+        let latest = self.latest_version(subject).await?.unwrap_or(0);
+        if std::mem::replace(&mut self.version, latest) != latest {
+            self.schemas.clear();
+        }
+        let mut later = Vec::new();
+        for version in (1..=latest).rev().take(MAX_VERSIONS) {
+            match self.get(&version_path(subject, version)).await? {
+                Some(entry)
+                    if entry["schema"] == writer["schema"] && references(&entry) == references(writer) =>
+                {
+                    return Ok(later);
+                }
+                entry => later.extend(entry),
+            }
+        }
+        Ok(Vec::new())
+    }
+
+    /// Parses an entry of the registry with the schemas that it refers to; none if one of them is unknown.
+    async fn resolve(&self, entry: &Value) -> Result<Option<Result<Schema>>> {
+        if entry["schemaType"].as_str().is_some_and(|kind| kind != "AVRO") {
+            let error = Error::invalid("it is not an Avro schema");
+            return Ok(Some(Err(error.hint("check the source's `encoding` and `key_encoding`"))));
+        }
+        let text = |entry: &Value| entry["schema"].as_str().unwrap_or_default().to_owned();
+        let (mut paths, mut texts) = (references(entry), vec![text(entry)]);
+        while let Some(path) = paths.get(texts.len() - 1).filter(|_| texts.len() <= MAX_REFERENCES) {
+            let Some(found) = self.get(path).await? else { return Ok(None) };
+            for path in references(&found) {
+                if !paths.contains(&path) {
+                    paths.push(path);
+                }
+            }
+            texts.push(text(&found));
+        }
+        Ok(Some(Schema::parse(&texts)))
     }
 
     /// None if the registry says that there is no such schema. A bare 404 is a wrong URL, which must not make dead letters.
@@ -136,6 +206,7 @@ impl Registry {
             answer.map_err(|error| error.within("failed to reach the schema registry").hint(hint))?;
         match body["error_code"].as_u64() {
             Some(40_400..40_500) => Ok(None),
+            _ if status.as_u16() == 403 && path.ends_with("/latest") => Ok(None),
             // A registry that has no GUIDs, or no such large ids, does not know the path. The probe tells that from a wrong URL.
             _ if status.as_u16() == 404 && path != SchemaId::Number(0).path() => {
                 Box::pin(self.ping()).await.map(|()| None)
@@ -147,6 +218,18 @@ impl Registry {
             .hint(hint)),
         }
     }
+}
+
+fn version_path(subject: &str, version: i64) -> String {
+    format!("subjects/{}/versions/{version}?deleted=true", escape(subject))
+}
+
+/// The paths of the schemas that an entry refers to directly.
+fn references(entry: &Value) -> Vec<String> {
+    let path = |to: &Value| {
+        version_path(to["subject"].as_str().unwrap_or_default(), to["version"].as_i64().unwrap_or(-1))
+    };
+    entry["references"].as_array().into_iter().flatten().take(MAX_REFERENCES).map(path).collect()
 }
 
 #[cfg(test)]

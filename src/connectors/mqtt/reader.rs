@@ -10,7 +10,7 @@ use super::{
     frame::Message,
 };
 use crate::{
-    decode::{Decoder, Metadata, too_long},
+    decode::{Decoder, Metadata, Writes, too_long},
     source::{Item, SourceTask, SplitWriter},
     status::Lag,
 };
@@ -96,14 +96,21 @@ async fn acknowledge(
 
 /// The records of the messages that follow the first `count` of a split.
 pub(super) fn decode(decoder: &mut Decoder, messages: Vec<Message>, count: u64, now: Timestamp) -> Vec<Item> {
-    let item = |(Message { topic, payload, is_truncated, .. }, number)| {
-        let decoded = if is_truncated {
-            Err(too_long())
+    let mut items = Vec::with_capacity(messages.len());
+    for Message { topic, payload, is_truncated, .. } in messages {
+        let Writes { removal, write } = if is_truncated {
+            too_long().into()
         } else {
             let topic = String::from_utf8_lossy(&topic);
-            decoder.decode(&Metadata { time: Some(now), ..Metadata::of(&topic) }, &payload)
+            decoder.writes(&Metadata { time: Some(now), ..Metadata::of(&topic) }, &payload)
         };
-        Item { offset: Offset::new(number), decoded, payload }
-    };
-    messages.into_iter().zip(count + 1..).map(item).collect()
+        for decoded in removal.map(|removal| removal.map(Some)).into_iter().chain(write) {
+            items.push(Item {
+                offset: Offset::new(count + items.len() as u64 + 1),
+                decoded,
+                payload: payload.clone(),
+            });
+        }
+    }
+    items
 }

@@ -4,6 +4,7 @@ use std::{fmt::Write, iter::Peekable, str::Chars};
 
 use serde_json::Value;
 
+use crate::decode::tree::infinite_time;
 use embergrid_base::{row::Scalar, types::Timestamp};
 
 /// The most dimensions of an array in PostgreSQL.
@@ -19,14 +20,11 @@ pub(super) fn parse_bytes(text: &str) -> Option<Vec<u8>> {
 /// Parses a `timestamptz`, or a `timestamp` or `date` as UTC. The infinities are the latest and the earliest time. None for years
 /// outside 1 to 9999.
 pub(super) fn parse_time(text: &str) -> Option<Timestamp> {
-    match text.strip_suffix("+00").unwrap_or(text) {
-        "infinity" => Some(Timestamp::LATEST),
-        "-infinity" => Some(Timestamp::EARLIEST),
-        text => {
-            let (date, time) = text.split_once(' ').unwrap_or((text, "00:00:00"));
-            Timestamp::from_rfc3339(&format!("{date}T{time}Z"))
-        }
-    }
+    infinite_time(text).or_else(|| {
+        let text = text.strip_suffix("+00").unwrap_or(text);
+        let (date, time) = text.split_once(' ').unwrap_or((text, "00:00:00"));
+        Timestamp::from_rfc3339(&format!("{date}T{time}Z"))
+    })
 }
 
 /// Parses an array, such as `{{1,NULL},{"a b",c}}`.

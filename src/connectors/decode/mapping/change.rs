@@ -8,7 +8,7 @@ use crate::{
     decode::{Field, Fields, Input, Metadata, NoFields, Part, check_size},
     source::Decoded,
 };
-use embergrid_base::types::{Error, KeyKind, Result};
+use embergrid_base::types::{Error, KeyKind, Offset, Result};
 use embergrid_core::partition::{RecordOp, Replacement};
 
 const TOMBSTONE_HINT: &str =
@@ -45,13 +45,35 @@ impl Writes {
         self.write.unwrap_or_else(|| self.removal.transpose())
     }
 
-    fn of_write(write: Result<Option<Decoded>>) -> Self {
+    /// Each of them with its offset. The last one gets `end`, the offset of their record. A removal before it gets `within`, which
+    /// must lie above all earlier offsets, and make a reader that resumes there read the record again.
+    #[inline]
+    pub(crate) fn at(
+        self,
+        within: Offset,
+        end: Offset,
+    ) -> impl Iterator<Item = (Offset, Result<Option<Decoded>>)> {
+        let first = if self.write.is_some() { within } else { end };
+        self.removal
+            .map(|removal| (first, removal.map(Some)))
+            .into_iter()
+            .chain(self.write.map(|write| (end, write)))
+    }
+
+    pub(in crate::decode) fn of_write(write: Result<Option<Decoded>>) -> Self {
         Writes { removal: None, write: Some(write) }
     }
 
     /// `Ok(None)` is the removal of a row that `where` had dropped.
-    fn of_removal(removal: Result<Option<Decoded>>) -> Self {
+    pub(crate) fn of_removal(removal: Result<Option<Decoded>>) -> Self {
         Writes { write: matches!(removal, Ok(None)).then_some(Ok(None)), removal: removal.transpose() }
+    }
+}
+
+/// A dead letter.
+impl From<Error> for Writes {
+    fn from(error: Error) -> Self {
+        Writes::of_write(Err(error))
     }
 }
 

@@ -61,19 +61,14 @@ impl Mapping {
         self.inputs_of(&self.key).next().is_some()
     }
 
-    #[cfg(feature = "kafka")]
-    pub(crate) fn key_kind(&self) -> Option<KeyKind> {
-        self.key_kind
+    /// The fields of the key, without those of the affinity.
+    pub(super) fn id_inputs(&self) -> impl Iterator<Item = &Input> {
+        self.inputs_of(&self.key)
     }
 
     #[cfg(feature = "kafka")]
     pub(crate) fn reads_key(&self) -> bool {
         self.reader_of(Part::Key).is_some()
-    }
-
-    #[cfg(feature = "kafka")]
-    pub(crate) fn reads_headers(&self) -> bool {
-        self.reader_of(Part::Headers).is_some()
     }
 
     /// The name of the key or of a column that reads this part of records, or else `where` if that does.

@@ -30,7 +30,7 @@ impl Mapping {
                 "the map `{}` is plain, and this source's records need a map with columns",
                 source.map.map.name
             ))
-            .hint("a plain map takes only records of `json`, `csv`, `text` or `protobuf`"));
+            .hint("a plain map takes only records of `json`, `csv`, `text` or `protobuf`, without an `envelope`"));
         }
         Ok(mapping)
     }

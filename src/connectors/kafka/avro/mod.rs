@@ -1,14 +1,12 @@
 //! Avro's binary encoding, read by the writer's schema, with bounds on depth and allocation.
 //!
-//! Timestamps and dates become timestamps; decimals, enums and UUIDs become text; maps are read like records.
+//! Enums become their names, and maps are read like records.
 
 mod datum;
+mod evolution;
 mod schema;
 
-pub(super) use self::{
-    datum::{Datum, uuid_text},
-    schema::Schema,
-};
+pub(super) use self::schema::Schema;
 
 #[cfg(test)]
 mod tests {
@@ -17,9 +15,13 @@ mod tests {
     use super::*;
     use embergrid_base::types::Result;
 
-    fn read(fields: Value, bytes: &[u8]) -> Result<Value> {
+    fn schema(fields: Value) -> Schema {
         let schema = json!({"type": "record", "name": "R", "namespace": "n", "fields": fields});
-        Ok(Schema::parse(&[schema.to_string()])?.decode(bytes)?.to_json())
+        Schema::parse(&[schema.to_string()]).unwrap()
+    }
+
+    fn read(fields: Value, bytes: &[u8]) -> Result<Value> {
+        schema(fields).decode(bytes)?.to_json()
     }
 
     #[test]
@@ -43,7 +45,29 @@ mod tests {
 
     #[test]
     fn a_decimal_in_an_array_keeps_the_digits_of_an_integer() {
-        let digits = "18446744073709551617";
-        assert_eq!(Datum::Array(vec![Datum::Decimal(digits.into())]).to_json(), json!([digits]));
+        let fields = json!([{"name": "a", "type": {"type": "array", "items": {"type": "bytes", "logicalType": "decimal"}}}]);
+        assert_eq!(
+            read(fields, &[2, 18, 1, 0, 0, 0, 0, 0, 0, 0, 1, 0]),
+            Ok(json!({"a": ["18446744073709551617"]}))
+        );
+    }
+
+    #[test]
+    fn a_big_decimal_has_its_own_scale() {
+        let fields = json!([{"name": "a", "type": {"type": "bytes", "logicalType": "big-decimal"}}]);
+        assert_eq!(read(fields, &[6, 2, 125, 4]), Ok(json!({"a": 1.25})));
+    }
+
+    #[test]
+    fn an_added_field_has_its_first_default_and_a_renamed_one_its_value() {
+        let mut writer = schema(json!([{"name": "a", "type": "int"}]));
+        let decimal = json!({"type": "bytes", "logicalType": "decimal", "scale": 1});
+        writer.add_fields_of(&schema(json!([
+            {"name": "b", "type": "int", "aliases": ["a"], "default": 0},
+            {"name": "c", "type": ["null", decimal], "default": "\u{ff}"},
+            {"name": "d", "type": "int"},
+        ])));
+        writer.add_fields_of(&schema(json!([{"name": "c", "type": decimal, "default": "x"}])));
+        assert_eq!(writer.decode(&[6]).unwrap().to_json(), Ok(json!({"a": 3, "b": 3, "c": -0.1})));
     }
 }

@@ -4,6 +4,7 @@ use std::collections::HashMap;
 
 use serde_json::Value;
 
+use crate::decode::tree::{Datum, Logical};
 use embergrid_base::types::{Error, Result};
 
 /// A writer's schema.
@@ -23,23 +24,41 @@ pub(super) enum Type {
     String,
     /// Bytes with a fixed size, or else with a length prefix.
     Bytes(Option<usize>),
-    Decimal {
-        size: Option<usize>,
-        scale: usize,
-    },
-    Uuid,
-    Date,
-    /// A timestamp with so many ticks in a millisecond.
-    Timestamp(i64),
+    /// A logical type, and the type that stores it.
+    Logical(Logical, Box<Type>),
+    /// Bytes that hold the bytes of a decimal, and then its scale.
+    BigDecimal,
     Enum(Vec<String>),
     Array(Box<Type>),
     Map(Box<Type>),
     Union(Vec<Type>),
-    Record(Vec<(String, Type)>),
+    Record(Vec<RecordField>),
     Named(String),
 }
 
+pub(super) struct RecordField {
+    pub(super) name: String,
+    pub(super) origin: Origin,
+    /// Its earlier names.
+    pub(super) aliases: Vec<String>,
+    /// Its value in the records of earlier schemas.
+    pub(super) default: Option<Value>,
+}
+
+/// The origin of a field's value. Only the fields that a later schema has added are not written.
+pub(super) enum Origin {
+    Written(Type),
+    Default(Datum<'static>),
+    /// The earlier field at this index.
+    Alias(usize),
+}
+
 impl Schema {
+    /// The definition of a named type. A name without a namespace may also mean the null namespace.
+    pub(super) fn find(&self, name: &str) -> Option<&Type> {
+        self.named.get(name).or_else(|| self.named.get(name.rsplit_once('.')?.1))
+    }
+
     /// Parses a schema, followed by those that it refers to.
     pub(in crate::kafka) fn parse(texts: &[String]) -> Result<Self> {
         let (mut named, mut root) = (HashMap::new(), None);
@@ -78,34 +97,32 @@ fn parse_type(json: &Value, namespace: &str, named: &mut HashMap<String, Type>) 
     let Some(kind) = json.as_str().or(json["type"].as_str()) else {
         return parse_type(json.get("type")?, namespace, named);
     };
-    Some(match (kind, json["logicalType"].as_str().unwrap_or_default()) {
-        ("null", _) => Type::Null,
-        ("boolean", _) => Type::Boolean,
-        ("int", "date") => Type::Date,
-        ("int", _) => Type::Int,
-        ("long", "timestamp-millis" | "local-timestamp-millis") => Type::Timestamp(1),
-        ("long", "timestamp-micros" | "local-timestamp-micros") => Type::Timestamp(1_000),
-        ("long", "timestamp-nanos" | "local-timestamp-nanos") => Type::Timestamp(1_000_000),
-        ("long", _) => Type::Long,
-        ("float", _) => Type::Float,
-        ("double", _) => Type::Double,
-        ("string", _) => Type::String,
-        ("bytes", _) => parse_bytes(json, None)?,
-        ("array", _) => Type::Array(Box::new(parse_type(json.get("items")?, namespace, named)?)),
-        ("map", _) => Type::Map(Box::new(parse_type(json.get("values")?, namespace, named)?)),
-        ("record" | "error" | "enum" | "fixed", _) => define(kind, json, namespace, named)?,
-        (name, _) => Type::Named(full_name(name, namespace)?),
-    })
+    let stored = match kind {
+        "null" => Type::Null,
+        "boolean" => Type::Boolean,
+        "int" => Type::Int,
+        "long" => Type::Long,
+        "float" => Type::Float,
+        "double" => Type::Double,
+        "string" => Type::String,
+        "bytes" if json["logicalType"] == "big-decimal" => Type::BigDecimal,
+        "bytes" => Type::Bytes(None),
+        "array" => Type::Array(Box::new(parse_type(json.get("items")?, namespace, named)?)),
+        "map" => Type::Map(Box::new(parse_type(json.get("values")?, namespace, named)?)),
+        "record" | "error" | "enum" | "fixed" => return define(kind, json, namespace, named),
+        name => Type::Named(full_name(name, namespace)?),
+    };
+    Some(with_logical_type(json, stored))
 }
 
-fn parse_bytes(json: &Value, size: Option<usize>) -> Option<Type> {
-    Some(match json["logicalType"].as_str() {
-        Some("decimal") => {
-            Type::Decimal { size, scale: u8::try_from(json["scale"].as_u64().unwrap_or(0)).ok()?.into() }
-        }
-        Some("uuid") if size == Some(16) => Type::Uuid,
-        _ => Type::Bytes(size),
-    })
+/// Adds the logical type that Avro or Kafka Connect declares, if any.
+fn with_logical_type(json: &Value, stored: Type) -> Type {
+    let scale = json["scale"].as_i64().or_else(|| json["connect.parameters"]["scale"].as_str()?.parse().ok());
+    let declared = |key: &str| Logical::named(json[key].as_str()?, scale.unwrap_or(0));
+    match declared("logicalType").or_else(|| declared("connect.name")) {
+        Some(logical) => Type::Logical(logical, Box::new(stored)),
+        None => stored,
+    }
 }
 
 /// Adds a named type, and returns a reference to it.
@@ -115,14 +132,19 @@ fn define(kind: &str, json: &Value, namespace: &str, named: &mut HashMap<String,
     let text = |json: &Value| json.as_str().filter(|text| text.len() <= MAX_NAME_BYTES).map(str::to_owned);
     let defined = match kind {
         "enum" => Type::Enum(json["symbols"].as_array()?.iter().map(text).collect::<Option<_>>()?),
-        "fixed" => parse_bytes(json, Some(json["size"].as_u64()?.try_into().ok()?))?,
+        "fixed" => Type::Bytes(Some(json["size"].as_u64()?.try_into().ok()?)),
         _ => {
             let field = |field: &Value| {
-                Some((text(&field["name"])?, parse_type(field.get("type")?, namespace, named)?))
+                Some(RecordField {
+                    name: text(&field["name"])?,
+                    origin: Origin::Written(parse_type(field.get("type")?, namespace, named)?),
+                    aliases: field["aliases"].as_array().into_iter().flatten().filter_map(text).collect(),
+                    default: field.get("default").cloned(),
+                })
             };
             Type::Record(json["fields"].as_array()?.iter().map(field).collect::<Option<_>>()?)
         }
     };
-    named.insert(name.clone(), defined);
+    named.insert(name.clone(), with_logical_type(json, defined));
     Some(Type::Named(name))
 }

@@ -202,8 +202,10 @@ impl KafkaSource<'_> {
             self.check_ends(reader, partitions).await?;
             let (now, mut offsets, mut records, mut age_ms) = (self.task.now(), Vec::new(), Some(0), 0);
             for (number, partition) in partitions {
-                let first_pending =
-                    partition.writer.first_pending().map(|after| after.major.saturating_sub(1));
+                let first_pending = partition
+                    .writer
+                    .first_pending()
+                    .map(|after| after.major.saturating_sub(u64::from(after.minor == 0)));
                 let committed = first_pending.unwrap_or_else(|| partition.writer.queued().major);
                 let oldest = partition.progress.lock().oldest(committed);
                 records = records

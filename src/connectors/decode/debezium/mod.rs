@@ -1,0 +1,127 @@
+//! Debezium's change events, as they are or flattened by its transformation `ExtractNewRecordState`.
+//!
+//! | module | subject |
+//! |---|---|
+//! | `event` | finds the operation and the rows in either shape |
+//! | `image` | the fields of a row before or after a change |
+//! | `deleted` | tells the real values of a deleted row from dummies |
+
+mod deleted;
+mod event;
+mod image;
+#[cfg(test)]
+mod tests;
+
+use self::{
+    deleted::Deleted,
+    event::{Event, Op},
+    image::Image,
+};
+use super::{Change, Field, Mapping, Metadata, Old, Writes, tree::Datum};
+use crate::{definition::SourceDefinition, source::Decoded};
+use embergrid_api::resource::source::WriteMode;
+use embergrid_base::{
+    row::Scalar,
+    types::{Error, Result},
+};
+use embergrid_core::partition::RecordOp;
+
+/// The field by which a flattened record says that its row was deleted.
+pub(super) const DELETED: &str = "__deleted";
+const ENVELOPE_HINT: &str =
+    "the record is a change from Debezium: add `envelope = \"debezium\"` to the source";
+
+/// Turns the change events of one source into writes.
+pub(super) struct Debezium {
+    /// Whether the source puts and removes rows, and does not only set columns.
+    owns_rows: bool,
+    /// Whether an update that is taken for an insert could count as a second event.
+    needs_op: bool,
+}
+
+impl Debezium {
+    pub(super) fn new(source: &SourceDefinition) -> Self {
+        let (map, owns_rows) = (&source.map.map, source.entry.spec.write == WriteMode::Put);
+        let rows_expire = map.expiry.ttl_ms.or(map.expiry.max_idle_ms).is_some();
+        Debezium { owns_rows, needs_op: owns_rows && rows_expire && map.rolling.is_some() }
+    }
+
+    /// The writes that make the map follow the event in a record's value.
+    pub(super) fn writes(
+        &self,
+        mapping: &Mapping,
+        metadata: &Metadata<'_>,
+        value: &Datum<'_>,
+    ) -> Result<Writes> {
+        let event = Event::of(metadata, value)?;
+        let [before, after] =
+            [event.before, event.after].map(|row| row.map(|row| Image::new(mapping, &event, row)));
+        let change = |change: Change<'_>| mapping.change(metadata, change);
+        Ok(match (event.op, &before, &after) {
+            (Op::Truncate, ..) if self.owns_rows => {
+                return Err(Error::invalid("the table was truncated, and the map still has its rows")
+                    .hint("remove the earlier rows from the map; at the origin, prefer DELETE to TRUNCATE"));
+            }
+            (Op::Truncate | Op::Message, ..) => Writes { removal: None, write: None },
+            // A file has the tombstone after a delete as a line without its key.
+            (Op::Tombstone, ..) if metadata.key.is_none() => Writes { removal: None, write: None },
+            (Op::Delete, Some(image), _) => change(Change::Delete(Deleted::new(metadata, image).old())),
+            (Op::Delete | Op::Tombstone, ..) => with_delete_hint(change(Change::Delete(Old::Unknown))),
+            (_, _, None) => {
+                return Err(Error::invalid("the change has no row in `after`")
+                    .hint("for MongoDB, add Debezium's transformation `ExtractNewDocumentState`"));
+            }
+            (Op::Insert, _, Some(new)) => change(Change::Insert(new)),
+            (Op::Update, _, Some(new)) => {
+                let whole = before.as_ref().filter(|old| old.width() >= new.width());
+                change(Change::Update { old: whole.map_or(Old::Unknown, |old| Old::Row(old)), new })
+            }
+            (Op::NewKey, _, Some(new)) => with_new_key(change(Change::Update { old: Old::Row(new), new })),
+            (Op::Upsert, ..) if self.needs_op => {
+                return Err(Error::invalid("the record has no `__op`, so an update of an expired row would count as a new event")
+                    .hint("set `add.fields=op` in Debezium's transformation; a table with only inserts needs no `envelope`"));
+            }
+            (Op::Upsert, _, Some(new)) => match change(Change::Insert(new)) {
+                // An earlier version of the row may have passed `where`.
+                Writes { write: Some(Ok(None)), .. } => change(Change::Update { old: Old::Unknown, new }),
+                writes => writes,
+            },
+        })
+    }
+}
+
+fn with_new_key(mut writes: Writes) -> Writes {
+    if let Some(Ok(Some(Decoded { op: RecordOp::Replace(replacement), .. }))) = &mut writes.write {
+        replacement.has_new_key = true;
+    }
+    writes
+}
+
+fn with_delete_hint(writes: Writes) -> Writes {
+    let hint = "the delete has only the record's key: add the map's key and affinity to Debezium's `message.key.columns`, or flatten with `delete.tombstone.handling.mode=rewrite`";
+    Writes { removal: writes.removal.map(|removal| removal.map_err(|error| error.hint(hint))), ..writes }
+}
+
+/// For a source without `envelope`: adds that remedy to the error for a record, if the record is a change event.
+pub(super) fn explain(error: Error, value: &Datum<'_>) -> Error {
+    if event::is_envelope(value) { error.hint(ENVELOPE_HINT) } else { error }
+}
+
+/// Whether a source without `envelope` would put a flattened delete, with its dummy values, as a row.
+pub(super) fn overlooks_deletes(mapping: &Mapping) -> bool {
+    !mapping.is_plain()
+        && !mapping.inputs().iter().any(|input| matches!(input.name.as_str(), DELETED | "__op"))
+}
+
+/// Fails if the field [`DELETED`] is true, for a source that [overlooks deletes](overlooks_deletes).
+pub(super) fn refuse_delete(deleted: &Field<'_>) -> Result<()> {
+    if is_true(deleted) {
+        Err(Error::invalid("the record is a delete, not a row").hint(ENVELOPE_HINT))
+    } else {
+        Ok(())
+    }
+}
+
+fn is_true(field: &Field<'_>) -> bool {
+    matches!(field.as_scalar(), Some(Scalar::Bool(true) | Scalar::Str("true")))
+}

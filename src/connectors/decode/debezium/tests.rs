@@ -1,0 +1,56 @@
+//! Cases that the recordings in `tests/connectors/debezium` do not have.
+
+use serde_json::{Value, json};
+
+use crate::{
+    decode::{Decoder, Metadata, Writes},
+    definition::SourceDefinition,
+};
+use embergrid_core::partition::RecordOp;
+
+const MAP: &str = "key = { name = 'id', type = 'i64', affinity = 'shop' }
+columns = [{ name = 'shop', type = 'i64' }, { name = 'n', type = 'f64', nullable = true }]";
+
+fn writes(spec: &str, key: Value, value: Value) -> Writes {
+    let source = SourceDefinition::from_toml(MAP, &format!("envelope = 'debezium'\n{spec}"));
+    let key = key.to_string();
+    let metadata = Metadata { key: Some(key.as_bytes()), ..Metadata::of("t") };
+    Decoder::new(&source).unwrap().writes(&metadata, value.to_string().as_bytes())
+}
+
+#[test]
+fn a_zero_affinity_is_a_dummy_unless_the_key_or_the_row_confirms_it() {
+    let delete =
+        |key, n| writes("", key, json!({"op": "d", "before": {"id": 1, "shop": 0, "n": n}})).removal.unwrap();
+    assert!(delete(json!({"id": 1}), 0).unwrap_err().hint.unwrap().contains("REPLICA IDENTITY FULL"));
+    assert!(delete(json!({"id": 1}), 5).is_ok());
+    assert!(delete(json!({"id": 1, "shop": 0}), 0).is_ok());
+}
+
+#[test]
+fn the_filter_judges_a_deleted_row_only_if_the_map_has_another_key() {
+    let event =
+        json!({"op": "d", "before": {"serial": 9, "id": 1, "shop": 2, "n": 0}, "source": {"table": "a"}});
+    let removes = |spec, key| writes(spec, key, event.clone()).removal.is_some();
+    assert!(removes("where = 'n > 0'", json!({"id": 1})));
+    assert!(!removes("where = 'n > 0'", json!({"serial": 9})));
+    assert!(!removes("where = \"__table = 'b'\"", json!({"id": 1})));
+}
+
+#[test]
+fn a_new_affinity_moves_the_row() {
+    let event = json!({"op": "u", "before": {"id": 1, "shop": 2}, "after": {"id": 1, "shop": 3}});
+    let moved = writes("", json!({"id": 1}), event);
+    let (old, new) = (moved.removal.unwrap().unwrap(), moved.write.unwrap().unwrap().unwrap());
+    assert!(matches!((&old.op, &new.op), (RecordOp::Remove, RecordOp::Replace(row)) if row.has_new_key));
+}
+
+#[test]
+fn text_is_a_number_unless_it_is_also_base64() {
+    let reads = |spec, n| writes(spec, json!(1), json!({"id": 1, "shop": 2, "n": n})).write.unwrap().is_ok();
+    assert_eq!(
+        ["12.5", "123", "Infinity", "1234", "BOI="].map(|n| reads("", n)),
+        [true, true, true, false, false]
+    );
+    assert!(reads("columns.n = 'CAST(n AS DOUBLE)'", "1234"));
+}

@@ -1,0 +1,48 @@
+//! The headers of a Kafka record.
+
+use std::iter;
+
+use crate::decode::{Field, Fields, Input};
+use embergrid_base::{row::Scalar, types::Result};
+
+/// The length that stands for a null value.
+const NULL: u32 = u32::MAX;
+
+/// Names and values in one buffer, each after its length in 4 bytes: a record costs no allocation per header.
+#[derive(Clone, Default)]
+pub(super) struct Headers(pub(super) Vec<u8>);
+
+impl Headers {
+    pub(super) fn push(&mut self, name: &[u8], value: Option<&[u8]>) {
+        if self.0.is_empty() {
+            self.0.reserve(128);
+        }
+        for part in [Some(name), value] {
+            self.0.extend(part.map_or(NULL, |part| part.len() as u32).to_le_bytes());
+            self.0.extend_from_slice(part.unwrap_or_default());
+        }
+    }
+
+    /// The value of the last header of a name, which is the one that counts in Kafka's clients. The inner `None` is a null.
+    pub(super) fn last(&self, name: &str) -> Option<Option<&[u8]>> {
+        let mut rest = &self.0[..];
+        let all = iter::from_fn(|| Some((take(&mut rest)??, take(&mut rest)?)));
+        all.filter(|(other, _)| *other == name.as_bytes()).last().map(|(_, value)| value)
+    }
+}
+
+fn take<'a>(rest: &mut &'a [u8]) -> Option<Option<&'a [u8]>> {
+    match u32::from_le_bytes(rest.split_off(..4)?.try_into().ok()?) {
+        NULL => Some(None),
+        len => rest.split_off(..len as usize).map(Some),
+    }
+}
+
+impl Fields for Headers {
+    fn get(&self, input: &Input) -> Result<Option<Field<'_>>> {
+        match input.splits().find_map(|(name, rest)| Some((self.last(name)?, rest))) {
+            Some((value, rest)) => Field::Scalar(value.map_or(Scalar::Null, Scalar::Bytes)).follow(rest),
+            None => Ok(None),
+        }
+    }
+}
