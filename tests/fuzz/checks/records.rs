@@ -26,6 +26,8 @@ const PATTERN: &str =
 
 /// A source that puts, and one that updates.
 pub(super) static SOURCES: LazyLock<[Probe; 2]> = LazyLock::new(|| sources(NESTED));
+pub(super) static DEBEZIUM: LazyLock<[Probe; 2]> =
+    LazyLock::new(|| sources(&format!("envelope = 'debezium'\n{NESTED}")));
 static CSV: LazyLock<[Probe; 2]> = LazyLock::new(|| sources("encoding = 'csv'"));
 static TEXT: LazyLock<[Probe; 2]> =
     LazyLock::new(|| sources(&format!("encoding = 'text'\npattern = '{PATTERN}'")));
@@ -66,9 +68,10 @@ pub(super) fn split_part<'a>(bytes: &mut &'a [u8]) -> Option<&'a [u8]> {
     Some(part)
 }
 
-/// Reads the bytes as a JSON record, and as the key of a tombstone.
+/// Reads the bytes as a JSON record, as a change from Debezium, and as the key of a tombstone.
 pub fn json(bytes: &[u8]) -> usize {
     accepted(&*SOURCES, |source| [source.record(bytes), source.tombstone(bytes)])
+        + accepted(&*DEBEZIUM, |source| [source.record(bytes)])
 }
 
 /// Reads the bytes as a CSV file with a header.
