@@ -2,10 +2,7 @@
 
 import base64
 import json
-import threading
 import time
-from contextlib import contextmanager
-from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 
 import pytest
 from clients import consume, create_topic, produce, producer
@@ -17,7 +14,7 @@ from confluent_kafka.schema_registry.protobuf import ProtobufSerializer
 from confluent_kafka.serialization import MessageField, SerializationContext
 from google.protobuf import descriptor_pb2, descriptor_pool, message_factory, text_format, timestamp_pb2
 from harness import PASSWORD, PATIENCE_S, SENSORS, Node, check_readings, eventually, free_port, reading, readings
-from kafka_helpers import connection, send, sink, source, until_error
+from kafka_helpers import connection, send, serving, sink, source, until_error
 from source_faults import taken_over
 
 
@@ -38,30 +35,6 @@ def pause_at_the_start(grid):
     """Pauses the source `in`, once it has found the start of its topic."""
     eventually(lambda: grid.status("in")["splits"] > 0)
     grid.run("connector", "pause", "in")
-
-
-@contextmanager
-def serving(answers, port=0):
-    """The URL of a web server that answers each path with a status and a JSON document."""
-
-    class Handler(BaseHTTPRequestHandler):
-        def do_GET(self):
-            self.rfile.read(int(self.headers.get("content-length", 0)))
-            status, document = answers.get(self.path.split("?")[0], (404, {"error_code": 40403}))
-            body = json.dumps(document).encode()
-            self.send_response(status)
-            self.send_header("content-length", len(body))
-            self.end_headers()
-            self.wfile.write(body)
-
-        do_POST = do_GET
-
-    with ThreadingHTTPServer(("127.0.0.1", port), Handler) as server:
-        threading.Thread(target=server.serve_forever, args=[0.05], daemon=True).start()
-        try:
-            yield f"http://127.0.0.1:{server.server_port}"
-        finally:
-            server.shutdown()
 
 
 @pytest.fixture
