@@ -10,6 +10,7 @@ use super::{
     reading::Reading,
     snapshot::{self, Inserts},
 };
+use crate::decode::Part;
 
 /// The state of the table that the map was last brought in line with. The stream has carried all row changes since.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -5,6 +5,7 @@ use super::{
     publication,
     reading::Reading,
 };
+use crate::decode::Part;
 use crate::postgres::{
     session::{APPLICATION, Session},
     table::quote,

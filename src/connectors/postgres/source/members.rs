@@ -70,12 +70,15 @@ pub(super) async fn describe(
         true => ("pg_publication_namespace", "entry.prqual", "entry.prattrs::int2[]"),
         false => ("(SELECT 0::oid AS oid, 0::oid AS pnpubid, 0::oid AS pnnspid)", "NULL", "NULL::int2[]"),
     };
-    // `is_native`: attaching a table updates the catalog rows of its inherited columns, but never that of a system column.
+    // `is_native`: attaching a table updates the catalog rows of its inherited columns, but never that of a system column. So does a
+    // default. Where a snapshot reads all its rows anyway, it suffices that one transaction has created and attached it.
     let query = format!(
         "{TREE} SELECT c.oid::int8 AS id, c.oid::regclass::text AS name, relkind <> 'p' AS is_leaf,
            relkind <> 'f' AND relpersistence = 'p' AS is_logged,
            EXISTS (SELECT FROM pg_attribute a JOIN pg_attribute s USING (attrelid) WHERE attrelid = c.oid
-             AND a.attinhcount > 0 AND s.attnum = -1 AND a.xmin = s.xmin AND a.cmin = s.cmin) AS is_native,
+             AND a.attinhcount > 0 AND s.attnum = -1 AND a.xmin = s.xmin AND a.cmin = s.cmin)
+           OR listed.is_covered IS NOT TRUE AND EXISTS (SELECT FROM pg_inherits i JOIN pg_attribute s ON attrelid = inhrelid
+             WHERE inhrelid = c.oid AND s.attnum = -1 AND i.xmin = s.xmin) AS is_native,
            EXISTS (SELECT FROM pg_index WHERE indrelid = c.oid AND indisprimary AND indimmediate) AS has_primary_key,
            relreplident = 'f' AS has_full_identity,
            ARRAY(SELECT attname FROM pg_index JOIN pg_attribute ON attrelid = indrelid

@@ -43,6 +43,6 @@ impl Probe {
             }
         }
         let decoded = changes.items.into_iter().filter_map(|item| item.decoded.transpose());
-        Ok(decoded.map(|decoded| decoded.map(Self::parts)).collect())
+        Ok(decoded.map(|decoded| decoded.map(Some).and_then(Self::parts)).collect())
     }
 }
