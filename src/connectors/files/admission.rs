@@ -29,6 +29,11 @@ pub(super) async fn is_readable(input: &Input, file: &Arc<File>) -> Result<bool>
 pub(super) struct FirstEvents(BTreeMap<(u64, u64), Option<SortKey>>);
 
 impl FirstEvents {
+    /// The first event of files that were sorted.
+    pub(super) fn earliest(&self, waiting: &[Waiting]) -> Option<SortKey> {
+        waiting.iter().find_map(|Waiting { file, .. }| self.0.get(&(file.id, file.version))?.clone())
+    }
+
     /// Sorts new files by their first events. Known files stay in front.
     pub(super) async fn sort(
         &mut self,

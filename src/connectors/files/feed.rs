@@ -14,10 +14,13 @@ use super::{
     registry::{Entry, Registry},
 };
 use crate::source::{Item, MergeWriter, SourceTask, SplitWriter};
-use embergrid_base::types::{Offset, Result, SplitId};
+use embergrid_base::{
+    row::SortKey,
+    types::{Offset, Result, SplitId},
+};
 use embergrid_core::ingest::Tail;
 
-/// In a merge of more files, a reader is opened only when its first event has passed. With more readers, those of Parquet keep
+/// In a merge of more files, a reader is opened only when a sample of its records has passed. With more readers, those of Parquet keep
 /// no pages between their turns.
 const FEW_FILES: usize = 16;
 
@@ -31,8 +34,6 @@ pub(super) struct Feed {
     pass: VecDeque<SplitId>,
     /// The split that was read last, whose records may not be committed yet.
     last_read: Option<SplitId>,
-    /// The split after whose first event a merge would overtake the files that wait for a split.
-    gate: Option<SplitId>,
 }
 
 struct Cursor {
@@ -42,7 +43,7 @@ struct Cursor {
     /// The version of the file that is being read, and the time of its listing.
     goal: Option<(Arc<File>, u64)>,
     reader: Option<Reader>,
-    /// Whether the merge has got its first event.
+    /// Whether the merge has got a sample.
     has_begun: bool,
 }
 
@@ -86,10 +87,6 @@ impl Feed {
         self.cursors.remove(&id);
     }
 
-    fn holds(&self, id: SplitId) -> bool {
-        self.merge.as_ref().is_some_and(|merge| merge.holds(id))
-    }
-
     /// After a listing: drops the readers of replaced files, and tells the registry what is committed.
     pub(super) fn synchronize(&mut self, registry: &mut Registry) {
         for (id, cursor) in &mut self.cursors {
@@ -107,23 +104,25 @@ impl Feed {
         }
     }
 
-    /// While files wait for a split, a merge stops at the first event of the last one that got one, until another split closes.
-    /// Returns false if it has to go on, since none will.
-    pub(super) fn hold_back(&mut self, registry: &Registry, has_waiting: bool) -> bool {
-        self.gate = None;
-        let (Some(merge), Some((&last, cursor)), true) =
-            (&self.merge, self.cursors.last_key_value(), has_waiting)
-        else {
-            return true;
-        };
-        let is_done = |id: SplitId, cursor: &Cursor| {
-            !self.holds(id)
+    /// While files wait for a split, a merge stops at their first event until a split closes. Returns false if it has to go on,
+    /// since none will.
+    pub(super) fn hold_back(&mut self, registry: &Registry, first_waiting: Option<SortKey>) -> bool {
+        let Some(merge) = &mut self.merge else { return true };
+        merge.set_horizon(first_waiting);
+        let is_done = |(id, cursor): (&SplitId, &Cursor)| {
+            !merge.holds(*id)
                 && registry.entries.get(&cursor.key).is_some_and(|entry| entry.mark.extent != Extent::Unread)
         };
-        let is_reached = cursor.has_begun && !self.holds(last) && merge.wanted().all(|id| id == last);
-        let can_wait = !is_reached || self.cursors.iter().any(|(id, cursor)| is_done(*id, cursor));
-        self.gate = can_wait.then_some(last);
+        let can_wait = !merge.is_at_horizon() || self.cursors.iter().any(is_done);
+        if !can_wait {
+            merge.set_horizon(None);
+        }
         can_wait
+    }
+
+    /// Whether a merge holds records back.
+    pub(super) fn is_holding(&self) -> bool {
+        self.merge.as_ref().is_some_and(|merge| self.cursors.keys().any(|id| merge.holds(*id)))
     }
 
     /// The stored bytes that are yet to be read.
@@ -180,17 +179,13 @@ impl Feed {
     }
 
     async fn read_merged(&mut self, round: &mut Round<'_>) -> Result<bool> {
-        let Feed { merge: Some(merge), cursors, gate, .. } = self else { return Ok(false) };
+        let Feed { merge: Some(merge), cursors, .. } = self else { return Ok(false) };
         cursors.iter_mut().for_each(|(id, cursor)| merge.set_tail(*id, cursor.aim(round)));
         let (mut has_read, is_crowded) = (false, cursors.len() > FEW_FILES);
         loop {
             merge.flush(round.listed_us).await;
             let readers = cursors.values().filter(|cursor| cursor.reader.is_some()).count();
-            let closed = gate.filter(|gate| cursors.get(gate).is_some_and(|cursor| cursor.has_begun));
-            let wanted = merge
-                .wanted()
-                .find(|id| Some(*id) != closed)
-                .filter(|_| round.task.mono_us() < round.until_us);
+            let wanted = merge.wanted().next().filter(|_| round.task.mono_us() < round.until_us);
             let Some((id, cursor)) = wanted.and_then(|id| Some((id, cursors.get_mut(&id)?))) else {
                 return Ok(has_read);
             };
@@ -198,17 +193,19 @@ impl Feed {
             let chunk_bytes = if is_sample { SAMPLE_BYTES } else { merge.chunk_bytes() };
             match cursor.step(round, chunk_bytes).await? {
                 Step::Records(mut items, mut end) => {
-                    let first = items.iter().position(|item| merge.sort_key(item).is_some());
-                    if let Some(first) = first.filter(|_| is_sample) {
-                        items.truncate(first + 1);
-                        (end, cursor.reader) = (items[first].offset, None);
+                    // The merge ranks the first event of a split once it has seen the second.
+                    let second = (0..items.len()).filter(|at| merge.sort_key(&items[*at]).is_some()).nth(1);
+                    if let Some(second) = second.filter(|_| is_sample) {
+                        items.truncate(second + 1);
+                        end = items[second].offset;
                     }
+                    cursor.reader.take_if(|_| is_sample);
                     if let Some(Reader::Parquet(parquet)) =
                         cursor.reader.as_mut().filter(|_| readers > FEW_FILES)
                     {
                         parquet.release();
                     }
-                    cursor.has_begun |= first.is_some();
+                    cursor.has_begun = true;
                     has_read |= !items.is_empty();
                     merge.push(
                         id,

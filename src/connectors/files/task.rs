@@ -202,7 +202,8 @@ impl<'a> FileTask<'a> {
         }
         let is_crowded = !self.waiting.is_empty() && self.feed.splits().len() == MAX_SPLITS;
         findings.extend(is_crowded.then_some(Finding::Crowded));
-        if !self.feed.hold_back(&self.registry, is_crowded) {
+        let horizon = self.first_events.earliest(&self.waiting).filter(|_| is_crowded);
+        if !self.feed.hold_back(&self.registry, horizon) {
             findings.push(Finding::Overtaken);
         }
         Ok(())
@@ -268,7 +269,7 @@ impl<'a> FileTask<'a> {
         self.task.status.update(|observed| {
             observed.lag.bytes = Some(bytes);
             match bytes {
-                0 => observed.catch_up(),
+                0 if !self.feed.is_holding() => observed.catch_up(),
                 _ => _ = observed.behind_since_us.get_or_insert(self.task.mono_us()),
             }
         });

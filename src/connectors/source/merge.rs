@@ -15,23 +15,17 @@ use embergrid_core::{
 /// The most records that are taken out of the merge at once.
 const FLUSH_RECORDS: usize = 1024;
 
-/// A [`Merge`] in front of the writers of its splits. If the source does not merge, no record waits for another split.
+/// A [`Merge`] in front of the writers of its splits.
 pub(crate) struct MergeWriter {
     driver: Arc<Driver>,
-    is_by_time: bool,
     /// Each record with its offset. An offset by itself ends a chunk, so that no position passes a held record.
     merge: Merge<SortKey, (Offset, Option<Item>)>,
     writers: BTreeMap<SplitId, Arc<SplitWriter>>,
 }
 
 impl MergeWriter {
-    pub(super) fn new(driver: &Arc<Driver>, is_by_time: bool, idle_wait_us: u64) -> Self {
-        MergeWriter {
-            driver: driver.clone(),
-            is_by_time,
-            merge: Merge::new(idle_wait_us),
-            writers: BTreeMap::new(),
-        }
+    pub(super) fn new(driver: &Arc<Driver>, idle_wait_us: u64) -> Self {
+        MergeWriter { driver: driver.clone(), merge: Merge::new(idle_wait_us), writers: BTreeMap::new() }
     }
 
     /// Adds a split, which is [`Tail::Behind`]. Add all known splits before the next flush.
@@ -54,7 +48,7 @@ impl MergeWriter {
         let hold = |item: Item| {
             let decoded = item.decoded.as_ref().ok().and_then(Option::as_ref);
             Held {
-                key: decoded.filter(|_| self.is_by_time).and_then(|decoded| sort_key(map, decoded, now)),
+                key: decoded.and_then(|decoded| sort_key(map, decoded, now)),
                 seen_us,
                 bytes: overhead + item.payload.len() + decoded.map_or(0, |decoded| decoded.op.size()),
                 record: (item.offset, Some(item)),
@@ -101,6 +95,16 @@ impl MergeWriter {
     /// See [`Merge::set_tail`].
     pub(crate) fn set_tail(&mut self, id: SplitId, tail: Tail) {
         self.merge.set_tail(id, tail);
+    }
+
+    /// See [`Merge::set_horizon`].
+    pub(crate) fn set_horizon(&mut self, horizon: Option<SortKey>) {
+        self.merge.set_horizon(horizon);
+    }
+
+    /// See [`Merge::is_at_horizon`].
+    pub(crate) fn is_at_horizon(&self) -> bool {
+        self.merge.is_at_horizon()
     }
 
     /// See [`Merge::wanted`].

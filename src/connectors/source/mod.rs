@@ -146,7 +146,7 @@ impl SourceTask {
     pub(crate) fn merge(&self) -> MergeWriter {
         // The catalog has checked the setting.
         let idle_wait_ms = self.definition.entry.spec.idle_wait_ms().unwrap_or_default();
-        MergeWriter::new(&self.driver, self.definition.merges(), idle_wait_ms * 1_000)
+        MergeWriter::new(&self.driver, idle_wait_ms * 1_000)
     }
 
     /// Fails unless this node holds its lease. Call it before a step that would displace the task of a successor.

@@ -51,6 +51,7 @@ pub struct Merge<K, T> {
     idle_wait_us: u64,
     splits: BTreeMap<SplitId, SplitQueue<K, T>>,
     heads: Heads<K>,
+    horizon: Option<K>,
     /// The number of idle waits with events so far, not counting overlapping ones: a clock that stops while all splits are idle.
     waits: u64,
     /// The end of the last of them.
@@ -101,7 +102,7 @@ impl<K: Ord + Clone, T> Merge<K, T> {
             unread: BTreeSet::new(),
             idle: BTreeSet::new(),
         };
-        Merge { idle_wait_us, splits: BTreeMap::new(), heads, waits: 0, wait_end_us: 0 }
+        Merge { idle_wait_us, splits: BTreeMap::new(), heads, horizon: None, waits: 0, wait_end_us: 0 }
     }
 
     /// Adds a split, which is [`Tail::Behind`].
@@ -130,6 +131,18 @@ impl<K: Ord + Clone, T> Merge<K, T> {
         }
     }
 
+    /// Holds back the events after a key: the first one of the splits that cannot be opened yet.
+    pub fn set_horizon(&mut self, horizon: Option<K>) {
+        self.horizon = horizon;
+    }
+
+    /// Whether all events up to the horizon have passed, and a later one waits.
+    pub fn is_at_horizon(&self) -> bool {
+        self.horizon.is_some()
+            && self.heads.unread.is_empty()
+            && self.heads.by_key.first().is_some_and(|(key, _)| *key > self.horizon)
+    }
+
     /// The next record, unless it has to wait. `as_of_us` is the time at which the splits were last found [`Tail::AtEnd`].
     pub fn pop(&mut self, as_of_us: u64) -> Option<(SplitId, T)> {
         let (is_event, id) = self.heads.by_key.first().map(|(key, id)| (key.is_some(), *id))?;
@@ -144,11 +157,12 @@ impl<K: Ord + Clone, T> Merge<K, T> {
         Some((id, held.record))
     }
 
-    /// The time from which the next event may pass; none if there is none, or a split is [wanted](Self::wanted).
+    /// The time from which the next event may pass; none if there is none, or it waits for a [wanted](Self::wanted) split or
+    /// for the horizon.
     ///
     /// The head that has waited longest decides. Otherwise a steady flow of older events would starve it.
     pub fn deadline_us(&self) -> Option<u64> {
-        if !self.heads.unread.is_empty() && !Mutant::OvertakesUnreadSplit.is_on() {
+        if self.is_at_horizon() || (!self.heads.unread.is_empty() && !Mutant::OvertakesUnreadSplit.is_on()) {
             return None;
         }
         let (seen_us, _) = self.heads.by_seen_us.first()?;

@@ -107,6 +107,16 @@ fn an_unread_split_is_waited_for_until_it_is_finished_or_closed() {
 }
 
 #[test]
+fn no_event_passes_the_horizon() {
+    let mut merge = open(1);
+    merge.set_horizon(Some(2));
+    push(&mut merge, 0, &[1, 3], 0, Tail::Finished);
+    assert_eq!((merge.is_at_horizon(), due(&mut merge, 0), merge.is_at_horizon()), (false, vec![1], true));
+    merge.set_horizon(None);
+    assert_eq!(due(&mut merge, 0), [3]);
+}
+
+#[test]
 fn a_split_that_stays_idle_costs_nothing_until_it_has_an_event() {
     let mut merge = open(2);
     merge.set_tail(SplitId(1), Tail::AtEnd);
