@@ -328,6 +328,15 @@ class AsyncGrid:
         """See `Grid.reset_connector`."""
         return await self._session.call("ResetConnector", connector=name, to=to, force=force)
 
+    async def retry_connector(self, name: str, *, force: bool = False) -> dict[str, int]:
+        """See `Grid.retry_connector`."""
+        counts, after = dict.fromkeys(("sent", "filtered", "failed", "held"), 0), None
+        while True:
+            part = await self.call("RetryConnector", connector=name, force=force, after=after)
+            counts, after = {outcome: count + part[outcome] for outcome, count in counts.items()}, part["next"]
+            if after is None:
+                return counts
+
     async def call(self, name: str, /, **fields: Any) -> dict[str, Any]:
         """See `Grid.call`."""
         return await self._session.call(name, **fields)

@@ -449,6 +449,22 @@ class Grid:
         """
         return complete(self._grid.reset_connector(name, to, force=force))
 
+    def retry_connector(self, name: str, *, force: bool = False) -> dict[str, int]:
+        """Sends the dead letters of a source or a sink again.
+
+        Args:
+            name: The source or the sink.
+            force: Also sends the letters that may overwrite a newer row, or bring back a removed one.
+
+        Returns:
+            The numbers of letters that are removed (``sent``, ``filtered``) and that stay (``failed``, ``held``).
+
+        Raises:
+            NotFoundError: There is no such connector.
+            ConflictError: The sink is not running.
+        """
+        return complete(self._grid.retry_connector(name, force=force))
+
     def call(self, name: str, /, **fields: Any) -> dict[str, Any]:
         """Makes any administrative call, such as `grid.call("Status", partitions=True)`, and returns its reply.
 

@@ -38,6 +38,7 @@ def test_a_source_is_listed_paused_resumed_and_reset(grid, name, tmp_path):
     wait_until(lambda: rows.get(2) is not None)
     assert rows.get(1) is None
 
+    assert grid.retry_connector(name)["sent"] == 0
     assert grid.reset_connector(name, "earliest")["kind"] == "source"
     wait_until(lambda: rows.size() == 2)
     with pytest.raises(embergrid.InvalidError):

@@ -398,6 +398,10 @@ mutants! {
     SweepsRefusedRows,
     /// Rule 98: an update drops the mark of its row.
     UpdateDropsMark,
+    /// Rule 100: a source's removal that finds no row leaves no trace.
+    ForgetsUnmatchedRemovals,
+    /// Rule 100: a retried dead letter is written although its row has changed since it was judged.
+    IgnoresRetryGuard,
     /// Rule 77: a sink commits to a table without comparing the checkpoint.
     CommitsWithoutCompare,
     /// Rule 77: a sink reads its checkpoint before it fences other tasks.

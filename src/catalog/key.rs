@@ -28,6 +28,34 @@ impl Catalog {
     }
 }
 
+/// The key that authenticates the dead letters of one connector. Unlike the cluster's key it is in backups, as its letters are.
+#[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(transparent)]
+pub struct SealKey([u8; 32]);
+
+impl SealKey {
+    /// The key of a new connector. Only a catalog that no node serves lacks the cluster's key.
+    pub(crate) fn derive(catalog: &Catalog, connector: u64) -> Self {
+        let root = SealKey(catalog.derive_key("embergrid dead letters").unwrap_or_default());
+        SealKey(root.mac(&[&connector.to_le_bytes()]).into())
+    }
+
+    /// The message authentication code of a list of parts. It compares in constant time.
+    pub fn mac(&self, parts: &[&[u8]]) -> blake3::Hash {
+        let mut hasher = blake3::Hasher::new_keyed(&self.0);
+        for part in parts {
+            hasher.update(&(part.len() as u64).to_le_bytes()).update(part);
+        }
+        hasher.finalize()
+    }
+}
+
+impl fmt::Debug for SealKey {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("SealKey(..)")
+    }
+}
+
 impl fmt::Debug for ClusterKey {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("ClusterKey(..)")

@@ -70,7 +70,7 @@ pub use format::Format;
 pub use founding::{DEFAULT_BACKUP_COUNT, DEFAULT_MIN_IN_SYNC, Founding};
 pub use health::Health;
 pub use job::{Erasure, Job, JobChange, JobPart, JobStage, JobState, JobTally, JobTask, NewJob, RowUpdate};
-pub use key::ClusterKey;
+pub use key::{ClusterKey, SealKey};
 pub use manifest::{GoldenFile, InputFile, Manifest, OutputFile};
 pub use map::{Map, MapKind};
 pub use member::{Member, MemberState, Node};

@@ -14,10 +14,10 @@ use crate::{
     fault::Fallible,
     files, mqtt, parquet,
     sink::Target,
-    source::{Item, SourceTask},
+    source::{Item, SourceTask, retry::RetryDecoder},
     status::TaskStatus,
 };
-use embergrid_api::resource::connection::ConnectionSpec;
+use embergrid_api::resource::{connection::ConnectionSpec, source::Encoding};
 use embergrid_base::types::{Error, Result};
 
 /// Checks that a connection can be made.
@@ -46,12 +46,13 @@ pub(crate) struct Checked {
 
 /// Checks a source, and reads up to `preview` records.
 pub(crate) async fn check_source(source: &SourceDefinition, preview: usize) -> Result<Checked> {
-    let plain = |items| Checked { items, warning: None };
     match &*source.connection {
         ConnectionSpec::Files(_) | ConnectionSpec::S3(_) => files::check_source(source, preview).await,
-        ConnectionSpec::Mqtt(mqtt) => mqtt::check_source(source, mqtt, preview).await.map(plain),
+        ConnectionSpec::Mqtt(mqtt) => mqtt::check_source(source, mqtt, preview).await,
         #[cfg(feature = "kafka")]
-        ConnectionSpec::Kafka(kafka) => kafka::check_source(source, kafka, preview).await.map(plain),
+        ConnectionSpec::Kafka(kafka) => {
+            kafka::check_source(source, kafka, preview).await.map(|items| Checked { items, warning: None })
+        }
         #[cfg(feature = "postgres")]
         ConnectionSpec::Postgres(postgres) => postgres::check_source(source, postgres, preview).await,
         #[cfg(not(all(feature = "kafka", feature = "postgres")))]
@@ -70,6 +71,21 @@ pub(crate) async fn run_source(task: &SourceTask) -> Fallible<()> {
         ConnectionSpec::Postgres(postgres) => postgres::run_source(task, postgres).await,
         #[cfg(not(all(feature = "kafka", feature = "postgres")))]
         other => Err(unsupported(other).into()),
+    }
+}
+
+/// The decoder of a source's dead letters.
+pub(crate) async fn retry_decoder(source: &SourceDefinition) -> Result<Box<dyn RetryDecoder + '_>> {
+    match &*source.connection {
+        _ if source.entry.spec.encoding == Some(Encoding::Parquet) => parquet::retry_decoder(source),
+        ConnectionSpec::Files(_) | ConnectionSpec::S3(_) => files::retry_decoder(source),
+        ConnectionSpec::Mqtt(_) => mqtt::retry_decoder(source),
+        #[cfg(feature = "kafka")]
+        ConnectionSpec::Kafka(kafka) => kafka::retry_decoder(source, kafka),
+        #[cfg(feature = "postgres")]
+        ConnectionSpec::Postgres(postgres) => postgres::retry_decoder(source, postgres).await,
+        #[cfg(not(all(feature = "kafka", feature = "postgres")))]
+        other => Err(unsupported(other)),
     }
 }
 

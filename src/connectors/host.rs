@@ -1,4 +1,4 @@
-//! The service's view of the connectors: probes and task reports.
+//! The service's view of the connectors: probes, retries and task reports.
 
 use std::{
     collections::{BTreeMap, VecDeque},
@@ -11,10 +11,17 @@ use futures_util::{FutureExt, future::BoxFuture};
 use parking_lot::Mutex;
 use tokio::task::JoinSet;
 
-use crate::{Connectors, Options, adapter, definition::Definition, preview, supervisor::Shared};
+use crate::{
+    Connectors, Options, adapter, dead_letters::retry, definition::Definition, preview, supervisor::Shared,
+    symptoms,
+};
+use embergrid_api::admin::{Retried, RetryConnector};
 use embergrid_api::resource::connector::ConnectorLag;
 use embergrid_base::types::{ConnectorId, Error, Result};
-use embergrid_core::{catalog::Catalog, partition::MapView};
+use embergrid_core::{
+    catalog::{Catalog, UserId},
+    partition::MapView,
+};
 use embergrid_node::runtime::Grid;
 use embergrid_service::connectors::{ConnectorHost, Probe, TaskReport};
 
@@ -43,6 +50,17 @@ struct Host {
 }
 
 impl Host {
+    /// Runs work on the connectors' threads. The set aborts it when the caller gives up.
+    fn spawn<T: Send + 'static>(&self, work: BoxFuture<'static, Result<T>>) -> BoxFuture<'static, Result<T>> {
+        let mut task = JoinSet::new();
+        task.spawn_on(work, &self.shared.runtime);
+        Box::pin(async move {
+            let ended = task.join_next().await.and_then(|joined| joined.ok());
+            ended
+                .unwrap_or_else(|| Err(Error::internal("the request was aborted").hint("see the node's log")))
+        })
+    }
+
     fn sample(&self, now_us: u64) {
         let tasks = self.shared.tasks.lock().clone();
         let mut rates = self.rates.lock();
@@ -65,13 +83,16 @@ impl fmt::Debug for Host {
 
 impl ConnectorHost for Host {
     fn probe(&self, catalog: Arc<Catalog>, probe: Probe) -> BoxFuture<'static, Result<Vec<String>>> {
-        // The set aborts the task when the caller gives up.
-        let mut task = JoinSet::new();
-        task.spawn_on(run(self.shared.options.clone(), catalog, probe).boxed(), &self.shared.runtime);
-        Box::pin(async move {
-            let ended = task.join_next().await.and_then(|joined| joined.ok());
-            ended.unwrap_or_else(|| Err(Error::internal("the check was aborted").hint("see the node's log")))
-        })
+        self.spawn(run(self.shared.options.clone(), catalog, probe).boxed())
+    }
+
+    fn retry(
+        &self,
+        grid: Grid,
+        request: RetryConnector,
+        adopter: Option<UserId>,
+    ) -> BoxFuture<'static, Result<Retried>> {
+        self.spawn(retry::run(grid, self.shared.clone(), request, adopter).boxed())
     }
 
     fn tasks(&self) -> BTreeMap<ConnectorId, TaskReport> {
@@ -120,7 +141,8 @@ async fn run(options: Arc<Options>, catalog: Arc<Catalog>, probe: Probe) -> Resu
             let adapter::Checked { items, warning } = adapter::check_source(&source, preview).await?;
             let lines =
                 items.into_iter().take(preview).flat_map(|item| preview::lines(&source.map.map, item));
-            return Ok(lines.chain(warning.map(warning_line)).collect());
+            let warnings = warning.into_iter().chain(symptoms::collapsing_key(&source));
+            return Ok(lines.chain(warnings.map(warning_line)).collect());
         }
         Probe::Sink(name) => {
             let sink = catalog.sinks().get(&name).ok_or_else(missing)?;

@@ -7,6 +7,7 @@
 //! | `supervisor` | starts, restarts and stops the tasks |
 //! | `host`, `preview` | checks, dry runs and task reports for the service |
 //! | `source`, `sink` | the part of a task that is the same for all systems |
+//! | `dead_letters` | stores the records that a task gives up, and sends them again |
 //! | `decode` | from the bytes of a record to its row |
 //! | `adapter` | the one place that chooses among the systems below |
 //! | `files`, `parquet`, `kafka`, `postgres`, `mqtt` | the systems |

@@ -4,19 +4,25 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use parking_lot::Mutex;
 
-use crate::symptoms::{RecentShare, StoppedFields};
+use crate::{
+    dead_letters::retry::Retries,
+    symptoms::{RecentShare, StoppedFields},
+};
 use embergrid_api::resource::warning::{Warning, WarningKind};
 use embergrid_base::types::{Error, SplitId};
 
 /// The number of entities in [`Observed::entities`].
 const SAMPLED_ENTITIES: usize = 64;
 /// A `where` that has dropped so many records, and passed none, is probably wrong.
-const MANY_FILTERED: u64 = 1000;
+const MANY_FILTERED: u64 = 100;
 
 /// The status that a task updates, and others read. It lasts as long as the connector, so that the counts of a task
 /// that has failed or moved still reach the metrics.
 #[derive(Debug, Default)]
-pub(crate) struct TaskStatus(Mutex<Observed>);
+pub(crate) struct TaskStatus {
+    observed: Mutex<Observed>,
+    pub(crate) retries: Retries,
+}
 
 /// The observations of a task.
 #[derive(Clone, Debug, Default)]
@@ -81,11 +87,11 @@ pub(crate) struct Lag {
 
 impl TaskStatus {
     pub(crate) fn observed(&self) -> Observed {
-        self.0.lock().clone()
+        self.observed.lock().clone()
     }
 
     pub(crate) fn update(&self, change: impl FnOnce(&mut Observed)) {
-        change(&mut self.0.lock());
+        change(&mut self.observed.lock());
     }
 
     /// The other system answers.
@@ -206,8 +212,8 @@ impl Observed {
             (
                 self.unmatched_share.exceeds(0.5),
                 WarningKind::UnmatchedRemovals,
-                "most tombstones, deletes and updates match no row: unless their rows have expired or were filtered, \
-                 check that they give the same key and affinity as the other records",
+                "most tombstones, deletes and updates match no row: unless their rows have expired or were \
+                 filtered, check that they give the same key and affinity as the other records",
             ),
             (
                 self.overwritten_share.exceeds(0.1),

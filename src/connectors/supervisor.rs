@@ -172,26 +172,27 @@ async fn supervise(grid: Grid, shared: Arc<Shared>) {
             task.abort();
             drop(task.await);
         }
-        let mut statuses = shared.tasks.lock().clone();
-        let defined = connector_ids(&catalog);
-        statuses.retain(|id, _| defined.contains(id));
-        for (_, status) in statuses.iter().filter(|(id, _)| !wanted.contains_key(id)) {
-            status.update(|observed| observed.is_assigned = false);
+        {
+            let mut statuses = shared.tasks.lock();
+            let defined = connector_ids(&catalog);
+            statuses.retain(|id, _| defined.contains(id));
+            for (_, status) in statuses.iter().filter(|(id, _)| !wanted.contains_key(id)) {
+                status.update(|observed| observed.is_assigned = false);
+            }
+            for (id, assignment) in wanted {
+                let status = statuses.entry(id).or_default().clone();
+                running.entry(id).or_insert_with(|| {
+                    status.update(Observed::restart);
+                    let task = Task {
+                        grid: grid.clone(),
+                        options: shared.options.clone(),
+                        assignment: assignment.clone(),
+                        status,
+                    };
+                    (assignment, tokio::spawn(task.start()))
+                });
+            }
         }
-        for (id, assignment) in wanted {
-            let status = statuses.entry(id).or_default().clone();
-            running.entry(id).or_insert_with(|| {
-                status.update(Observed::restart);
-                let task = Task {
-                    grid: grid.clone(),
-                    options: shared.options.clone(),
-                    assignment: assignment.clone(),
-                    status,
-                };
-                (assignment, tokio::spawn(task.start()))
-            });
-        }
-        *shared.tasks.lock() = statuses;
         if changes.changed().await.is_err() {
             return;
         }

@@ -1,11 +1,32 @@
 //! Detectors for records that are valid, but no longer fit their source.
 
+use crate::definition::SourceDefinition;
 use embergrid_api::resource::{
+    connection::ConnectionSpec,
     source::{SourceSpec, WriteMode},
     warning::{Warning, WarningKind},
 };
 use embergrid_base::row::RowRef;
-use embergrid_core::{catalog::Map, partition::RecordOp};
+use embergrid_core::{
+    catalog::Map,
+    expr::{FieldPath, Part, RecordExpr},
+    partition::RecordOp,
+};
+
+/// Warns of a key that has nothing to tell the events of one entity apart. MQTT messages that arrive together share their `@time`.
+pub(crate) fn collapsing_key(source: &SourceDefinition) -> Option<String> {
+    let (spec, map) = (&source.entry.spec, &source.map.map);
+    let entity = map.shape().affinity().filter(|_| map.rolling.is_some() && spec.write == WriteMode::Put)?;
+    let key = map.key_name.as_deref()?;
+    let text = spec.columns.get(key)?;
+    let is_mqtt = matches!(*source.connection, ConnectionSpec::Mqtt(_));
+    let is_shared = |field: &FieldPath| field.part == Part::Topic || (is_mqtt && field.part == Part::Time);
+    let is_entity = text == spec.columns.get(entity).map_or(entity, String::as_str);
+    (is_entity || RecordExpr::parse(text).ok()?.fields().iter().all(is_shared)).then(|| format!(
+            "with `{key} = {text:?}`, the events of one `{entity}` can have the same key, and then overwrite one row and count as \
+             one event: add a field that tells them apart, as in `concat({text}, '/', FIELD)`, or use `@id`"
+))
+}
 
 /// An exponentially weighted share of hits among records, computed from two counters.
 #[derive(Clone, Copy, Debug, Default)]

@@ -216,6 +216,8 @@ impl MapId {
     pub const WATERMARKS: MapId = Self::HIDDEN;
     /// The table of the positions of all update jobs.
     pub const JOB_POSITIONS: MapId = MapId(Self::HIDDEN.0 + Self::MAX_MAPS);
+    /// The table of the times at which rows were last removed from the maps of sources.
+    pub const REMOVALS: MapId = MapId(Self::HIDDEN.0 + 2 * Self::MAX_MAPS);
     const MARKS: u8 = 126;
     const OUTBOX: u8 = 127;
 
@@ -244,10 +246,10 @@ impl MapId {
         self == self.outbox()
     }
 
-    /// Whether backups have this table. [Outboxes](MapId::outbox), [marks](MapId::marks) and the positions of jobs mean nothing
-    /// in another cluster.
+    /// Whether backups have this table. [Outboxes](MapId::outbox), [marks](MapId::marks), the positions of jobs and the
+    /// times of removals mean nothing in another cluster.
     pub fn is_backed_up(self) -> bool {
-        !self.is_outbox() && self != self.marks() && self != Self::JOB_POSITIONS
+        !self.is_outbox() && self != self.marks() && self != Self::JOB_POSITIONS && self != Self::REMOVALS
     }
 
     /// The map that this table or section belongs to.

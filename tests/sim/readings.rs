@@ -23,6 +23,8 @@ pub(crate) const EARLIER: &str = "earlier";
 pub(crate) const MAX_SPLITS: usize = 4;
 /// The amount by which the oracle knows a replacement. No other write has it.
 pub(crate) const REPLACED: i64 = 1_000;
+/// The [`Reading::previous`] by which the oracle knows a retried dead letter.
+pub(crate) const RETRIED: u64 = u64::MAX;
 
 /// Sensors in use at a time, and for how long. Each has few enough events for exact windows.
 const SENSORS: u64 = 8;

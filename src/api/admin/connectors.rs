@@ -52,3 +52,34 @@ pub struct ResetConnector {
     #[serde(default)]
     pub force: bool,
 }
+
+/// Sends the dead letters of a source or a sink again, and removes those that succeed.
+///
+/// It works for about 10 s. If the reply has `next`, repeat the call with that as `after`.
+#[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct RetryConnector {
+    /// The connector's name.
+    pub connector: String,
+    /// Also sends the letters that may overwrite a newer row, or bring back a removed one.
+    #[serde(default)]
+    pub force: bool,
+    /// The `next` of the previous reply.
+    #[serde(default)]
+    pub after: Option<String>,
+}
+
+/// The outcomes of the dead letters of a retry.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct Retried {
+    /// Letters that were delivered, now or before. They are removed.
+    pub sent: u64,
+    /// Letters that the connector's present spec leaves out. They are removed.
+    pub filtered: u64,
+    /// Letters that failed again. They stay, with the new error.
+    pub failed: u64,
+    /// Letters that may be outdated, and need `force`. They stay, with the reason as their error.
+    pub held: u64,
+    /// The place at which to go on; null if all letters were tried.
+    pub next: Option<String>,
+}

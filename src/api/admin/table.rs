@@ -69,6 +69,7 @@ calls! {
     PauseConnector(connector)  -> Resource,           Once,       ByKind,                     200 POST "/v1/connectors/{connector}/pause";
     ResumeConnector(connector) -> Resource,           Once,       ByKind,                     200 POST "/v1/connectors/{connector}/resume";
     ResetConnector(connector)  -> Resource,           Once,       ByKind,                     200 POST "/v1/connectors/{connector}/reset";
+    RetryConnector(connector)  -> Retried,            Once,       ByKind,                     200 POST "/v1/connectors/{connector}/retry";
 
     StartScoring(map)          -> Job,                Once,       Map(&[Admin]),              202 POST "/v1/maps/{map}/jobs/score";
     StartBackfill(map)         -> Job,                Idempotent, Map(&[Admin]),              202 POST "/v1/maps/{map}/jobs/backfill";

@@ -106,6 +106,11 @@ pub enum ConnectorAction {
         /// Also if events may then count twice in rolling features.
         force: bool,
     },
+    /// Sends its dead letters again.
+    Retry {
+        /// Also those that may be outdated.
+        force: bool,
+    },
 }
 
 /// The state of a source or a sink.

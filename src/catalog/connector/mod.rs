@@ -102,6 +102,8 @@ pub struct Connector {
     pub map: MapId,
     /// The map of its dead letters, with the columns of `ingest::DeadLetter`.
     pub dead_letters: MapId,
+    /// The key that tells its own letters from other rows of that map.
+    pub seal_key: crate::SealKey,
     /// Rises when its spec, its connection or its state changes, and with a reset. The work of earlier resource versions is refused.
     pub resource_version: u64,
     /// Whether it should run.

@@ -49,6 +49,14 @@ impl Catalog {
         self.task_node(&source.connector, &source.spec.connection, if is_spread { split.0 } else { 0 })
     }
 
+    /// The node of the source's home task, or of the sink's task, of this name.
+    pub fn connector_node(&self, name: &str) -> Option<NodeId> {
+        match self.sources().get(name) {
+            Some(source) => self.source_node(source),
+            None => self.sink_node(self.sinks().get(name)?),
+        }
+    }
+
     /// The node of a sink's task.
     pub fn sink_node(&self, sink: &Sink) -> Option<NodeId> {
         self.task_node(&sink.connector, &sink.spec.connection, 0)

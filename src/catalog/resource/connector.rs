@@ -65,6 +65,7 @@ pub(super) fn create(catalog: &mut Catalog, name: &str, connection: &str, map: &
         name: name.to_owned(),
         map,
         dead_letters,
+        seal_key: crate::SealKey::derive(catalog, id.0),
         resource_version: 1,
         state: RunState::Running,
     })

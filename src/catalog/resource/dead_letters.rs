@@ -44,6 +44,7 @@ fn spec() -> MapSpec {
             column("error", row::Kind::Str, false),
             column("record", row::Kind::Bytes, true),
             column("time", row::Kind::Timestamp, false),
+            column("envelope", row::Kind::Bytes, true),
         ],
         ttl: Some("7d".to_owned()),
         ..MapSpec::default()

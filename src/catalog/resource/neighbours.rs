@@ -47,11 +47,12 @@ pub(super) fn needs(neighbours: Vec<Neighbour<'_>>) -> Vec<Need<'_>> {
 }
 
 impl Catalog {
-    /// The grants that an action on a connector needs for its neighbours. A reset into the past reads or writes rows again, and
+    /// The grants that an action on a connector needs for its neighbours. A retry or a reset into the past reads or writes rows again, and
     /// whoever starts a connector without authors becomes its author.
     pub fn neighbour_grants(&self, name: &str, action: ConnectorAction) -> Vec<Need<'_>> {
         match action {
             ConnectorAction::Reset { to, .. } if to != Start::Latest => needs(of_connector(self, name)),
+            ConnectorAction::Retry { .. } => needs(of_connector(self, name)),
             _ if self.is_adopted_by(name, action) => needs(of_connector(self, name)),
             _ => Vec::new(),
         }

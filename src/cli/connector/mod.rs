@@ -54,6 +54,15 @@ enum Command {
         #[arg(long)]
         force: bool,
     },
+    /// Send the dead letters of a source or a sink again, after their cause is mended.
+    #[command(after_help = "Example:\n  embergrid connector retry payments-in")]
+    Retry {
+        /// The source or the sink.
+        name: String,
+        /// Also send the letters that may overwrite a newer row, or bring back a removed one.
+        #[arg(long)]
+        force: bool,
+    },
 }
 
 impl Connector {
@@ -71,6 +80,10 @@ impl Connector {
                     text::with_status(client.call(admin::GetConnector { connector: name }).await?)?;
                 return Ok(env.output.answer(&connector, text::details(&connector))?);
             }
+            Command::Retry { name, force } => {
+                let retried = retry(&client, &name, force).await?;
+                return Ok(env.output.answer(&retried, text::retried(&name, &retried))?);
+            }
             Command::Pause { name } => client.call(admin::PauseConnector { connector: name }).await?,
             Command::Resume { name, skip } => {
                 client.call(admin::ResumeConnector { connector: name, skip }).await?
@@ -81,5 +94,25 @@ impl Connector {
         };
         let connector = text::with_status(changed)?;
         Ok(env.output.answer(&connector, text::summary(&connector))?)
+    }
+}
+
+/// Repeats the call until all letters are tried, and adds up the counts.
+async fn retry(client: &embergrid_client::Client, name: &str, force: bool) -> types::Result<admin::Retried> {
+    let mut total = admin::Retried::default();
+    loop {
+        let part = client
+            .call(admin::RetryConnector { connector: name.to_owned(), force, after: total.next })
+            .await?;
+        total = admin::Retried {
+            sent: total.sent + part.sent,
+            filtered: total.filtered + part.filtered,
+            failed: total.failed + part.failed,
+            held: total.held + part.held,
+            next: part.next,
+        };
+        if total.next.is_none() {
+            return Ok(total);
+        }
     }
 }

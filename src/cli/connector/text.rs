@@ -4,6 +4,7 @@ use crate::{
     figures::{bytes, count, duration, whole},
     table::Table,
 };
+use embergrid_api::admin::Retried;
 use embergrid_api::resource::{
     Json, Resource,
     connector::{ConnectorLag, ConnectorStatus},
@@ -63,6 +64,25 @@ pub(super) fn details(connector: &Connector) -> String {
     ];
     let lines = figures.into_iter().filter_map(|(label, value)| Some(format!("\n  {label:<14}{}", value?)));
     format!("{}{}", summary(connector), lines.collect::<String>())
+}
+
+/// The counts of a retry, and the next step for the letters that stay.
+pub(super) fn retried(name: &str, retried: &Retried) -> String {
+    let [sent, filtered, failed, held] =
+        [retried.sent, retried.filtered, retried.failed, retried.held].map(count);
+    let mut lines = vec![format!(
+        "dead letters of {name}: {sent} sent, {filtered} filtered, {failed} failed again, {held} held"
+    )];
+    if retried.failed + retried.held > 0 {
+        lines.push(format!("`embergrid map query {name}-dead --where true --columns error` shows why"));
+    }
+    if retried.held > 0 {
+        lines.push(
+            "held letters may be outdated: remove those that are, and send the others with `--force`"
+                .to_owned(),
+        );
+    }
+    lines.join("\n  ")
 }
 
 fn problems(status: &ConnectorStatus) -> impl Iterator<Item = String> {

@@ -27,6 +27,7 @@ mod changes;
 mod csv;
 mod debezium;
 mod field;
+mod headers;
 mod hive;
 mod json;
 mod mapping;
@@ -50,6 +51,7 @@ use self::{
 };
 pub(crate) use self::{
     field::{Field, Fields, NoFields},
+    headers::Headers,
     mapping::{Change, Mapping, Old, Writes},
     metadata::Metadata,
     path::Input,

@@ -33,6 +33,7 @@ impl SourceDefinition {
             name: "s".into(),
             map: map.id,
             dead_letters: map.id,
+            seal_key: Default::default(),
             resource_version: 1,
             state: RunState::Running,
         };

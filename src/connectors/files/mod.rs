@@ -38,6 +38,7 @@ use std::sync::Arc;
 use self::task::FileTask;
 pub(crate) use self::{
     check::check_source,
+    records::retry_decoder,
     store::{Object, Store},
 };
 use crate::{Options, fault::Fallible, source::SourceTask};

@@ -3,14 +3,19 @@
 use std::{fmt, sync::Arc};
 
 use bytes::Bytes;
+use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::framing::{Framer, Layout, Record};
 use crate::{
-    decode::{Decoder, Metadata, too_long},
+    decode::{Decoder, Metadata, Writes, too_long},
     definition::SourceDefinition,
-    source::Item,
+    source::{
+        Context, Item,
+        context::TextFile,
+        retry::{RetryDecoder, incomplete},
+    },
 };
 use embergrid_api::resource::source::Encoding;
 use embergrid_base::types::{Offset, Result};
@@ -128,15 +133,46 @@ impl Records {
             decoder.read_header(&self.path, header)?;
         }
         let mut items = Vec::with_capacity(records.len());
+        let file =
+            Arc::new(TextFile { path: self.path.clone(), seed: self.seed, header: self.header.clone() });
         for Record { start, end, bytes, is_overlong } in records {
-            let id = RecordId { seed: self.seed, record: &bytes, end: end.major };
-            let metadata = Metadata { id: Some(&id), ..Metadata::of(&self.path) };
-            let writes = if is_overlong { too_long().into() } else { decoder.writes(&metadata, &bytes) };
-            for (offset, decoded) in writes.at(Offset { minor: start.minor | WITHIN, ..start }, end) {
-                items.push(Item { offset, decoded, payload: bytes.clone() });
-            }
+            let (writes, context) = match is_overlong {
+                true => (too_long().into(), Context::None),
+                false => (
+                    writes(&mut decoder, &file, &bytes, end.major),
+                    Context::Line { file: file.clone(), end: end.major },
+                ),
+            };
+            Item::push_each(
+                &mut items,
+                writes.at(Offset { minor: start.minor | WITHIN, ..start }, end),
+                bytes,
+                context,
+            );
         }
         Ok(items)
+    }
+}
+
+#[inline]
+fn writes(decoder: &mut Decoder, file: &TextFile, record: &[u8], end: u64) -> Writes {
+    let id = RecordId { seed: file.seed, record, end };
+    decoder.writes(&Metadata { id: Some(&id), ..Metadata::of(&file.path) }, record)
+}
+
+pub(crate) fn retry_decoder(source: &SourceDefinition) -> Result<Box<dyn RetryDecoder + '_>> {
+    Ok(Box::new(TextFormat::new(source)?))
+}
+
+impl RetryDecoder for TextFormat {
+    fn decode(&mut self, record: Bytes, context: Context) -> BoxFuture<'_, Result<Writes>> {
+        Box::pin(async move {
+            let Context::Line { file, end } = context else { return Ok(incomplete()) };
+            let mut decoder = self.decoder.lock();
+            let header =
+                file.header.as_ref().map_or(Ok(()), |header| decoder.read_header(&file.path, header));
+            Ok(header.map_or_else(Writes::from, |()| writes(&mut decoder, &file, &record, end)))
+        })
     }
 }
 

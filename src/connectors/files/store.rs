@@ -28,7 +28,7 @@ enum Backend {
 }
 
 /// One version of a file.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub(crate) struct Object {
     pub(crate) path: String,
     pub(crate) size: u64,

@@ -61,10 +61,10 @@ pub(crate) async fn check_source(
         Reader::start(&endpoint, &source.external_name(), name, unread.clone()).await?;
     let read = async {
         while items.len() < preview && !unread.is_empty() {
-            let batch = batches.next().await?;
-            for record in batch.records.iter().take(preview) {
+            let mut batch = batches.next().await?;
+            for record in batch.records.iter_mut().take(preview) {
                 let split = splits::identity(name, topic, record.partition as usize);
-                items.extend(decoder.decode(&split, std::slice::from_ref(record)).await?);
+                items.extend(decoder.decode(&split, std::slice::from_mut(record)).await?);
             }
             if let Some(failure) = batch.failure.filter(|failure| !failure.is_unreachable()) {
                 return Err(reader.explain(failure));

@@ -43,7 +43,6 @@ mod client;
 mod compaction;
 mod errors;
 mod ffi;
-mod headers;
 mod http;
 mod key;
 mod message;
@@ -62,6 +61,7 @@ mod tail;
 
 pub(crate) use self::{
     check::{check_connection, check_sink, check_source},
+    records::retry_decoder,
     sink::open_target,
     source::run_source,
 };

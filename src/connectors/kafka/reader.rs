@@ -16,8 +16,8 @@ use super::{
     client::{Callbacks, Client, Endpoint, POLL},
     errors::Failure,
     ffi,
-    headers::Headers,
 };
+use crate::decode::Headers;
 use embergrid_base::types::{Error, Result, Timestamp};
 
 /// The size at which a batch is full. Three exist at a time: one is filled, one queued, one decoded.

@@ -1,7 +1,9 @@
 //! From Kafka records to the items of a source.
 
-use std::collections::HashMap;
+use std::{collections::HashMap, mem, sync::Arc};
 
+use bytes::Bytes;
+use futures_util::future::BoxFuture;
 use xxhash_rust::xxh3::xxh3_128;
 
 use super::{
@@ -12,7 +14,10 @@ use super::{
 use crate::{
     decode::{Decoder, Fields, Metadata, Writes},
     definition::SourceDefinition,
-    source::Item,
+    source::{
+        Context, Item,
+        retry::{RetryDecoder, incomplete},
+    },
 };
 use embergrid_api::resource::{
     connection::KafkaConnection,
@@ -69,8 +74,10 @@ impl RecordDecoder {
         })
     }
 
-    /// Decodes records of the split with this identity, each into up to two items. It fails only if the schema registry does.
-    pub(super) async fn decode(&mut self, split: &str, records: &[Record]) -> Result<Vec<Item>> {
+    /// Decodes records of the split with this identity, each into up to two items. They take its key, headers and value.
+    /// It fails only if the schema registry does.
+    pub(super) async fn decode(&mut self, split: &str, records: &mut [Record]) -> Result<Vec<Item>> {
+        let identity = Arc::<str>::from(split);
         let mut items = Vec::with_capacity(records.len());
         for record in records {
             if record.value.is_none() && !self.tombstones.removes(record) {
@@ -79,9 +86,16 @@ impl RecordDecoder {
             let writes = self.writes(split, record).await?;
             self.tombstones.note(record, &writes);
             let within = Offset { major: record.offset, minor: 1 };
-            for (offset, decoded) in writes.at(within, Offset::new(record.offset + 1)) {
-                items.push(Item { offset, decoded, payload: record.value.clone().unwrap_or_default() });
-            }
+            let context = Context::Kafka {
+                split: identity.clone(),
+                offset: record.offset,
+                time: record.time,
+                key: record.key.take(),
+                headers: mem::take(&mut record.headers),
+                is_tombstone: record.value.is_none(),
+            };
+            let writes = writes.at(within, Offset::new(record.offset + 1));
+            Item::push_each(&mut items, writes, record.value.take().unwrap_or_default(), context);
         }
         Ok(items)
     }
@@ -112,6 +126,29 @@ impl RecordDecoder {
                 _ => decoder.writes(&metadata, value),
             },
             (None, None) => Writes::of_removal(decoder.tombstone(&metadata)),
+        })
+    }
+}
+
+pub(crate) fn retry_decoder<'a>(
+    source: &'a SourceDefinition,
+    connection: &KafkaConnection,
+) -> Result<Box<dyn RetryDecoder + 'a>> {
+    Ok(Box::new(RecordDecoder::new(source, connection)?))
+}
+
+impl RetryDecoder for RecordDecoder {
+    fn decode(&mut self, record: Bytes, context: Context) -> BoxFuture<'_, Result<Writes>> {
+        Box::pin(async move {
+            let Context::Kafka { split, offset, time, key, headers, is_tombstone } = context else {
+                return Ok(incomplete());
+            };
+            let record =
+                Record { partition: 0, offset, time, key, value: (!is_tombstone).then_some(record), headers };
+            if is_tombstone && !self.tombstones.removes(&record) {
+                return Ok(Writes { removal: None, write: None });
+            }
+            self.writes(&split, &record).await
         })
     }
 }

@@ -8,9 +8,9 @@ use super::{
 };
 use crate::{
     Options,
+    adapter::Checked,
     decode::{Decoder, Mapping, Part},
     definition::SourceDefinition,
-    source::Item,
 };
 use embergrid_api::resource::{
     connection::MqttConnection,
@@ -24,6 +24,8 @@ use embergrid_node::runtime::Clock;
 
 /// The time for which a dry run listens for messages.
 const PREVIEW_TIME: Duration = Duration::from_secs(2);
+const LASTING_KEY: &str =
+    "make the key of the topic and the reading's own time or number, as in `concat(@topic, '/', FIELD)`";
 
 pub(crate) async fn check_connection(options: &Arc<Options>, connection: &MqttConnection) -> Result<()> {
     connect(options, connection).await?.disconnect().await
@@ -34,7 +36,7 @@ pub(crate) async fn check_source(
     source: &SourceDefinition,
     connection: &MqttConnection,
     preview: usize,
-) -> Result<Vec<Item>> {
+) -> Result<Checked> {
     let mut decoder = checked_decoder(source, connection)?;
     let mut client = connect(&source.options, connection).await?;
     client.subscribe(source.entry.spec.location()).await?;
@@ -50,7 +52,7 @@ pub(crate) async fn check_source(
         items.extend(reader::decode(&mut decoder, messages, items.len() as u64, now));
     }
     client.disconnect().await?;
-    Ok(items)
+    Ok(Checked { items, warning: id_warning(decoder.mapping()) })
 }
 
 async fn connect(options: &Options, connection: &MqttConnection) -> Result<Client> {
@@ -73,13 +75,17 @@ pub(super) fn checked_decoder(source: &SourceDefinition, connection: &MqttConnec
 }
 
 fn check_parts(mapping: &Mapping) -> Result<()> {
-    for part in [Part::Id, Part::Key, Part::Headers] {
-        if let Some(reader) = mapping.reader_of(part) {
-            return Err(Error::invalid(format!("`{reader}` cannot read `{}`: an MQTT message has no key, headers or lasting id", part.name()))
-.hint("take it from a field of the message, or from `@topic`, so that a repeated message finds its row"));
-        }
-    }
-    Ok(())
+    let Some(reader) = mapping.reader_of(Part::Key) else { return Ok(()) };
+    Err(Error::invalid(format!("`{reader}` cannot read `@key`: an MQTT message has no key"))
+        .hint(format!("{LASTING_KEY}, or else use `@id`")))
+}
+
+fn id_warning(mapping: &Mapping) -> Option<String> {
+    let reader = mapping.reader_of(Part::Id)?;
+    Some(format!(
+        "`{reader}` reads `@id`, which is new for each delivery: as a key, it lets the messages count twice that the broker repeats \
+         after a failure or a restart of the source; to avoid that, {LASTING_KEY}"
+    ))
 }
 
 fn check_spec(spec: &SourceSpec) -> Result<()> {

@@ -209,7 +209,10 @@ impl Receiver {
             match self.deframer.next_frame()? {
                 Some(Frame::Control(packet)) => return Ok(*packet),
                 Some(Frame::Message(message)) => {
-                    bytes += size_of::<Message>() + message.topic.len() + message.payload.len();
+                    bytes += size_of::<Message>()
+                        + message.topic.len()
+                        + message.properties.0.len()
+                        + message.payload.len();
                     self.early.push_back(message);
                 }
                 None => self.fill().await?,

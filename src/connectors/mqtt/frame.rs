@@ -6,12 +6,17 @@
 use bytes::{Buf, Bytes, BytesMut};
 use rumqttc::Packet;
 
-use crate::decode::MAX_RECORD_BYTES;
+use crate::decode::{Headers, MAX_RECORD_BYTES};
 use embergrid_base::types::{Error, Result};
 
 /// The part of a longer message that is kept: enough for any topic, and for its dead letter.
 const HEAD_BYTES: usize = 192 << 10;
 const PUBLISH: u8 = 3;
+const PAYLOAD_FORMAT: u8 = 1;
+const MESSAGE_EXPIRY: u8 = 2;
+const SUBSCRIPTION_ID: u8 = 11;
+const TOPIC_ALIAS: u8 = 35;
+const USER_PROPERTY: u8 = 38;
 
 /// A packet from the broker.
 pub(super) enum Frame {
@@ -25,6 +30,8 @@ pub(super) struct Message {
     pub(super) topic: Bytes,
     /// The packet identifier to acknowledge; none with QoS 0.
     pub(super) id: Option<u16>,
+    /// Its user properties.
+    pub(super) properties: Headers,
     pub(super) payload: Bytes,
     /// Whether it was too long, and `payload` is only its beginning.
     pub(super) is_truncated: bool,
@@ -76,7 +83,32 @@ fn message(first: u8, mut body: Bytes, is_truncated: bool) -> Option<Message> {
     };
     let (properties, digits) = varint(&body).ok()??;
     let payload = body.slice((digits + properties).min(body.len())..);
-    Some(Message { topic, id, payload, is_truncated })
+    let mut rest = &body[digits..body.len() - payload.len()];
+    let mut properties = Headers::default();
+    while take_property(&mut rest, &mut properties).is_some() {}
+    Some(Message { topic, id, properties, payload, is_truncated })
+}
+
+/// Takes one property of a message, and keeps it if it is a user property. None at the end, or if it is malformed.
+fn take_property(rest: &mut &[u8], user: &mut Headers) -> Option<()> {
+    let length = match rest.try_get_u8().ok()? {
+        USER_PROPERTY => {
+            user.push(take_string(rest)?, Some(take_string(rest)?));
+            0
+        }
+        PAYLOAD_FORMAT => 1,
+        TOPIC_ALIAS => 2,
+        MESSAGE_EXPIRY => 4,
+        SUBSCRIPTION_ID => varint(rest).ok()??.1,
+        // Content type, response topic and correlation data.
+        _ => usize::from(rest.try_get_u16().ok()?),
+    };
+    rest.split_off(..length).map(drop)
+}
+
+fn take_string<'a>(rest: &mut &'a [u8]) -> Option<&'a [u8]> {
+    let length = rest.try_get_u16().ok()?;
+    rest.split_off(..usize::from(length))
 }
 
 /// A variable byte integer and its length; none if it is incomplete.
@@ -120,8 +152,13 @@ mod tests {
 
     #[test]
     fn a_message_may_arrive_byte_by_byte() {
-        let expected =
-            Message { topic: "a/b".into(), id: Some(1), payload: vec![7; 200].into(), is_truncated: false };
+        let expected = Message {
+            topic: "a/b".into(),
+            id: Some(1),
+            properties: Headers::default(),
+            payload: vec![7; 200].into(),
+            is_truncated: false,
+        };
         assert_eq!(received(&[&[7; 200]], 1), [expected]);
     }
 

@@ -2,8 +2,9 @@
 //!
 //! A source is one client with a fixed id and a persistent session. It subscribes with QoS 1, and acknowledges messages in order
 //! once their rows or dead letters are committed. After a failure the broker repeats the others; a repeat overwrites its row and
-//! is no new event. So the key must come from the message (`@id` is refused), and the rows of a map with rolling features must
-//! outlive `session_expiry`. `@topic` is the topic of a message, and `@time` the time of its arrival.
+//! is no new event. So the key should come from the message, and the rows of a map with rolling features must outlive
+//! `session_expiry`. `@topic` is the topic of a message, `@headers` are its user properties, and `@time` is the time of its arrival.
+//! `@id` is new for each delivery, so with it a repeat counts twice.
 //!
 //! - A source reads what is published after its `apply` or `reset`, whatever `start` says. It takes no retained messages, and no
 //!   shared subscription. Messages that are published with QoS 0 are delivered at most once.
@@ -20,8 +21,11 @@ mod frame;
 mod marker;
 mod reader;
 
-pub(crate) use self::check::{check_connection, check_source};
 use self::client::{Client, Session};
+pub(crate) use self::{
+    check::{check_connection, check_source},
+    reader::retry_decoder,
+};
 use crate::{
     definition::SourceDefinition,
     fault::{Fallible, Fault},

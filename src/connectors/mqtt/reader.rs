@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use bytes::Bytes;
+use futures_util::future::BoxFuture;
 use rumqttc::{Packet, PubAck};
 use tokio::{sync::mpsc, time::MissedTickBehavior};
 
@@ -11,7 +13,12 @@ use super::{
 };
 use crate::{
     decode::{Decoder, Metadata, Writes, too_long},
-    source::{Item, SourceTask, SplitWriter},
+    definition::SourceDefinition,
+    source::{
+        Context, Item, SourceTask, SplitWriter,
+        context::Arrival,
+        retry::{RetryDecoder, incomplete},
+    },
     status::Lag,
 };
 use embergrid_base::types::{Offset, Result, Timestamp};
@@ -97,20 +104,43 @@ async fn acknowledge(
 /// The records of the messages that follow the first `count` of a split.
 pub(super) fn decode(decoder: &mut Decoder, messages: Vec<Message>, count: u64, now: Timestamp) -> Vec<Item> {
     let mut items = Vec::with_capacity(messages.len());
-    for Message { topic, payload, is_truncated, .. } in messages {
-        let Writes { removal, write } = if is_truncated {
-            too_long().into()
-        } else {
-            let topic = String::from_utf8_lossy(&topic);
-            decoder.writes(&Metadata { time: Some(now), ..Metadata::of(&topic) }, &payload)
+    for Message { topic, properties, payload, is_truncated, .. } in messages {
+        let arrival = Arrival { topic, properties, time: now, id: [fastrand::u64(..), fastrand::u64(..)] };
+        let (Writes { removal, write }, context) = match is_truncated {
+            true => (too_long().into(), Context::None),
+            false => (writes(decoder, &arrival, &payload), Context::Mqtt(arrival)),
         };
-        for decoded in removal.map(|removal| removal.map(Some)).into_iter().chain(write) {
-            items.push(Item {
-                offset: Offset::new(count + items.len() as u64 + 1),
-                decoded,
-                payload: payload.clone(),
-            });
-        }
+        let offsets = (count + items.len() as u64 + 1..).map(Offset::new);
+        let decoded = removal.map(|removal| removal.map(Some)).into_iter().chain(write);
+        Item::push_each(&mut items, offsets.zip(decoded), payload, context);
     }
     items
+}
+
+fn writes(
+    decoder: &mut Decoder,
+    Arrival { topic, properties, time, id: [high, low] }: &Arrival,
+    payload: &[u8],
+) -> Writes {
+    let topic = String::from_utf8_lossy(topic);
+    let id = format_args!("{high:016x}{low:016x}");
+    decoder.writes(
+        &Metadata { headers: Some(properties), time: Some(*time), id: Some(&id), ..Metadata::of(&topic) },
+        payload,
+    )
+}
+
+struct LetterDecoder(Decoder);
+
+pub(crate) fn retry_decoder(source: &SourceDefinition) -> Result<Box<dyn RetryDecoder + '_>> {
+    Ok(Box::new(LetterDecoder(Decoder::new(source)?)))
+}
+
+impl RetryDecoder for LetterDecoder {
+    fn decode(&mut self, record: Bytes, context: Context) -> BoxFuture<'_, Result<Writes>> {
+        Box::pin(async move {
+            let Context::Mqtt(arrival) = context else { return Ok(incomplete()) };
+            Ok(writes(&mut self.0, &arrival, &record))
+        })
+    }
 }

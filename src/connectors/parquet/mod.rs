@@ -20,6 +20,7 @@
 //! therefore also checks its node's lease before each file; one that is paused between that check and the file's creation is
 //! fenced only while the successor's file of that number is there.
 
+mod retry;
 mod row;
 mod sort;
 mod source;
@@ -32,6 +33,7 @@ use bytes::Bytes;
 use tokio::runtime::Handle;
 
 pub(crate) use self::{
+    retry::retry_decoder,
     source::ParquetFile,
     target::{check_sink, open_target},
 };

@@ -15,7 +15,7 @@ use super::{
 use crate::{
     definition::SourceDefinition,
     files::{Object, Store},
-    source::Item,
+    source::{Context, Item},
 };
 use embergrid_base::types::{Error, Offset, Result};
 use embergrid_service::row_files::parquet::{Batch, Footer, Reader};
@@ -31,6 +31,8 @@ const STEP_RECORDS: usize = 512;
 /// minor part. So the watermarks of a split tell in which order it was begun, and it goes on in the same one.
 pub(crate) struct ParquetFile {
     shared: Arc<Shared>,
+    /// The file and its id, for dead letters.
+    file: Arc<(Object, String)>,
     /// The offset of the last row that was returned or skipped.
     offset: Offset,
     merges: bool,
@@ -73,6 +75,7 @@ impl ParquetFile {
             Arc::new(Shared { footer, decoder, sort: Sort::of(source, cancel.clone()), rows: rows.into() });
         Ok(ParquetFile {
             shared,
+            file: Arc::new((object.clone(), id.to_owned())),
             offset: Offset::ZERO,
             merges: source.merges(),
             shows_records: false,
@@ -128,7 +131,8 @@ impl ParquetFile {
         if position >= self.rows() {
             return Ok(None);
         }
-        let mut step = Step { items: Vec::new(), bytes: 0, shows_records: self.shows_records };
+        let mut step =
+            Step { items: Vec::new(), file: self.file.clone(), bytes: 0, shows_records: self.shows_records };
         let items = blocking(move || shared.read(position, &mut step).map(|()| step.items)).await?;
         self.offset = items.last().map_or(self.offset, |item| item.offset);
         Ok(Some(items))
@@ -203,6 +207,7 @@ impl Shared {
 
 /// The records of one call.
 struct Step {
+    file: Arc<(Object, String)>,
     items: Vec<Item>,
     bytes: usize,
     shows_records: bool,
@@ -215,7 +220,8 @@ impl Step {
         let payload = if decoded.is_err() || self.shows_records { row.to_json() } else { Bytes::new() };
         self.bytes +=
             payload.len() + decoded.iter().flatten().map(|decoded| decoded.op.size()).sum::<usize>();
-        self.items.push(Item { offset, decoded, payload });
+        let context = Context::Parquet { file: self.file.clone(), number: row.number };
+        self.items.push(Item { offset, decoded, payload, context });
         self.bytes < STEP_BYTES && self.items.len() < STEP_RECORDS
     }
 }

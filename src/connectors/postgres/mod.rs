@@ -42,7 +42,7 @@ use std::sync::Arc;
 
 pub(crate) use self::{
     sink::{check_sink, open_target},
-    source::{check_source, clean_up_source, run_source, watch_source},
+    source::{check_source, clean_up_source, retry::retry_decoder, run_source, watch_source},
 };
 use crate::Options;
 use embergrid_api::resource::connection::PostgresConnection;

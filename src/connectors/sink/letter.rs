@@ -1,13 +1,18 @@
 //! The dead letter of a rejected change.
 
+use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::{Change, Rejected};
 use embergrid_base::{
-    row::{RowRef, to_json},
-    types::Key,
+    row::{MAX_ROW_BYTES, RowRef, to_json},
+    types::{Key, Offset, codec},
 };
-use embergrid_core::{catalog::Map, ingest::DeadLetter, store::Record};
+use embergrid_core::{
+    catalog::Map,
+    ingest::{DeadLetter, Place},
+    store::Record,
+};
 
 pub(super) fn dead_letter(map: &Map, Rejected { change, error }: &Rejected) -> DeadLetter {
     let Change { row, version, partition, position, .. } = change;
@@ -19,6 +24,23 @@ pub(super) fn dead_letter(map: &Map, Rejected { change, error }: &Rejected) -> D
         offset: version.0.to_string(),
         error: error.to_string(),
         record: row_as_json(map, row).into(),
+        place: Place { split: partition.0.into(), offset: Offset::new(version.0) },
+        context: codec::encode(&Refused::of(change)).unwrap_or_default(),
+    }
+}
+
+/// The context of a sink's letter.
+#[derive(Serialize, Deserialize)]
+pub(super) struct Refused {
+    /// The packed key of the row.
+    pub(super) key: Vec<u8>,
+    /// The row as it was, in case the map no longer has it; none if it is too large.
+    pub(super) row: Option<Record>,
+}
+
+impl Refused {
+    fn of(Change { row, .. }: &Change) -> Self {
+        Refused { key: row.key().to_vec(), row: (row.size() <= MAX_ROW_BYTES / 2).then(|| row.clone()) }
     }
 }
 

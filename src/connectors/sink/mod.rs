@@ -19,6 +19,7 @@
 mod batch;
 mod letter;
 mod report;
+pub(crate) mod retry;
 mod target;
 mod task;
 

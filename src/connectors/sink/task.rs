@@ -5,7 +5,7 @@ use std::ops::ControlFlow;
 use futures_util::FutureExt;
 use tokio::sync::watch;
 
-use super::{Item, Rejected, Target, batch::Batch, letter::dead_letter};
+use super::{Item, Rejected, Target, batch::Batch, letter::dead_letter, retry::Resend};
 use crate::{
     dead_letters::DeadLetters,
     definition::SinkDefinition,
@@ -50,10 +50,16 @@ impl Task<'_> {
         }
         // After a failed write or commit, the first rows do not wait for `max_age` again.
         let mut is_overdue = self.status.observed().stall.is_some();
+        let mut resend: Option<Resend> = None;
         loop {
             let is_urgent = batch.rows > 0 && std::mem::take(&mut is_overdue);
+            let is_drained = !batch.leaves_backlog(self.subscription.window());
+            if let Some(resend) = &mut resend {
+                resend.follow(&batch);
+            }
             // Every notice that was read is written before a commit, so the token covers exactly the rows.
             self.write(batch).await?;
+            resend = self.resend(resend, is_drained).await?;
             self.writer.follow_purge(self.grid.pending_purge_grace_us());
             if is_urgent || self.writer.commit_due_us() <= self.grid.mono_us() {
                 self.commit().await?;
@@ -75,6 +81,7 @@ impl Task<'_> {
             biased;
             notice = self.subscription.next() => Some(notice),
             () = self.grid.sleep_until(due_us) => None,
+            () = self.status.retries.mailbox.arrived() => None,
         };
         while let Some(notice) = next {
             match notice? {
@@ -138,6 +145,33 @@ impl Task<'_> {
         self.store_dead_letters(&rejected).await?;
         self.writer.written(rows.saturating_sub(rejected.len() as u64), bytes, read_us);
         Ok(())
+    }
+
+    /// Takes up a page of a retry, and writes its rows that are due. Returns the page until all of it is committed.
+    async fn resend(&mut self, under_way: Option<Resend>, is_drained: bool) -> Fallible<Option<Resend>> {
+        let mut resend = match under_way.filter(Resend::is_wanted) {
+            Some(resend) => resend,
+            None if self.subscription.in_snapshot().next().is_none()
+                && let Some(page) = self.status.retries.mailbox.take() =>
+            {
+                Resend::begin(self.grid, self.definition, page).await?
+            }
+            None => return Ok(None),
+        };
+        let due = resend.take_due(|partition| self.subscription.reached(partition), is_drained);
+        if !due.is_empty() {
+            let (rows, bytes) = (due.len(), due.iter().map(|change| change.row.size()).sum());
+            let items = due.into_iter().map(Item::Change).collect();
+            let rejected = self.target.write(items).await.inspect_err(|fault| self.stall(fault))?;
+            self.writer.written(rows.saturating_sub(rejected.len()) as u64, bytes, self.grid.mono_us());
+            resend.reject(rejected);
+        }
+        if resend.is_waiting() {
+            return Ok(Some(resend));
+        }
+        self.commit().await?;
+        resend.finish();
+        Ok(None)
     }
 
     async fn store_dead_letters(&mut self, rejected: &[Rejected]) -> Fallible<()> {

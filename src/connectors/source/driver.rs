@@ -13,6 +13,7 @@ use tokio::sync::Notify;
 
 use super::{
     calls::{self, Batches},
+    context::Original,
     rate::RateLimit,
 };
 use crate::{
@@ -24,10 +25,10 @@ use crate::{
 use embergrid_api::resource::source::Order;
 use embergrid_base::{
     row::{RowRef, to_json},
-    types::{ConnectorId, Error, NodeId, Offset, PartitionId, Result, SplitId},
+    types::{ConnectorId, Error, NodeId, Offset, PartitionId, Result, SplitId, codec},
 };
 use embergrid_core::{
-    ingest::{DeadLetter, Progress, Refused, SourceReader},
+    ingest::{DeadLetter, Place, Progress, Refused, SourceReader},
     partition::{BatchReply, MapView, RecordOp, SourceBatch, redact_error},
 };
 use embergrid_node::runtime::Grid;
@@ -59,9 +60,11 @@ pub(super) struct Driver {
 }
 
 pub(super) struct State {
-    pub(super) reader: SourceReader,
+    pub(super) reader: SourceReader<Original>,
     pub(super) rate: Option<RateLimit>,
     pub(super) names: BTreeMap<SplitId, String>,
+    /// Whether the minor part of an offset is a checksum, which tells a user nothing.
+    hides_minor: bool,
     /// The letters that are yet to be stored.
     letters: Vec<(SplitId, Offset, DeadLetter)>,
     /// The bytes of the letters that are not committed.
@@ -88,14 +91,16 @@ impl State {
         split: SplitId,
         offset: Offset,
         error: &Error,
-        record: &[u8],
+        Original { record, context }: &Original,
     ) {
         let letter = DeadLetter {
             id,
             split: self.names.get(&split).cloned().unwrap_or_default(),
-            offset: offset.to_string(),
+            offset: if self.hides_minor { offset.major.to_string() } else { offset.to_string() },
             error: error.to_string(),
-            record: Bytes::copy_from_slice(&record[..record.len().min(DeadLetter::RECORD_BYTES)]),
+            record: record.clone(),
+            place: Place { split: split.0, offset },
+            context: codec::encode(context).unwrap_or_default(),
         };
         self.letter_bytes += letter_size(&letter);
         self.letters.push((split, offset, letter));
@@ -103,7 +108,7 @@ impl State {
 }
 
 fn letter_size(letter: &DeadLetter) -> usize {
-    2 * size_of::<DeadLetter>() + letter.error.len() + letter.record.len()
+    2 * size_of::<DeadLetter>() + letter.size()
 }
 
 impl Driver {
@@ -126,6 +131,7 @@ impl Driver {
                 reader,
                 rate,
                 names: BTreeMap::new(),
+                hides_minor: definition.entry.spec.path.is_some(),
                 letters: Vec::new(),
                 letter_bytes: 0,
                 failure: None,
@@ -243,7 +249,9 @@ impl Driver {
                     let id = DeadLetter::id_of_refused(split, offset, partition, self.grid.partition_count());
                     // The readers of dead letters need no grant on the source's map.
                     let error = redact_error(refused.error.clone());
-                    state.add_letter(id, split, offset, &error, &self.shown(&refused));
+                    let original =
+                        Original { record: self.shown(&refused), context: refused.payload.context };
+                    state.add_letter(id, split, offset, &error, &original);
                 }
                 Progress::Gap => return false,
             }
@@ -259,9 +267,9 @@ impl Driver {
     }
 
     /// The record for its letter: its bytes, or else its key and row as JSON.
-    fn shown(&self, Refused { record, payload, .. }: &Refused) -> Bytes {
-        if !payload.is_empty() {
-            return payload.clone();
+    fn shown(&self, Refused { record, payload, .. }: &Refused<Original>) -> Bytes {
+        if payload.context.needs_record() {
+            return payload.record.clone();
         }
         let packed = match &record.op {
             RecordOp::Update(patch) => &patch.values[..],

@@ -50,7 +50,10 @@ impl MergeWriter {
             Held {
                 key: decoded.and_then(|decoded| sort_key(map, decoded, now)),
                 seen_us,
-                bytes: overhead + item.payload.len() + decoded.map_or(0, |decoded| decoded.op.size()),
+                bytes: overhead
+                    + item.payload.len()
+                    + item.context.size()
+                    + decoded.map_or(0, |decoded| decoded.op.size()),
                 record: (item.offset, Some(item)),
             }
         };

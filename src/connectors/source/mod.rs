@@ -4,15 +4,18 @@
 //! records of each to a [`SplitWriter`]. Its future is dropped whenever the task has to start again, at any `await`.
 
 mod calls;
+pub(crate) mod context;
 mod driver;
 mod merge;
 mod rate;
+pub(crate) mod retry;
 mod writer;
 
 use std::sync::Arc;
 
 pub(crate) use self::{
     calls::serve,
+    context::Context,
     merge::MergeWriter,
     writer::{Decoded, Item, SplitWriter},
 };
@@ -70,6 +73,7 @@ pub(crate) async fn run(
         1.0
     };
     let rate = source.spec.max_rate.map(|rate| RateLimit::new(f64::from(rate) * share));
+    status.update(|observed| observed.stopped_fields.watch(&definition.map.map, &source.spec));
     let letters = DeadLetters::new(grid, &source.connector, status);
     let driver = Arc::new(Driver::new(grid, &definition, rate, letters, status));
     // A task of its own, so that records are decoded while partitions take the earlier ones.

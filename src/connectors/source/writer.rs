@@ -5,7 +5,10 @@ use std::sync::Arc;
 use bytes::Bytes;
 use xxhash_rust::xxh3::xxh3_64;
 
-use super::driver::{Driver, State};
+use super::{
+    context::{Context, Original},
+    driver::{Driver, State},
+};
 use embergrid_base::types::{Key, Offset, Result, SplitId};
 use embergrid_core::{
     ingest::{DeadLetter, RecordEvent},
@@ -36,6 +39,26 @@ pub(crate) struct Item {
     pub(crate) decoded: Result<Option<Decoded>>,
     /// The record for its dead letter. If it is empty, the letter of a refused row shows that row.
     pub(crate) payload: Bytes,
+    pub(crate) context: Context,
+}
+
+impl Item {
+    /// Adds an item for each write of a record. The last one takes the record without a copy.
+    #[inline]
+    pub(crate) fn push_each(
+        items: &mut Vec<Item>,
+        writes: impl Iterator<Item = (Offset, Result<Option<Decoded>>)>,
+        payload: Bytes,
+        context: Context,
+    ) {
+        let mut writes = writes.peekable();
+        while let Some((offset, decoded)) = writes.next() {
+            if writes.peek().is_none() {
+                return items.push(Item { offset, decoded, payload, context });
+            }
+            items.push(Item { offset, decoded, payload: payload.clone(), context: context.clone() });
+        }
+    }
 }
 
 /// Writes the records of one split to their partitions. No method fails: if the source has to start again, the adapter's future
@@ -105,13 +128,15 @@ impl Driver {
         status.update(|observed| {
             while queued < step
                 && state.has_capacity()
-                && let Some((split, Item { offset, decoded, payload })) = items.next()
+                && let Some((split, Item { offset, decoded, payload, context })) = items.next()
             {
+                let original = Original { record: payload, context };
                 match decoded {
                     Ok(Some(Decoded { key, op, absent, has_time_in_1970 })) => {
                         observed.has_time_in_1970 |= has_time_in_1970;
                         if !matches!(op, RecordOp::Remove | RecordOp::Keep) {
                             observed.note_absent(&absent);
+                            observed.stopped_fields.note(&map.map, &op);
                         }
                         if let Some(entity) = key.affinity().filter(|_| *samples_entities) {
                             observed.sample_entity(xxh3_64(entity), split);
@@ -120,14 +145,14 @@ impl Driver {
                         let record = SourceRecord { absent, ..SourceRecord::new(split, offset, key, op) };
                         let (partition, event) =
                             (grid.partition_of(&record.key), RecordEvent::of(map, &record));
-                        let is_new = state.reader.push(partition, record, event, payload);
+                        let is_new = state.reader.push(partition, record, event, original);
                         queued += usize::from(is_new);
                         observed.repeats += u64::from(!is_new);
                     }
                     Ok(None) => observed.filtered += u64::from(state.reader.skip(split, offset)),
                     Err(error) if state.reader.reject(split, offset) => {
                         let id = DeadLetter::id_of_rejected(split, offset);
-                        state.add_letter(id, split, offset, &error, &payload);
+                        state.add_letter(id, split, offset, &error, &original);
                     }
                     Err(_) => {}
                 }

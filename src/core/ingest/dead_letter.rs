@@ -3,16 +3,24 @@
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
+use super::Postmark;
+use crate::{catalog::SealKey, store::Record};
 use embergrid_base::{
-    row::{Builder, Scalar, Schema},
+    row::{Builder, MAX_ROW_BYTES, RowRef, Scalar, Schema},
     topology::partition_of,
-    types::{Key, KeyRef, Offset, PartitionId, Result, SplitId, Timestamp},
+    types::{Error, Key, KeyRef, Offset, PartitionId, Result, SplitId, codec},
 };
+
+/// The most bytes of a letter's error, and of the name of its split.
+const TEXT_BYTES: usize = 4 << 10;
+/// The bytes that a row has left for a record and its context.
+const CONTENT_BYTES: usize = MAX_ROW_BYTES - 3 * TEXT_BYTES;
 
 /// A record that a source could not write to its map, or a sink to its target.
 ///
-/// The map `NAME-dead` has the key `id` (str) and the columns `split`, `offset`, `error` (str), `record` (bytes) and `time`.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+/// The map `NAME-dead` has the key `id` (str) and the columns `split`, `offset`, `error` (str), `record` (bytes), `time` and
+/// `envelope` (bytes). The last is a MAC of id, record and [`Envelope`], followed by that: users may write to the map too.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct DeadLetter {
     /// The key. It is the same whenever the record is read again, so that the letter is stored once.
     pub id: String,
@@ -22,12 +30,70 @@ pub struct DeadLetter {
     pub offset: String,
     /// The reason, with the remedy.
     pub error: String,
-    /// The record. Only the first [`RECORD_BYTES`](Self::RECORD_BYTES) are stored.
+    /// The record.
     pub record: Bytes,
+    /// Its place among the letters of its connector.
+    pub place: Place,
+    /// The data besides `record` that a retry needs, in the connector's encoding.
+    pub context: Vec<u8>,
+}
+
+/// The order in which letters are retried.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct Place {
+    /// The id of the split; for a sink, the partition.
+    pub split: u64,
+    /// The offset; for a sink, the version of the row.
+    pub offset: Offset,
+}
+
+/// The part of a stored letter that only a retry reads.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct Envelope {
+    /// See [`DeadLetter::place`].
+    pub place: Place,
+    /// The circumstances in which the letter was stored.
+    pub postmark: Postmark,
+    /// Whether the letter has only the beginning of its record.
+    pub is_cut: bool,
+    /// See [`DeadLetter::context`]; empty if it did not fit.
+    pub context: Vec<u8>,
+}
+
+impl Envelope {
+    /// The envelope of a row of letters, without verifying it.
+    pub fn peek(schema: &Schema, letter: &Record) -> Option<Self> {
+        codec::decode(bytes_of(schema, letter, "envelope")?.get(blake3::OUT_LEN..)?).ok()
+    }
+
+    /// The envelope and the record of a row of letters.
+    ///
+    /// # Errors
+    /// `invalid` unless the connector with this key has written both, under that id.
+    pub fn open(schema: &Schema, letter: &Record, key: &SealKey) -> Result<(Self, Bytes)> {
+        let verified = || {
+            let record = bytes_of(schema, letter, "record")?;
+            let (mac, envelope) =
+                bytes_of(schema, letter, "envelope")?.split_first_chunk::<{ blake3::OUT_LEN }>()?;
+            (key.mac(&[letter.key(), record, envelope]) == *mac).then_some((envelope, record))
+        };
+        let (envelope, record) = verified().ok_or_else(|| {
+            Error::invalid("the connector has not written this letter, or its record was changed since")
+                .hint("write the row yourself, and remove the letter")
+        })?;
+        Ok((codec::decode(envelope)?, Bytes::copy_from_slice(record)))
+    }
+}
+
+fn bytes_of<'a>(schema: &'a Schema, letter: &'a Record, column: &str) -> Option<&'a [u8]> {
+    match RowRef::trusted(schema, letter.value()).ok()?.value(schema.column(column)?) {
+        Scalar::Bytes(bytes) => Some(bytes),
+        _ => None,
+    }
 }
 
 impl DeadLetter {
-    /// The most bytes of a record that a letter keeps.
+    /// The bytes that a letter keeps of a record that does not fit its row.
     pub const RECORD_BYTES: usize = 64 << 10;
     /// A connector fails rather than add to so many letters: the format of its records has probably changed.
     pub const MAX_ROWS: u64 = 10_000;
@@ -59,17 +125,35 @@ impl DeadLetter {
         Ok(Key::new(KeyRef::Str(&self.id), None)?)
     }
 
-    /// Its packed row, dated `now`.
+    /// The bytes of its error, record and context.
+    pub fn size(&self) -> usize {
+        self.error.len() + self.record.len() + self.context.len()
+    }
+
+    /// The part of an error that a letter has room for.
+    pub fn shortened(text: &str) -> &str {
+        &text[..text.floor_char_boundary(TEXT_BYTES)]
+    }
+
+    /// Its packed row, sealed with the key of its connector.
     ///
     /// # Errors
     /// `invalid` if the schema is not that of dead letters.
-    pub fn row(&self, schema: &Schema, now: Timestamp) -> Result<Vec<u8>> {
+    pub fn row(&self, schema: &Schema, postmark: Postmark, key: &SealKey) -> Result<Vec<u8>> {
+        let context = if self.context.len() <= CONTENT_BYTES { self.context.clone() } else { Vec::new() };
+        let room = CONTENT_BYTES - context.len();
+        let is_cut = self.record.len() > room;
+        let record = if is_cut { &self.record[..room.min(Self::RECORD_BYTES)] } else { &self.record[..] };
+        let envelope = codec::encode(&Envelope { place: self.place, postmark, is_cut, context })?;
+        let mac = key.mac(&[self.key()?.packed(), record, &envelope]);
+        let sealed = [mac.as_bytes().as_slice(), &envelope].concat();
         let mut row = Builder::new(schema);
-        row.set_named("split", Scalar::Str(&self.split))?;
+        row.set_named("split", Scalar::Str(Self::shortened(&self.split)))?;
         row.set_named("offset", Scalar::Str(&self.offset))?;
-        row.set_named("error", Scalar::Str(&self.error))?;
-        row.set_named("record", Scalar::Bytes(&self.record[..self.record.len().min(Self::RECORD_BYTES)]))?;
-        row.set_named("time", Scalar::Timestamp(now))?;
+        row.set_named("error", Scalar::Str(Self::shortened(&self.error)))?;
+        row.set_named("record", Scalar::Bytes(record))?;
+        row.set_named("time", Scalar::Timestamp(postmark.time))?;
+        row.set_named("envelope", Scalar::Bytes(&sealed))?;
         row.finish()
     }
 }

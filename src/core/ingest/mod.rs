@@ -7,9 +7,11 @@
 mod dead_letter;
 mod merge;
 mod reader;
+mod retry;
 mod sink;
 
-pub use dead_letter::DeadLetter;
+pub use dead_letter::{DeadLetter, Envelope, Place};
 pub use merge::{Held, Merge, Tail};
-pub use reader::{Progress, RecordEvent, Refused, SourceReader, is_refusal};
+pub use reader::{Payload, Progress, RecordEvent, Refused, SourceReader, is_refusal};
+pub use retry::{Hold, Postmark, Retry, Ruling, holds};
 pub use sink::{Commit, CommitPolicy, Committed, ResumeError, SinkWriter};

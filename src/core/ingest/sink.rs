@@ -272,6 +272,7 @@ mod tests {
                 name: "alerts".to_owned(),
                 map: MapId(1),
                 dead_letters: MapId(2),
+                seal_key: Default::default(),
                 resource_version: 1,
                 state: RunState::Running,
             },

@@ -58,9 +58,10 @@ pub use jobs::{
 };
 pub use limits::{KeyAdmission, KeyLimit, Limits};
 pub use producers::{
+    removals::{KeyState, KeyVersion},
     source_batch::{
-        BatchReply, RecordCounts, RecordOp, Replacement, SourceBatch, SourceRecord, SplitRange, SplitView,
-        Watermark,
+        BatchReply, RecordCounts, RecordOp, Replacement, RetryGuard, SourceBatch, SourceRecord, SplitRange,
+        SplitView, Watermark,
     },
     update_job::{JobPosition, UpdateJob, UpdatePlan},
 };

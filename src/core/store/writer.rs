@@ -171,7 +171,7 @@ impl Writer {
     pub fn clear(&mut self) {
         let all: Vec<MapId> = self.tables().collect();
         self.change_maps(&[], &all);
-        self.change_maps(&[MapId::WATERMARKS, MapId::JOB_POSITIONS], &[]);
+        self.change_maps(&[MapId::WATERMARKS, MapId::JOB_POSITIONS, MapId::REMOVALS], &[]);
     }
 
     /// Stores a row. Does nothing if the map was dropped.

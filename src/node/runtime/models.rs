@@ -93,7 +93,7 @@ impl Grid {
     /// backlog is not stored unscored.
     pub(super) fn require_models_for(&self, batch: &SourceBatch) -> Result<()> {
         let view = self.view();
-        let map = batch.ranges.first().and_then(|range| view.maps.get(&view.splits.get(&range.split)?.map));
+        let map = batch.splits(&view).next().and_then(|split| view.maps.get(&split?.map));
         let mut awaited =
             map.iter().flat_map(|map| &map.bindings).filter(|binding| binding.mode == Mode::Sync);
         awaited.try_for_each(|binding| self.inner.shared.models.require(&binding.model.load_key).map(drop))

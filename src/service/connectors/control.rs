@@ -10,9 +10,9 @@ use embergrid_api::{
         source::SourceSpec,
     },
 };
-use embergrid_base::types::{Result, shown_name};
+use embergrid_base::types::{ConnectorId, Result, shown_name};
 use embergrid_core::catalog::{
-    Catalog, ChangeSet, Command, ConnectorCommand, RunState, SinkStart, kind_named,
+    Catalog, ChangeSet, Command, ConnectorCommand, RunState, SinkStart, UserId, kind_named,
 };
 
 /// The longest wait for connectors to find their first position.
@@ -36,34 +36,36 @@ impl Handle<GetConnector> for Service {
 
 impl Handle<PauseConnector> for Service {
     async fn handle(&self, cx: &mut Context, request: PauseConnector) -> Result<Resource> {
-        self.control_connector(cx, &request.connector, ConnectorAction::Pause).await
+        self.authorize_action(cx, &request.connector, ConnectorAction::Pause)?;
+        self.control_connector(cx, &request.connector, ConnectorCommand::Pause).await
     }
 }
 
 impl Handle<ResumeConnector> for Service {
     async fn handle(&self, cx: &mut Context, request: ResumeConnector) -> Result<Resource> {
-        self.control_connector(cx, &request.connector, ConnectorAction::Resume { skip: request.skip }).await
+        let ResumeConnector { connector, skip } = request;
+        let adopter = self.authorize_action(cx, &connector, ConnectorAction::Resume { skip })?;
+        self.control_connector(cx, &connector, |id| ConnectorCommand::Resume { id, skip, adopter }).await
     }
 }
 
 impl Handle<ResetConnector> for Service {
     async fn handle(&self, cx: &mut Context, request: ResetConnector) -> Result<Resource> {
         let ResetConnector { connector, to, force } = request;
-        self.control_connector(cx, &connector, ConnectorAction::Reset { to, force }).await
+        let adopter = self.authorize_action(cx, &connector, ConnectorAction::Reset { to, force })?;
+        to.check_not_ahead(self.grid.time_of_day())?;
+        self.control_connector(cx, &connector, |id| ConnectorCommand::Reset { id, to, force, adopter }).await
     }
 }
 
 impl Service {
-    /// Pauses, resumes or resets a source or a sink, and returns it. Waits up to 15 s until it has found a new position.
-    ///
-    /// # Errors
-    /// `not_found` if there is none; `invalid` or `conflict` if the action does not fit it.
-    async fn control_connector(
+    /// Checks the grants for an action, and describes it for the audit log. Returns the caller if it would make them an author.
+    pub(super) fn authorize_action(
         &self,
         cx: &mut Context,
         name: &str,
         action: ConnectorAction,
-    ) -> Result<Resource> {
+    ) -> Result<Option<UserId>> {
         let catalog = cx.catalog.clone();
         let kind = kind_named(kind_of(&catalog, name)?)?;
         cx.check(kind.to_change(&catalog, name))?;
@@ -77,16 +79,21 @@ impl Service {
         }
         cx.act.set_subject(format!("{} {}: {}", kind.name(), shown_name(name), describe(action)));
 
-        let id = catalog.connector(name)?.id;
-        let adopter = cx.caller.id().filter(|_| catalog.is_adopted_by(name, action));
-        let command = match action {
-            ConnectorAction::Pause => ConnectorCommand::Pause(id),
-            ConnectorAction::Resume { skip } => ConnectorCommand::Resume { id, skip, adopter },
-            ConnectorAction::Reset { to, force } => {
-                to.check_not_ahead(self.grid.time_of_day())?;
-                ConnectorCommand::Reset { id, to, force, adopter }
-            }
-        };
+        Ok(cx.caller.id().filter(|_| catalog.is_adopted_by(name, action)))
+    }
+
+    /// Pauses, resumes or resets a source or a sink, and returns it. Waits up to 15 s until it has found a new position.
+    ///
+    /// # Errors
+    /// `not_found` if there is none; `invalid` or `conflict` if the action does not fit it.
+    async fn control_connector(
+        &self,
+        cx: &mut Context,
+        name: &str,
+        command: impl FnOnce(ConnectorId) -> ConnectorCommand + Send,
+    ) -> Result<Resource> {
+        let kind = kind_named(kind_of(&cx.catalog, name)?)?;
+        let command = command(cx.catalog.connector(name)?.id);
         self.grid.propose(Command::Connector(command)).await?;
         cx.act.end(None).await;
         self.await_positions(&[name.to_owned()]).await;
@@ -141,6 +148,7 @@ fn kind_of(catalog: &Catalog, name: &str) -> Result<&'static str> {
 fn describe(action: ConnectorAction) -> String {
     match action {
         ConnectorAction::Pause => "pause".to_owned(),
+        ConnectorAction::Retry { force } => format!("retry{}", if force { " --force" } else { "" }),
         ConnectorAction::Resume { skip } => format!("resume{}", if skip { " --skip" } else { "" }),
         ConnectorAction::Reset { to, force } => {
             format!("reset --to {to}{}", if force { " --force" } else { "" })

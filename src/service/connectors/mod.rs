@@ -8,6 +8,7 @@
 
 mod control;
 mod probe;
+mod retry;
 mod status;
 
 use std::{collections::BTreeMap, fmt::Debug, sync::Arc};
@@ -15,15 +16,27 @@ use std::{collections::BTreeMap, fmt::Debug, sync::Arc};
 use futures_util::future::BoxFuture;
 use serde::{Deserialize, Serialize};
 
-use embergrid_api::resource::{connector::ConnectorLag, warning::Warning};
+use embergrid_api::{
+    admin::{Retried, RetryConnector},
+    resource::{connector::ConnectorLag, warning::Warning},
+};
 use embergrid_base::types::{ConnectorId, Result, SplitId};
-use embergrid_core::catalog::{Catalog, Source};
+use embergrid_core::catalog::{Catalog, Source, UserId};
 use embergrid_node::runtime::Grid;
 
 /// The connectors of one node. It must not keep the [`Grid`] alive.
 pub trait ConnectorHost: Debug + Send + Sync {
     /// Runs a probe on the connectors' threads, until the future is dropped. Returns one line for each previewed record and warning.
     fn probe(&self, catalog: Arc<Catalog>, probe: Probe) -> BoxFuture<'static, Result<Vec<String>>>;
+
+    /// Sends dead letters again on the connectors' threads, until the future is dropped. If that lets a connector go on which
+    /// has no author, `adopter` becomes one.
+    fn retry(
+        &self,
+        grid: Grid,
+        request: RetryConnector,
+        adopter: Option<UserId>,
+    ) -> BoxFuture<'static, Result<Retried>>;
 
     /// The tasks that run or have run on this node, of the connectors that still exist.
     fn tasks(&self) -> BTreeMap<ConnectorId, TaskReport>;
@@ -80,10 +93,11 @@ pub struct TaskReport {
     pub has_scattered_entity: bool,
 }
 
-/// Answers the probes and status requests of other nodes from now on.
+/// Answers the probes, retries and status requests of other nodes from now on.
 pub(crate) fn serve(grid: &Grid, host: Option<&Arc<dyn ConnectorHost>>) {
     if let (Some(net), Some(host)) = (grid.net(), host) {
         probe::serve(grid, net, host.clone());
+        retry::serve(grid, net, host.clone());
         status::serve(net, host.clone());
     }
 }

@@ -238,11 +238,7 @@ fn add_placement(status: &mut ConnectorStatus, catalog: &Catalog, name: &str) {
     if !should_run(status) {
         return;
     }
-    let node = match source {
-        Some(source) => catalog.source_node(source),
-        None => catalog.sinks().get(name).and_then(|sink| catalog.sink_node(sink)),
-    };
-    if node.is_none() {
+    if catalog.connector_node(name).is_none() {
         status.state = ConnectorState::Retrying;
         let warning = "no node can run it: those that could are down, lead no partition, have `--no-connectors`, or lack its feature \
              (see `embergrid cluster status`)";

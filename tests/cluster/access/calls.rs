@@ -57,6 +57,7 @@ fn samples() -> Vec<(&'static str, Value, &'static str)> {
         ("GetConnector", connector(), "users"),
         ("PauseConnector", connector(), "users"),
         ("ResumeConnector", connector(), "users"),
+        ("RetryConnector", connector(), "users"),
         ("ResetConnector", json!({ "connector": "nobody", "to": "latest" }), "users"),
         ("StartScoring", json!({ "map": MAP, "binding": "nobody" }), "definer"),
         ("StartScoring", json!({ "map": MAP, "binding": "nobody", "where": "true" }), "binder"),

@@ -173,6 +173,8 @@ pub(crate) struct Seen {
     /// Dead letters of records that a partition refused, and of those that could not be decoded.
     pub(crate) refused_records: u64,
     pub(crate) rejected_records: u64,
+    /// Dead letters that a retry has written.
+    pub(crate) retried_letters: u64,
     /// Rows that a resync has removed.
     pub(crate) swept_rows: u64,
     /// Batches that found a gap.
@@ -306,6 +308,7 @@ impl Seen {
             ("swept_rows", &mut self.swept_rows),
             ("refused_records", &mut self.refused_records),
             ("rejected_records", &mut self.rejected_records),
+            ("retried_letters", &mut self.retried_letters),
             ("gaps", &mut self.gaps),
             ("reread_after_reset", &mut self.reread_after_reset),
             ("reread_after_recovery", &mut self.reread_after_recovery),

@@ -14,10 +14,12 @@ use embergrid_core::partition::RecordOp;
 use super::clock;
 use super::world::PARTITIONS;
 use crate::dice::Dice;
-use crate::readings::{MAX_SPLITS, Reading};
+use crate::readings::{MAX_SPLITS, RETRIED, Reading};
 
 /// Updates and removals are about so many of the latest rows of their split.
 const RECENT_ROWS: usize = 8;
+/// The least id of the row of a garbled record.
+pub(crate) const GARBLED_IDS: i64 = 1_000;
 /// The least records of a split before a resync ends it.
 const RESYNC_RECORDS: usize = 300;
 
@@ -73,6 +75,8 @@ pub(crate) struct Log {
     recent: Vec<Reading>,
     /// All rows that it has written or kept, and not removed.
     rows: BTreeMap<Key, Reading>,
+    /// The rows that garbled records would have put, each under a key of its own.
+    pub(crate) garbled: Vec<Reading>,
 }
 
 /// All splits. The name and the identity of each is its index.
@@ -111,6 +115,12 @@ impl Topic {
         for _ in 0..dice.between(1, 9) {
             let reading = Reading::any(dice, split, now_us, clock::elapsed(0));
             self.logs[split].append(dice, schema, reading, now_us);
+        }
+        if dice.percent(10) {
+            self.logs[split].garble(Reading::any(dice, split, now_us, clock::elapsed(0)), now_us);
+        }
+        if dice.percent(10) {
+            self.logs[split].overtake(dice, schema, now_us);
         }
     }
 
@@ -180,6 +190,26 @@ impl Log {
                 self.recent.truncate(RECENT_ROWS);
                 self.valid(offset, new, put)
             }
+        };
+        self.records.push(Record { offset, content, produced_us });
+    }
+
+    /// Appends a record that only a retry can decode.
+    fn garble(&mut self, reading: Reading, produced_us: u64) {
+        let offset = self.next_offset();
+        let id = reading.id + GARBLED_IDS * offset.major as i64;
+        self.garbled.push(Reading { id, serial: offset.major, previous: RETRIED, ..reading });
+        self.records.push(Record { offset, content: Content::Garbled, produced_us });
+    }
+
+    /// Puts or removes the row of the last such record.
+    fn overtake(&mut self, dice: &mut Dice, schema: &Schema, produced_us: u64) {
+        let Some(&reading) = self.garbled.last() else { return };
+        let (offset, removes) = (self.next_offset(), dice.percent(60));
+        let content = match removes {
+            // The removal may find no row, so it is no link of the chain.
+            true => Content::Valid(Write::new(reading.key(), RecordOp::Remove)),
+            false => self.valid(offset, reading, |new| RecordOp::Put(new.pack(schema).into())),
         };
         self.records.push(Record { offset, content, produced_us });
     }

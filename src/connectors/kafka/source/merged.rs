@@ -95,14 +95,14 @@ impl<'a> MergedForwarder<'a> {
     async fn read_chunk(&mut self, id: SplitId) -> Fallible<bool> {
         let Some(input) = self.inputs.get_mut(&id) else { return Ok(false) };
         let (before, now_us) = (input.queue.position(), self.forwarder.source.task.mono_us());
-        let (records, polled, failure) = input.queue.poll(self.merge.chunk_bytes());
+        let (mut records, polled, failure) = input.queue.poll(self.merge.chunk_bytes());
         let (tail, has_read) = (input.tail.observe(polled, now_us), polled.position > before);
         input.silent_since_us =
             (tail == Tail::Behind && !has_read).then(|| input.silent_since_us.unwrap_or(now_us));
         self.forwarder.check(failure).await?;
         if has_read {
             self.forwarder.verify(false).await?;
-            let items = self.forwarder.decode(input.partition, &records).await?;
+            let items = self.forwarder.decode(input.partition, &mut records).await?;
             self.merge.push(id, items, Offset::new(polled.position), input.tail.seen_us());
         }
         self.merge.set_tail(id, tail);

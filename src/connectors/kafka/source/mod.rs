@@ -239,11 +239,11 @@ impl Forwarder<'_> {
             let mut batch = batches.next().await?;
             self.verify(batch.failure.is_some()).await?;
             batch.records.sort_by_key(|record| record.partition);
-            for records in batch.records.chunk_by(|a, b| a.partition == b.partition) {
-                let last = &records[records.len() - 1];
-                if let Some(partition) = self.partitions.get(&last.partition) {
+            for records in batch.records.chunk_by_mut(|a, b| a.partition == b.partition) {
+                let Record { partition, offset: last, .. } = records[records.len() - 1];
+                if let Some(partition) = self.partitions.get(&partition) {
                     partition.writer.send(self.decode(partition, records).await?).await;
-                    partition.writer.advance(Offset::new(last.offset + 1));
+                    partition.writer.advance(Offset::new(last + 1));
                 }
             }
             for (number, position) in batch.positions {
@@ -280,7 +280,7 @@ impl Forwarder<'_> {
     }
 
     /// Decodes the next records of a partition, which count as lag from now on.
-    async fn decode(&mut self, partition: &Partition, records: &[Record]) -> Fallible<Vec<Item>> {
+    async fn decode(&mut self, partition: &Partition, records: &mut [Record]) -> Fallible<Vec<Item>> {
         if let (Some(first), Some(last)) = (records.first(), records.last()) {
             partition
                 .progress

@@ -16,7 +16,7 @@ use super::{
 use crate::{
     decode::{Change, Metadata, Old, Writes, too_long},
     postgres::error::unexpected,
-    source::{Decoded, Item},
+    source::{Context, Decoded, Item, context::Operation},
 };
 use embergrid_base::types::{Error, Offset, Result, Timestamp};
 use embergrid_core::partition::RecordOp;
@@ -126,7 +126,12 @@ impl<'a> Changes<'a> {
             Event::Oversized(payload) => {
                 let (at, table) = (self.next_change()?, payload.get(1..5).map_or(0, |mut id| id.get_u32()));
                 if self.role(table, at).is_applied() {
-                    self.push(Item { offset: at.offset(Step::Write), decoded: Err(too_long()), payload });
+                    self.push(Item {
+                        offset: at.offset(Step::Write),
+                        decoded: Err(too_long()),
+                        payload,
+                        context: Context::None,
+                    });
                 }
             }
             Event::Data(data) => {
@@ -184,7 +189,12 @@ impl<'a> Changes<'a> {
                 let removal =
                     Decoded { key, op: RecordOp::Remove, absent: Vec::new(), has_time_in_1970: false };
                 let offset = position::held_offset(commit_lsn, change);
-                self.push(Item { offset, decoded: Ok(Some(removal)), payload: Bytes::new() });
+                self.push(Item {
+                    offset,
+                    decoded: Ok(Some(removal)),
+                    payload: Bytes::new(),
+                    context: Context::None,
+                });
             }
         }
         Ok(())
@@ -269,15 +279,22 @@ impl<'a> Changes<'a> {
             },
             Tuples::Delete(_) => Change::Delete(relation.old(&row)),
         };
+        let operation =
+            if matches!(tuples, Tuples::Insert(_)) { Operation::Insert } else { Operation::Update };
         let Writes { removal, mut write } = self.reading.mapping.change(&metadata, change);
         if let (Some(field), Some(write)) = (&relation.renamed, &mut write) {
             *write = Err(predates(field));
         }
         [
             removal.map(|removal| {
-                before.as_ref().unwrap_or(&row).item(at.offset(Step::Remove), removal.map(Some))
+                before.as_ref().unwrap_or(&row).item(
+                    Operation::Delete,
+                    self.time,
+                    at.offset(Step::Remove),
+                    removal.map(Some),
+                )
             }),
-            write.map(|write| row.item(at.offset(Step::Write), write)),
+            write.map(|write| row.item(operation, self.time, at.offset(Step::Write), write)),
         ]
     }
 
@@ -318,13 +335,13 @@ fn spill_failed(error: io::Error) -> Error {
 /// The reason for the dead letter of a change that would overwrite the value of a renamed column with null.
 fn predates(field: &str) -> Error {
     Error::invalid(format!("the change is older than the column `{field}`, which may have had another name"))
-        .hint("update the row in the table again, or reset the source")
+        .hint("`embergrid connector retry` reads the row from the table again")
 }
 
 /// The `@id` of a change.
-struct Id<'a> {
-    table: &'a str,
-    offset: Offset,
+pub(super) struct Id<'a> {
+    pub(super) table: &'a str,
+    pub(super) offset: Offset,
 }
 
 impl std::fmt::Display for Id<'_> {

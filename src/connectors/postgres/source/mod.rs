@@ -14,6 +14,7 @@ mod publication;
 mod reading;
 mod relations;
 mod replication;
+pub(super) mod retry;
 mod rows;
 mod scan;
 mod seek;

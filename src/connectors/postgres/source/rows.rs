@@ -8,13 +8,13 @@ use serde_json::Value;
 use tokio_postgres::types::{Kind, Type};
 
 use crate::{
-    decode::{Field, Fields, Input, Mapping},
+    decode::{Field, Fields, Headers, Input, Mapping},
     postgres::{error::failed, session::Session, text},
-    source::{Decoded, Item},
+    source::{Context, Decoded, Item, context::Operation},
 };
 use embergrid_base::{
     row::{self, Scalar, parse_lossless},
-    types::{Error, Offset, Result},
+    types::{Error, Offset, Result, Timestamp},
 };
 use embergrid_core::ingest::DeadLetter;
 
@@ -41,6 +41,8 @@ pub(super) struct Layout {
     columns: Vec<(String, Type)>,
     /// The column, and the number of steps of the input's path that its name takes up.
     by_input: Vec<Option<(usize, usize)>>,
+    /// The columns that a dead letter keeps for its retry.
+    pub(super) kept: Vec<usize>,
 }
 
 impl Layout {
@@ -59,7 +61,12 @@ impl Layout {
                 *kind = Type::TEXT;
             }
         }
-        Layout { columns, by_input }
+        let mut layout = Layout { columns, by_input, kept: Vec::new() };
+        layout.kept = match super::retry::asks_origin(mapping) {
+            true => mapping.key_inputs().filter_map(|input| layout.column(input)).collect(),
+            false => (0..layout.columns.len()).collect(),
+        };
+        layout
     }
 
     /// Whether the table has a column for an input.
@@ -126,9 +133,21 @@ struct Cell<'a> {
 
 impl Row<'_> {
     /// Its record. Only one that cannot be decoded needs its text.
-    pub(super) fn item(&self, offset: Offset, decoded: Result<Option<Decoded>>) -> Item {
+    pub(super) fn item(
+        &self,
+        operation: Operation,
+        time: Option<Timestamp>,
+        offset: Offset,
+        decoded: Result<Option<Decoded>>,
+    ) -> Item {
         let payload = if decoded.is_ok() { Bytes::new() } else { self.to_json() };
-        Item { offset, decoded, payload }
+        let mut columns = Headers::default();
+        for &at in &self.layout.kept {
+            if let Some(cell) = self.cells.get(at).filter(|cell| !cell.is_unchanged) {
+                columns.push(self.layout.columns[at].0.as_bytes(), cell.text);
+            }
+        }
+        Item { offset, decoded, payload, context: Context::Postgres { operation, columns, time, offset } }
     }
 
     /// The bytes of its text.
@@ -209,6 +228,7 @@ mod tests {
         let columns = columns.map(|(name, kind)| (name.to_owned(), kind)).to_vec();
         let names = ["doc.a.b", "doc.c", "ok", "v", "ok.x"];
         let layout = Layout {
+            kept: Vec::new(),
             by_input: names.iter().map(|name| locate(&columns, &Input::parse(0, name))).collect(),
             columns,
         };

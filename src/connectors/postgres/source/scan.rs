@@ -40,7 +40,7 @@ pub(super) struct Scan {
 }
 
 /// A result of [`select`].
-pub(super) struct Scanned(SimpleQueryRow);
+pub(super) struct Scanned(pub(super) SimpleQueryRow);
 
 impl Scan {
     /// Reads any `limit` rows, or else all, which for a rolling map are sorted by event time. `guard` watches the copy's locks.
@@ -148,7 +148,7 @@ async fn copy_or_yield(
 
 /// Selects from the published rows, as `t`: the member, whether the row is oversized, and then the text of each column, or null if no
 /// input reads it. The server cuts an oversized row, because the client would hold all of it in memory.
-async fn select(session: &Session, reading: &Reading<'_>) -> Result<String> {
+pub(super) async fn select(session: &Session, reading: &Reading<'_>) -> Result<String> {
     let (table, layout) = (&reading.table, reading.table_layout());
     let filter = row_filter(session, reading).await?;
     let (mut texts, mut size, mut cells) = (Vec::new(), String::from("0::bigint"), String::new());

@@ -20,7 +20,7 @@ use crate::{
     decode::{Metadata, too_long},
     definition::SourceDefinition,
     fault::Fallible,
-    source::{Decoded, Item, SplitWriter},
+    source::{Decoded, Item, SplitWriter, context::Operation},
 };
 use embergrid_base::types::{Error, Offset, Result, Timestamp};
 use embergrid_core::partition::{RecordOp, Replacement};
@@ -167,7 +167,9 @@ impl Records<'_> {
             *op =
                 RecordOp::Replace(Box::new(Replacement { row, if_present: true, ..Replacement::default() }));
         }
-        row.item(Offset::new(self.count), decoded)
+        let operation =
+            if self.inserts.contains(scanned.member()) { Operation::Insert } else { Operation::Update };
+        row.item(operation, Some(self.time), Offset::new(self.count), decoded)
     }
 
     /// The record that saves the earlier version of an undecodable row from the sweep.
@@ -175,6 +177,8 @@ impl Records<'_> {
         let removal =
             self.reading.mapping.remove(&self.metadata(), row).ok().filter(|_| self.reading.owns_rows())?;
         Some(row.item(
+            Operation::Update,
+            None,
             Offset { major: self.count, minor: 1 },
             Ok(Some(Decoded { op: RecordOp::Keep, ..removal })),
         ))

@@ -32,16 +32,28 @@ pub fn is_refusal(error: &Error) -> bool {
     matches!(error.class, Class::Invalid | Class::NotFound)
 }
 
+/// The form of a record from which its dead letter is made, if its partition refuses it.
+pub trait Payload: Default {
+    /// The bytes that it holds on the heap.
+    fn size(&self) -> usize;
+}
+
+impl Payload for Bytes {
+    fn size(&self) -> usize {
+        self.len()
+    }
+}
+
 /// Routes the records of a source's splits to partitions, with one batch in flight for each.
 ///
 /// Every offset that it sends was given to it, so a split can be read on from any watermark. It has no limit of its own: the
 /// caller stops pushing by [`bytes`](Self::bytes).
 #[derive(Debug)]
-pub struct SourceReader {
+pub struct SourceReader<P = Bytes> {
     resource_version: u64,
     splits: BTreeMap<SplitId, SplitState>,
     /// By partition.
-    lanes: Vec<Lane>,
+    lanes: Vec<Lane<P>>,
     /// The lanes that have something to send, in turn.
     ready: VecDeque<PartitionId>,
     /// The lanes that pause after a failure, by the end of the pause.
@@ -75,8 +87,8 @@ impl SplitState {
 
 /// The records for one partition, of all splits, in the order in which they are sent.
 #[derive(Debug, Default)]
-struct Lane {
-    queue: VecDeque<Queued>,
+struct Lane<P> {
+    queue: VecDeque<Queued<P>>,
     state: LaneState,
     /// Its watermarks are to catch up with the splits, also where it has no records.
     is_lagging: bool,
@@ -87,7 +99,7 @@ struct Lane {
     released: usize,
 }
 
-impl Lane {
+impl<P> Lane<P> {
     fn is_stalled(&self) -> bool {
         self.failures >= STALLED_AFTER
     }
@@ -104,9 +116,9 @@ enum LaneState {
 }
 
 #[derive(Debug)]
-struct Queued {
+struct Queued<P> {
     record: SourceRecord,
-    payload: Bytes,
+    payload: P,
     event: RecordEvent,
     /// The record's place in the order of arrival at the reader.
     number: u64,
@@ -114,7 +126,7 @@ struct Queued {
 
 /// The effect of a reply.
 #[derive(Debug)]
-pub enum Progress {
+pub enum Progress<P = Bytes> {
     /// Records are committed.
     Committed {
         /// Those that were applied now.
@@ -125,29 +137,29 @@ pub enum Progress {
     /// The batch is sent again after a pause.
     Retrying(Error),
     /// Store a dead letter, then call [`SourceReader::letter_stored`].
-    Refused(Box<Refused>),
+    Refused(Box<Refused<P>>),
     /// The partition has lost records. Drop this reader, and start another from the least watermarks.
     Gap,
 }
 
 /// A record that its partition has refused.
 #[derive(Debug)]
-pub struct Refused {
+pub struct Refused<P = Bytes> {
     /// The record.
     pub record: SourceRecord,
     /// Its bytes before it was decoded.
-    pub payload: Bytes,
+    pub payload: P,
     /// The reason.
     pub error: Error,
 }
 
-impl Queued {
+impl<P: Payload> Queued<P> {
     fn size(&self) -> usize {
-        size_of::<Queued>()
+        size_of::<Queued<P>>()
             + self.record.key.packed().len()
             + self.record.op.size()
             + size_of_val(&*self.record.absent)
-            + self.payload.len()
+            + self.payload.size()
             + size_of_val(&*self.event.windows)
     }
 }
@@ -159,7 +171,9 @@ impl SourceReader {
     pub const ROUND_RECORDS: usize = 1024;
     /// The bytes at which a round is full.
     pub const ROUND_BYTES: usize = 1 << 20;
+}
 
+impl<P: Payload> SourceReader<P> {
     /// A reader without splits, for one resource version of a source. `seed` must be random: it keeps the turns of readers apart.
     pub fn new(resource_version: u64, partitions: u16, seed: u64) -> Self {
         SourceReader {
@@ -197,7 +211,7 @@ impl SourceReader {
         partition: PartitionId,
         record: SourceRecord,
         event: RecordEvent,
-        payload: Bytes,
+        payload: P,
     ) -> bool {
         let (split, offset) = (record.split, record.offset);
         let is_new = self.enqueue(partition, record, event, payload);
@@ -211,7 +225,7 @@ impl SourceReader {
         partition: PartitionId,
         record: SourceRecord,
         event: RecordEvent,
-        payload: Bytes,
+        payload: P,
     ) -> bool {
         let at = usize::from(partition.0);
         let Some(split) = self.splits.get(&record.split) else { return false };
@@ -262,7 +276,7 @@ impl SourceReader {
     }
 
     /// Sends every partition a range of every split. That lets the watermarks catch up where there were no records, and finds
-    /// the gaps of partitions that have lost some. Call it every [`CATCH_UP_US`](Self::CATCH_UP_US).
+    /// the gaps of partitions that have lost some. Call it every [`CATCH_UP_US`](SourceReader::CATCH_UP_US).
     pub fn catch_up(&mut self, now_us: u64) {
         let verified_us = self.lanes.iter().map(|lane| lane.verified_us).min().unwrap_or(0);
         for split in self.splits.values_mut() {
@@ -318,13 +332,13 @@ impl SourceReader {
             is_open
         });
         let (lane, mut bytes) = (&mut self.lanes[at], 0);
-        let fits = |queued: &&mut Queued| {
+        let fits = |queued: &&mut Queued<P>| {
             let was_full = bytes >= BATCH_BYTES;
             bytes += queued.size();
             !was_full
         };
         // Turns hold for one attempt.
-        let send = |one: &mut Queued| SourceRecord {
+        let send = |one: &mut Queued<P>| SourceRecord {
             turns: std::mem::take(&mut one.record.turns),
             ..one.record.clone()
         };
@@ -361,7 +375,7 @@ impl SourceReader {
         reply: Result<BatchReply>,
         now_us: u64,
         random: u64,
-    ) -> Progress {
+    ) -> Progress<P> {
         let at = usize::from(partition.0);
         let LaneState::InFlight { records: sent, ranges, verifies_us } =
             std::mem::take(&mut self.lanes[at].state)
@@ -415,7 +429,7 @@ impl SourceReader {
         queue.shrink_to(2 * queue.len().max(4));
     }
 
-    fn refuse_first(&mut self, at: usize, error: Error) -> Progress {
+    fn refuse_first(&mut self, at: usize, error: Error) -> Progress<P> {
         let Some(queued) = self.lanes[at].queue.pop_front() else { return Progress::Retrying(error) };
         self.bytes -= queued.size();
         self.letters.insert((queued.record.split, queued.record.offset));
@@ -455,7 +469,7 @@ impl SourceReader {
 
     /// The offset of a split's first record that is neither committed nor a committed dead letter.
     pub fn first_pending(&self, split: SplitId) -> Option<Offset> {
-        let first = |lane: &Lane| {
+        let first = |lane: &Lane<P>| {
             lane.queue.iter().find(|one| one.record.split == split).map(|one| one.record.offset)
         };
         let letters = self.letters.iter().filter(|(of, _)| *of == split).map(|(_, offset)| *offset);

@@ -7,7 +7,7 @@ use std::{cmp::Reverse, collections::BinaryHeap};
 
 use embergrid_base::{load::assign_turns, types::WindowKey};
 
-use super::{BATCH_BYTES, BATCH_RECORDS, Lane, LaneState, SourceReader};
+use super::{BATCH_BYTES, BATCH_RECORDS, Lane, LaneState, Payload, SourceReader};
 use crate::partition::{MapView, RecordOp, SourceRecord};
 
 /// The properties of a record that decide its turns.
@@ -44,14 +44,14 @@ impl Rounds {
     }
 
     /// The number of records that a lane may send. A stalled one takes no part in rounds, so that the others go on.
-    pub(super) fn allowance(&self, lane: &Lane) -> usize {
+    pub(super) fn allowance<P>(&self, lane: &Lane<P>) -> usize {
         let most = if self.are_needed && !lane.is_stalled() { lane.released } else { BATCH_RECORDS };
         most.min(lane.queue.len())
     }
 
     /// Releases the records of the next round, and gives them their turns. Returns false if the last one is still under way.
-    pub(super) fn begin(&mut self, lanes: &mut [Lane]) -> bool {
-        let is_done = |lane: &Lane| matches!(lane.state, LaneState::Idle) || lane.is_stalled();
+    pub(super) fn begin<P: Payload>(&mut self, lanes: &mut [Lane<P>]) -> bool {
+        let is_done = |lane: &Lane<P>| matches!(lane.state, LaneState::Idle) || lane.is_stalled();
         if !self.are_needed || !lanes.iter().all(is_done) {
             return false;
         }
@@ -69,7 +69,7 @@ impl Rounds {
 
     /// The oldest records in order, by lane and index. Those that earlier rounds have left go alone: their partition may still
     /// fail, and new records would wait in vain for their turns.
-    fn select(&mut self, lanes: &[Lane]) -> Vec<(usize, usize)> {
+    fn select<P: Payload>(&mut self, lanes: &[Lane<P>]) -> Vec<(usize, usize)> {
         let head = |at: usize, index: usize| Some(Reverse((lanes[at].queue.get(index)?.number, at)));
         let healthy = (0..lanes.len()).filter(|at| !lanes[*at].is_stalled());
         let mut heads = BinaryHeap::from_iter(healthy.filter_map(|at| head(at, 0)));

@@ -4,6 +4,7 @@
 mod client;
 pub(super) mod positions;
 mod record_counts;
+pub(super) mod removals;
 pub(super) mod source;
 pub(super) mod source_batch;
 pub(super) mod sweep;

@@ -24,7 +24,7 @@ use super::{
 use crate::enrich::Incident;
 use crate::ingest::is_refusal;
 use crate::partition::{
-    BatchReply, Change, Effect, Origin, RecordCounts, RecordOp, Request, SourceBatch, SourceRecord,
+    BatchReply, Change, Effect, KeyState, Origin, RecordCounts, RecordOp, Request, SourceBatch, SourceRecord,
     SourceRules, SplitRange, SplitView, View, WorkReply,
     delivery::turns::skip_turns,
     primary::{
@@ -106,6 +106,20 @@ impl Ingestion {
         let run = self.running.iter().find(|run| run.origin == op.request.origin);
         let run = run.expect("a batch outlives its records");
         (&run.batch.records[index as usize], &run.rules)
+    }
+
+    /// Refuses a retried record whose key has changed since its letter was judged (rule 100).
+    #[inline]
+    pub(crate) fn check_guard(&self, op: &Operation, log: &LogWriter<'_>) -> Result<()> {
+        let Issuer::Source(0, _) = op.issuer else { return Ok(()) };
+        let Some(guard) = &self.record(op, 0).0.guard else { return Ok(()) };
+        let read = |table, key: &Key| Ok(log.latest_by_key(table, key.packed()));
+        if KeyState::read(op.request.map, &op.request.key, read)?.version() == guard.expected
+            || Mutant::IgnoresRetryGuard.is_on()
+        {
+            return Ok(());
+        }
+        Err(Error::conflict("the row has changed during the retry").hint("retry again"))
     }
 
     /// The next action of the sweep that a running batch has reached.
@@ -386,19 +400,28 @@ impl WritePath<'_> {
         let successor = op.id.and_then(|id| run.leave(id));
         let record = &run.batch.records[index as usize];
         if matches!(record.op, RecordOp::Sweep) {
-            // A removal fails only if its map was dropped.
-            return changes.into_iter().for_each(|removal| self.log.append(NewEntry::of(removal), effects));
+            // A removal fails only if its map was dropped. Its time is not kept: a retry asks the origin.
+            return changes
+                .into_iter()
+                .filter(|change| matches!(change, Change::Remove { .. }))
+                .for_each(|removal| self.log.append(NewEntry::of(removal), effects));
         }
         run.too_late |= matches!((&record.op, &answer), (RecordOp::Put(_), Ok(outcome)) if outcome.too_late);
         let refusal = match answer {
-            Ok(outcome) if !outcome.applied && matches!(record.op, RecordOp::Update(_)) => Some(
-                Error::not_found("there is no row to update").hint("the record may have come before its row"),
-            ),
+            Ok(outcome) if !outcome.applied && matches!(record.op, RecordOp::Update(_)) => {
+                Some(Error::not_found("there is no row to update").hint(
+                    "the record may have come before its row: `embergrid connector retry` sends it again",
+                ))
+            }
             answer => answer.err().map(|error| *error),
         };
         let Some(error) = refusal.filter(|_| !Mutant::GoesOnAfterRefusal.is_on()) else {
             if let Some(map) = self.view.maps.get(&run.map) {
-                run.counts.note(&record.op, changes.first(), map);
+                run.counts.note(
+                    &record.op,
+                    changes.first().filter(|change| change.row().is_some_and(|(table, ..)| table == run.map)),
+                    map,
+                );
             }
             return append_record(&mut self.log, record, changes, effects);
         };
@@ -467,15 +490,12 @@ fn check_batch<'v>(
     batch: &SourceBatch,
 ) -> Result<SmallVec<[&'v SplitView; 4]>> {
     log.check_writable(view)?;
-    let open = |range: &SplitRange| {
-        let split = view
-            .splits
-            .get(&range.split)
-            .filter(|split| split.resource_version == Some(batch.resource_version));
+    let open = |split: Option<&'v SplitView>| {
+        let split = split.filter(|split| split.resource_version == Some(batch.resource_version));
         split.ok_or_else(|| {
             let partition = log.env.partition;
             Error::unavailable(format!("partition {partition} has another definition of the source"))
         })
     };
-    batch.ranges.iter().map(open).collect()
+    batch.splits(view).map(open).collect()
 }

@@ -8,13 +8,14 @@ use std::sync::Arc;
 use bytes::Bytes;
 use embergrid_base::{
     row::Patch,
-    types::{Key, MapId, Offset, SplitId, Turn},
+    types::{ConnectorId, Key, MapId, Offset, SplitId, Turn},
 };
 use serde::{Deserialize, Serialize};
 
 use super::positions::{Monotonic, id_of, key_of};
 use crate::{
-    partition::{Op, PutMode, SourceRules},
+    catalog::Source,
+    partition::{KeyVersion, Op, PutMode, SourceRules, View},
     store::Record,
 };
 
@@ -57,12 +58,45 @@ pub struct SourceRecord {
     pub absent: Vec<u16>,
     /// The record's turns in its round, which the reader fills in (rule 93).
     pub turns: Vec<Turn>,
+    /// Set if it is a dead letter that is sent again.
+    pub guard: Option<Box<RetryGuard>>,
+}
+
+/// The condition of a retried record, which takes the place of a watermark (protocol rule 100).
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub struct RetryGuard {
+    /// The record's source.
+    pub source: ConnectorId,
+    /// The record fails with `conflict` unless its key still has this version.
+    pub expected: KeyVersion,
+}
+
+impl SourceBatch {
+    /// The batch that retries one record. It has no range and moves no watermark, so the source need not be running.
+    pub fn retry(source: &Source, mut record: SourceRecord, expected: KeyVersion) -> Self {
+        // The mark of the newest split saves the row from a resync that is under way.
+        record.split = source.splits.keys().next_back().copied().unwrap_or(record.split);
+        record.offset = Offset::ZERO;
+        record.guard = Some(Box::new(RetryGuard { source: source.connector.id, expected }));
+        SourceBatch {
+            resource_version: source.connector.resource_version,
+            ranges: Vec::new(),
+            records: vec![record],
+        }
+    }
+
+    /// The split of each range, or the source of a retried record; none for one that the view lacks.
+    pub fn splits<'v>(&self, view: &'v View) -> impl Iterator<Item = Option<&'v SplitView>> {
+        let guard = self.records.first().and_then(|record| record.guard.as_deref());
+        let splits = self.ranges.iter().map(move |range| view.splits.get(&range.split));
+        splits.chain(guard.map(|guard| view.retries.get(&guard.source)))
+    }
 }
 
 impl SourceRecord {
     /// A record that has all of its fields, and no turns yet.
     pub fn new(split: SplitId, offset: Offset, key: Key, op: RecordOp) -> Self {
-        SourceRecord { split, offset, key, op, absent: Vec::new(), turns: Vec::new() }
+        SourceRecord { split, offset, key, op, absent: Vec::new(), turns: Vec::new(), guard: None }
     }
 }
 

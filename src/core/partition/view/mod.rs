@@ -15,7 +15,9 @@ use std::{
 
 use embergrid_base::{
     row::Kind,
-    types::{BindingId, CatalogVersion, Error, JobId, Key, MapId, Result, SplitId, cold_sort_by_key},
+    types::{
+        BindingId, CatalogVersion, ConnectorId, Error, JobId, Key, MapId, Result, SplitId, cold_sort_by_key,
+    },
 };
 use serde::{Deserialize, Serialize};
 
@@ -43,6 +45,10 @@ pub struct View {
     pub caches: Vec<MapId>,
     /// The open splits of all sources.
     pub splits: BTreeMap<SplitId, SplitView>,
+    /// For each source, the stand-in for a split through which its dead letters are retried.
+    pub retries: BTreeMap<ConnectorId, SplitView>,
+    /// The maps that sources write.
+    pub sourced_maps: BTreeSet<MapId>,
     /// The entry processors.
     pub processors: Processors,
     /// The update jobs that are not over.
@@ -210,6 +216,8 @@ impl View {
                 .values()
                 .flat_map(|source| sources::split_views(catalog, source))
                 .collect(),
+            retries: catalog.sources().values().map(|source| sources::retry_view(catalog, source)).collect(),
+            sourced_maps: catalog.sources().values().map(|source| source.connector.map).collect(),
             processors: catalog.processors().clone(),
             updates: catalog
                 .jobs()

@@ -45,6 +45,13 @@ impl SourceRules {
     }
 }
 
+/// Dead letters are retried in any state of their source.
+pub(super) fn retry_view(catalog: &Catalog, source: &Source) -> (ConnectorId, SplitView) {
+    let Connector { id, map, resource_version, .. } = source.connector;
+    let rules = Arc::new(SourceRules::compile(catalog, source));
+    (id, SplitView { map, resource_version: Some(resource_version), rules, ..SplitView::default() })
+}
+
 pub(super) fn split_views(catalog: &Catalog, source: &Source) -> impl Iterator<Item = (SplitId, SplitView)> {
     let Connector { map, resource_version, ref state, .. } = source.connector;
     let resource_version = (*state == RunState::Running && source.seek.is_none()).then_some(resource_version);

@@ -7,6 +7,7 @@ use std::{
 
 use bytes::Bytes;
 use embergrid_base::{
+    mutant::Mutant,
     row::RowRef,
     types::{Error, Result},
 };
@@ -25,7 +26,10 @@ use crate::{
     partition::{
         Change, Effect, MapView, Op, Outcome, RecordOp,
         primary::log_writer::memory_limit_error,
-        producers::sweep::{is_stale, keep_row},
+        producers::{
+            removals::note_removal,
+            sweep::{is_stale, keep_row},
+        },
     },
     store::{Parts, Record},
 };
@@ -39,7 +43,10 @@ impl WritePath<'_> {
         }
         let completion = match self.take_action(op) {
             Ok(Continue(stage)) => return Next::Go(stage),
-            Ok(Break(completion)) => completion,
+            Ok(Break(mut completion)) => {
+                self.trace_removal(op, &mut completion);
+                completion
+            }
             Err(error) => Completion::refusal(error),
         };
         if !completion.is_transient() {
@@ -48,12 +55,38 @@ impl WritePath<'_> {
         self.append(op, completion, effects)
     }
 
+    /// Records the time of a removal from the map of a source. A source's removal or replacement that finds no row counts
+    /// too, since that row may be a dead letter (rule 100).
+    #[inline]
+    fn trace_removal(&self, op: &Operation, completion: &mut Completion) {
+        let request = &*op.request;
+        let removes = match completion.changes.first() {
+            Some(change) => matches!(change, Change::Remove { .. }),
+            None => self.outdates_letters(op) && !Mutant::ForgetsUnmatchedRemovals.is_on(),
+        };
+        if removes && self.view.sourced_maps.contains(&request.map) {
+            completion.changes.extend(note_removal(&self.log, request.map, &request.key));
+        }
+    }
+
+    /// A source that can resync retries with the origin's present row, which no replacement outdates.
+    fn outdates_letters(&self, op: &Operation) -> bool {
+        let Issuer::Source(index, _) = op.issuer else { return false };
+        let (record, rules) = self.table.ingestion.record(op, index);
+        match record.op {
+            RecordOp::Remove => true,
+            RecordOp::Replace(_) => rules.marks_as.is_none(),
+            _ => false,
+        }
+    }
+
     fn take_action(&self, op: &Operation) -> Result<ControlFlow<Completion, Stage>> {
         let (log, request, map) = (&self.log, &*op.request, op.request.map);
         let view = self.view.maps.get(&map).ok_or_else(|| {
             let (partition, version) = (log.env.partition, self.view.version);
             Error::not_found(format!("partition {partition} has no map {map} at catalog version {version}"))
         })?;
+        self.table.ingestion.check_guard(op, log)?;
         let current = op.latest_row(log);
         if self.is_skipped_by_job(op, current.as_ref())? {
             return Ok(Break(Completion::answer(Ok(Outcome::default()))));

@@ -184,6 +184,12 @@ impl Subscription {
         (0..).zip(&self.parts).filter(|(_, part)| !part.is_filled()).map(|(at, _)| PartitionId(at))
     }
 
+    /// The last entry of a partition that the notices so far cover; none while its snapshot is unfinished.
+    pub fn reached(&self, partition: PartitionId) -> Option<Seq> {
+        let at = usize::from(partition.0);
+        self.parts[at].is_filled().then(|| self.token.positions[at].seq)
+    }
+
     /// The number of times that a partition has missed changes. Unlike [`Notice::Overrun`], it leaves out the restarts of
     /// unfinished snapshots.
     pub fn overruns(&self) -> u64 {

@@ -8,7 +8,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use embergrid_base::row::{RowRef, Scalar};
-use embergrid_base::types::{Key, MapId, Offset, PartitionId, SplitId};
+use embergrid_base::types::{Key, KeyRef, MapId, Offset, PartitionId, SplitId};
 use embergrid_core::catalog::{Catalog, Command, Source, Split};
 use embergrid_core::partition::{Change, Entry, View, Watermark, WindowChange};
 use embergrid_core::store::{Parts, Record};
@@ -16,7 +16,7 @@ use embergrid_core::store::{Parts, Record};
 use super::{History, Oracles, Timeline, Verdict, ensure};
 use crate::cluster::topic::{self, Content, Topic};
 use crate::payments::number;
-use crate::readings::{self, EARLIER, LETTERS, REPLACED, SOURCE};
+use crate::readings::{self, EARLIER, LETTERS, REPLACED, RETRIED, SOURCE};
 
 /// The name of a split, and an offset.
 type Letter = (String, String);
@@ -48,7 +48,10 @@ impl Ledger {
             return ensure(self.letters.insert(letter), || format!("a second dead letter: {row:?}"));
         }
         self.note_writer(entry, old, new);
-        if entry.answered.is_none() && !is_sweep(entry) {
+        if entry.answered.is_none()
+            && !is_sweep(entry)
+            && !row.map_or(old.is_some_and(was_garbled), is_retried)
+        {
             self.follow(entry, row)?;
         }
         let Some(event) = row.filter(|_| old.is_none() && view.maps[&map].rolling.is_some()) else {
@@ -104,6 +107,14 @@ impl Ledger {
             )
         })
     }
+}
+
+fn was_garbled(row: &Record) -> bool {
+    matches!(KeyRef::from_packed(row.key()), Ok(KeyRef::I64(topic::GARBLED_IDS..)))
+}
+
+fn is_retried(row: RowRef<'_>) -> bool {
+    readings::offsets(row)[1] == RETRIED
 }
 
 /// Whether an entry is one removal of a sweep.
@@ -242,6 +253,33 @@ impl Oracles {
                 format!("partition {partition} applies record {offset} of split {id} before an earlier event of split {other}")
             })
         })
+    }
+
+    /// A retried letter is written at most once, and never after a later record of its key (rule 100). Returns whether the entry
+    /// writes one.
+    pub(crate) fn check_retried(
+        &self,
+        topic: &Topic,
+        source: &Source,
+        partition: PartitionId,
+        entry: &Entry,
+    ) -> Result<bool, String> {
+        let Some(timeline) = self.of(partition).of(entry.position.generation) else { return Ok(false) };
+        let Some((map, old, Some(new))) = written(&timeline.view, entry) else { return Ok(false) };
+        let schema = timeline.view.maps[&map].map.schema().unwrap();
+        if map != source.connector.map || !is_retried(RowRef::new(schema, new.value()).unwrap()) {
+            return Ok(false);
+        }
+        let is_overtaken = source.splits.iter().any(|(id, split)| {
+            let upto = watermark(timeline, *id, split);
+            let mut applied =
+                topic.log(split).after(Offset::ZERO).iter().take_while(|record| record.offset <= upto);
+            applied.any(
+                |record| matches!(&record.content, Content::Valid(write) if write.key.packed() == new.key()),
+            )
+        });
+        ensure(old.is_none() && !is_overtaken, || format!("an outdated dead letter is written: {entry:?}"))?;
+        Ok(true)
     }
 
     /// A watermark that has not reached the end of its split.

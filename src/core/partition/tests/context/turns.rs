@@ -159,6 +159,7 @@ impl Payments {
                 key,
                 op: RecordOp::Put(value),
                 absent: Vec::new(),
+                guard: None,
                 turns,
             }
         };

@@ -34,6 +34,7 @@ fn batch(after: u64, upto: u64, requests: Vec<Request>) -> Input {
             offset: Offset::new(offset),
             key: request.key,
             op,
+            guard: None,
             absent: Vec::new(),
             turns: request.turns,
         }

@@ -1,8 +1,9 @@
 //! The calls of a source to the primaries (`connectors::source::calls`). A call or its reply may be lost, and a call that has timed
 //! out may still take effect.
 
-use embergrid_base::types::{Error, Generation, MapId, NodeId, Offset, PartitionId, SplitId};
+use embergrid_base::types::{Error, Generation, Key, MapId, NodeId, Offset, PartitionId, SplitId};
 use embergrid_core::partition::{Origin, Watermark, WorkReply};
+use embergrid_core::store::Record;
 use embergrid_core::worker::Input;
 
 use crate::cluster::events::{Arrival, Event, Inner};
@@ -80,13 +81,23 @@ impl World {
         partition: PartitionId,
         split: SplitId,
     ) -> Option<Offset> {
+        let row = self.read_at_primary(node, partition, MapId::WATERMARKS, &Watermark::key(split))?;
+        Some(Watermark::offset(row.as_ref(), Offset::ZERO))
+    }
+
+    /// The result of a read; none if the primary cannot be read now.
+    pub(super) fn read_at_primary(
+        &self,
+        node: NodeId,
+        partition: PartitionId,
+        table: MapId,
+        key: &Key,
+    ) -> Option<Option<Record>> {
         let primary = self.process_of(node).primary(partition)?;
         let machine = &self.machines[primary.0 as usize - 1];
         let is_reached =
             machine.is_running(self.now_us) && self.network.connects(node.into(), primary.into());
         let reader = machine.process.as_ref().filter(|_| is_reached)?.reader(partition).ok()?;
-        let row =
-            reader.read(MapId::WATERMARKS, Watermark::key(split).packed(), || self.mono_us(primary)).ok()?;
-        Some(Watermark::offset(row.as_ref(), Offset::ZERO))
+        reader.read(table, key.packed(), || self.mono_us(primary)).ok()
     }
 }

@@ -32,7 +32,10 @@ impl World {
         partition: PartitionId,
         entry: &Entry,
     ) -> Verdict {
-        let Some(source) = self.source() else { return Ok(()) };
+        let catalog = self.control.latest().clone();
+        let Some(source) = catalog.sources().get(SOURCE) else { return Ok(()) };
+        self.seen.retried_letters +=
+            u64::from(self.oracles.check_retried(&self.connectors.topic, source, partition, entry)?);
         if self.is_merged() {
             self.oracles.check_merged(&self.connectors.topic, source, partition, entry)?;
         }

@@ -3,10 +3,12 @@
 //!
 //! - [`source`], [`sink`]: the tasks, around the real `SourceReader` and `SinkWriter`;
 //! - [`calls`]: the calls of a source to the primaries;
+//! - [`retry`]: retries of dead letters;
 //! - [`checks`]: what the oracles are shown.
 
 mod calls;
 mod checks;
+mod retry;
 mod sink;
 mod source;
 
@@ -96,6 +98,7 @@ impl World {
         if let Some(task) = &mut host.source {
             self.run_source(node, task);
         }
+        self.retry_letter(node);
         for task in host.sinks.iter_mut().flatten() {
             self.run_sink(node, task)?;
         }

@@ -14,7 +14,7 @@ use embergrid_core::partition::{Op, PutMode, Request, SourceBatch, SourceRecord,
 use embergrid_core::worker::Input;
 
 use super::RETRY_US;
-use crate::cluster::clock;
+
 use crate::cluster::events::Arrival;
 use crate::cluster::topic::{Content, Record, Write};
 use crate::cluster::world::{PARTITIONS, World};
@@ -119,7 +119,8 @@ impl Attempt {
 impl Letter {
     fn new(id: String, (split, name): (SplitId, &str), offset: Offset, error: &Error) -> Self {
         let (name, error) = (name.to_owned(), error.to_string());
-        let letter = DeadLetter { id, split: name, offset: offset.to_string(), error, record: Bytes::new() };
+        let letter =
+            DeadLetter { id, split: name, offset: offset.to_string(), error, ..DeadLetter::default() };
         Letter { split, offset, letter }
     }
 }
@@ -280,8 +281,8 @@ impl World {
 
     fn send_letter(&mut self, node: NodeId, letter: &DeadLetter) -> (u64, u64) {
         let (map, key) = (grid::map_id(&self.view, LETTERS), letter.key().unwrap());
-        let value =
-            letter.row(grid::schema(&self.view, map).unwrap(), clock::elapsed(self.now_us)).unwrap().into();
+        let (schema, seal) = (grid::schema(&self.view, map).unwrap(), Default::default());
+        let value = letter.row(schema, self.postmark(self.now_us), &seal).unwrap().into();
         let op = Op::Put { value, mode: PutMode::IfAbsent, want_old: false, ttl: None };
         let (partition, precedence) = (self.oracles.partition_of(&key), Default::default());
         self.call(node, partition, |origin| {

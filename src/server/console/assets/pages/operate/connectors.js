@@ -57,8 +57,10 @@ function lag(of) {
   return parts.filter(Boolean).join(", ") || "unknown";
 }
 
+const grantsOf = ({ kind, spec }) => [`admin:${spec.map}`, `connect:${spec.connection}`, ...(kind === "sink" ? [`read:${spec.map}`] : [])];
+
 function actions({ kind, name, spec, status: { state } }) {
-  const grants = [`admin:${spec.map}`, `connect:${spec.connection}`, ...(kind === "sink" ? [`read:${spec.map}`] : [])];
+  const grants = grantsOf({ kind, spec });
   const action = (verb, options, props) => html`
     <${Action} small grant=${grants} ...${props} command=${() => cli(`connector ${verb}`, [name], options)}
       run=${async () => void (await post(path`connectors/${name}/${verb}`, undefined, options))} />`;
@@ -71,7 +73,18 @@ function actions({ kind, name, spec, status: { state } }) {
   ];
 }
 
-function DeadLetters({ connector: { name, status: { dead_letter_map: map, dead_letters: total } } }) {
+async function retry(name) {
+  const total = { sent: 0, filtered: 0, failed: 0, held: 0 };
+  let after;
+  do {
+    const part = await post(path`connectors/${name}/retry`, undefined, after ? { after } : {});
+    for (const outcome in total) total[outcome] += part[outcome];
+    after = part.next;
+  } while (after);
+  return html`<p>${Object.entries(total).map(([outcome, number]) => `${count(number)} ${outcome}`).join(", ")}.</p>`;
+}
+
+function DeadLetters({ connector: { name, kind, spec, status: { dead_letter_map: map, dead_letters: total } } }) {
   const statement = `SELECT * FROM ${identifier(map)} ORDER BY time DESC LIMIT ${DEAD_LETTERS}`;
   const poll = usePoll(useSession().may(`read:${map}`) && (async (signal) => records(await select(statement, signal))), [statement], 5000);
   const columns = [
@@ -83,6 +96,9 @@ function DeadLetters({ connector: { name, status: { dead_letter_map: map, dead_l
   ];
   return html`
     <${Card} title="Dead letters of ${name}" note=${total > DEAD_LETTERS && `The newest ${DEAD_LETTERS} of ${count(total)}.`}>
+      <p><${Action} small grant=${grantsOf({ kind, spec })} label="Send again" title="Send the dead letters of ${name} again?"
+        text="Those that succeed are removed. Those that fail again or may be outdated stay, with the reason."
+        command=${() => cli("connector retry", [name], {})} run=${() => retry(name)} /></p>
       <${Needs} grant="read:${map}" to="see the dead letters">
         <${Loaded} poll=${poll}>${(letters) => html`<${Table} stacks label="Dead letters" columns=${columns} rows=${letters} empty="There are none." />`}<//>
         <${Command} text=${cli("sql", [statement])} />

@@ -1,19 +1,21 @@
-//! The headers of a Kafka record.
+//! The headers of a Kafka record, or the user properties of an MQTT message.
 
 use std::iter;
 
-use crate::decode::{Field, Fields, Input};
+use serde::{Deserialize, Serialize};
+
+use super::{Field, Fields, Input};
 use embergrid_base::{row::Scalar, types::Result};
 
 /// The length that stands for a null value.
 const NULL: u32 = u32::MAX;
 
 /// Names and values in one buffer, each after its length in 4 bytes: a record costs no allocation per header.
-#[derive(Clone, Default)]
-pub(super) struct Headers(pub(super) Vec<u8>);
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Headers(pub(crate) Vec<u8>);
 
 impl Headers {
-    pub(super) fn push(&mut self, name: &[u8], value: Option<&[u8]>) {
+    pub(crate) fn push(&mut self, name: &[u8], value: Option<&[u8]>) {
         if self.0.is_empty() {
             self.0.reserve(128);
         }
@@ -24,7 +26,7 @@ impl Headers {
     }
 
     /// The value of the last header of a name, which is the one that counts in Kafka's clients. The inner `None` is a null.
-    pub(super) fn last(&self, name: &str) -> Option<Option<&[u8]>> {
+    pub(crate) fn last(&self, name: &str) -> Option<Option<&[u8]>> {
         let mut rest = &self.0[..];
         let all = iter::from_fn(|| Some((take(&mut rest)??, take(&mut rest)?)));
         all.filter(|(other, _)| *other == name.as_bytes()).last().map(|(_, value)| value)

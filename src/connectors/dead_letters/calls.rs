@@ -1,0 +1,247 @@
+//! The calls to the primaries that store, list and read dead letters.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use bytes::Bytes;
+use futures_util::future::{join_all, try_join_all};
+use serde::{Deserialize, Serialize};
+
+use embergrid_base::{
+    row::Patch,
+    types::{Key, MapId, PartitionId, Precedence, Result, Timestamp},
+};
+use embergrid_core::{
+    ingest::{DeadLetter, Envelope, Place},
+    partition::{KeyState, Op, Origin, PutMode, Request},
+    store::Cursor,
+};
+use embergrid_net::{Lane, Net};
+use embergrid_node::runtime::Grid;
+use embergrid_service::gather::{self, PartitionRequest, Parts, gather};
+
+/// A call is full at so many edits or bytes.
+const EDITS_PER_CALL: usize = 256;
+const BYTES_PER_CALL: usize = 2 << 20;
+/// The most rows that one call reads. Each may have a MiB.
+const READS_PER_CALL: usize = 8;
+/// The most letters of a listing. Users may have put any number of rows into the map.
+pub(super) const MAX_LISTED: usize = 2 * DeadLetter::MAX_ROWS as usize;
+
+/// Answers the requests of other nodes from now on.
+pub(crate) fn serve(grid: &Grid, net: &Net) {
+    gather::serve::<EditLetters>(grid, net);
+    gather::serve::<Usage>(grid, net);
+    gather::serve::<List>(grid, net);
+    gather::serve::<ReadKeys>(grid, net);
+}
+
+/// An idempotent change of one letter.
+#[derive(Clone, Serialize, Deserialize)]
+pub(super) enum Edit {
+    /// Stores this row, unless the letter is there.
+    Add(Bytes),
+    /// Sets its error, if it is still there.
+    Explain(Patch),
+    Remove,
+}
+
+impl Edit {
+    fn size(&self) -> usize {
+        match self {
+            Edit::Add(row) => row.len(),
+            Edit::Explain(patch) => patch.size(),
+            Edit::Remove => 0,
+        }
+    }
+
+    fn into_op(self) -> Op {
+        match self {
+            Edit::Add(value) => Op::Put { value, mode: PutMode::IfAbsent, want_old: false, ttl: None },
+            Edit::Explain(patch) => Op::Patch(patch),
+            Edit::Remove => Op::Remove { expected: None, want_old: false },
+        }
+    }
+}
+
+/// Commits edits. Returns the number of those that had an effect.
+pub(super) async fn edit(grid: &Grid, map: MapId, edits: Vec<(Key, Edit)>) -> Result<u64> {
+    let (mut rest, mut applied) = (edits.into_iter(), 0);
+    while rest.len() > 0 {
+        let (mut edits, mut partitions, mut bytes) = (Vec::new(), BTreeSet::new(), 0);
+        while edits.len() < EDITS_PER_CALL
+            && bytes < BYTES_PER_CALL
+            && let Some((key, edit)) = rest.next()
+        {
+            bytes += edit.size();
+            partitions.insert(grid.partition_of(&key));
+            edits.push((key, edit));
+        }
+        gather(grid, &EditLetters { map, edits }, partitions, |_, count| applied += count).await?;
+    }
+    Ok(applied)
+}
+
+#[derive(Clone, Serialize, Deserialize)]
+struct EditLetters {
+    map: MapId,
+    edits: Vec<(Key, Edit)>,
+}
+
+impl PartitionRequest for EditLetters {
+    const NAME: &'static str = "connectors.edit_letters";
+    type Part = u64;
+
+    async fn answer(&self, grid: &Grid, partitions: Vec<PartitionId>) -> Parts<u64> {
+        let edit_in = |partition| async move { (partition, self.edit_in(grid, partition).await) };
+        join_all(partitions.into_iter().map(edit_in)).await
+    }
+}
+
+impl EditLetters {
+    async fn edit_in(&self, grid: &Grid, partition: PartitionId) -> Result<u64> {
+        let mut calls = Vec::new();
+        for (key, edit) in self.edits.iter().filter(|(key, _)| grid.partition_of(key) == partition) {
+            calls.push(grid.call(Request {
+                origin: Origin::default(),
+                id: None,
+                acknowledged_below: 0,
+                fingerprint: Default::default(),
+                map: self.map,
+                key: key.clone(),
+                op: edit.clone().into_op(),
+                deadline_us: None,
+                precedence: Precedence::default(),
+                turns: Vec::new(),
+            }));
+        }
+        Ok(try_join_all(calls).await?.iter().filter(|outcome| outcome.applied).count() as u64)
+    }
+}
+
+/// The rows of a map of dead letters, and their bytes.
+pub(super) async fn usage(grid: &Grid, map: MapId) -> Result<(u64, u64)> {
+    let mut total = (0, 0);
+    gather(grid, &Usage(map), grid.partitions(), |_, (rows, bytes)| {
+        total = (total.0 + rows, total.1 + bytes)
+    })
+    .await?;
+    Ok(total)
+}
+
+#[derive(Clone, Serialize, Deserialize)]
+struct Usage(MapId);
+
+impl PartitionRequest for Usage {
+    const NAME: &'static str = "connectors.letter_usage";
+    type Part = (u64, u64);
+
+    async fn answer(&self, grid: &Grid, partitions: Vec<PartitionId>) -> Parts<(u64, u64)> {
+        let usage = |partition| Ok((grid.size_of(self.0, partition)?, grid.bytes_of(self.0, partition)?));
+        partitions.into_iter().map(|partition| (partition, usage(partition))).collect()
+    }
+}
+
+/// The letters that a retry has yet to try.
+#[derive(Clone, Serialize, Deserialize)]
+pub(super) struct Remainder {
+    pub(super) after: Option<(Place, Key)>,
+    /// The start of the retry. It leaves out later letters, so that it ends.
+    pub(super) until: Timestamp,
+}
+
+/// The size of each letter, in the order of retries.
+pub(super) type Listing = BTreeMap<(Place, Key), usize>;
+
+/// The first [`MAX_LISTED`] letters of a remainder.
+pub(super) async fn list(grid: &Grid, map: MapId, remainder: Remainder) -> Result<Listing> {
+    let mut all = Listing::new();
+    let take =
+        |_, part: Listing| part.into_iter().for_each(|(letter, size)| keep_first(&mut all, letter, size));
+    gather(grid, &List { map, remainder }, grid.partitions(), take).await?;
+    Ok(all)
+}
+
+fn keep_first(listing: &mut Listing, letter: (Place, Key), size: usize) {
+    listing.insert(letter, size);
+    if listing.len() > MAX_LISTED {
+        listing.pop_last();
+    }
+}
+
+#[derive(Clone, Serialize, Deserialize)]
+struct List {
+    map: MapId,
+    remainder: Remainder,
+}
+
+impl PartitionRequest for List {
+    const NAME: &'static str = "connectors.list_letters";
+    const LANE: Lane = Lane::Bulk;
+    type Part = Listing;
+
+    async fn answer(&self, grid: &Grid, partitions: Vec<PartitionId>) -> Parts<Listing> {
+        let mut parts = Vec::new();
+        for partition in partitions {
+            parts.push((partition, self.list_in(grid, partition)));
+            tokio::task::yield_now().await;
+        }
+        parts
+    }
+}
+
+impl List {
+    fn list_in(&self, grid: &Grid, partition: PartitionId) -> Result<Listing> {
+        let (view, Remainder { after, until }) = (grid.view(), &self.remainder);
+        let schema = view.maps.get(&self.map).and_then(|map| map.map.schema()).ok_or_else(super::no_map)?;
+        let (mut listing, mut cursor) = (Listing::new(), Some(Cursor::default()));
+        while let Some(from) = cursor {
+            let shard = grid.scan(self.map, partition, from)?;
+            for row in &shard.records {
+                let envelope = Envelope::peek(schema, row);
+                let (place, time) =
+                    envelope.map_or((Place::default(), *until), |it| (it.place, it.postmark.time));
+                let letter = (place, Key::from_packed(row.key())?);
+                if time <= *until && after.as_ref() < Some(&letter) {
+                    keep_first(&mut listing, letter, row.size());
+                }
+            }
+            cursor = shard.next;
+        }
+        Ok(listing)
+    }
+}
+
+/// The committed state of each key of a map, in the same order.
+pub(crate) async fn read(grid: &Grid, map: MapId, keys: &[Key]) -> Result<Vec<KeyState>> {
+    let mut states = vec![KeyState::default(); keys.len()];
+    for (keys, states) in keys.chunks(READS_PER_CALL).zip(states.chunks_mut(READS_PER_CALL)) {
+        let partitions = BTreeSet::from_iter(keys.iter().map(|key| grid.partition_of(key)));
+        let take =
+            |_, part: Vec<(usize, KeyState)>| part.into_iter().for_each(|(at, state)| states[at] = state);
+        gather(grid, &ReadKeys { map, keys: keys.to_vec() }, partitions, take).await?;
+    }
+    Ok(states)
+}
+
+#[derive(Clone, Serialize, Deserialize)]
+struct ReadKeys {
+    map: MapId,
+    keys: Vec<Key>,
+}
+
+impl PartitionRequest for ReadKeys {
+    const NAME: &'static str = "connectors.read_keys";
+    const LANE: Lane = Lane::Bulk;
+    type Part = Vec<(usize, KeyState)>;
+
+    async fn answer(&self, grid: &Grid, partitions: Vec<PartitionId>) -> Parts<Self::Part> {
+        let read_in = |partition| -> Result<Self::Part> {
+            let here = self.keys.iter().enumerate().filter(|(_, key)| grid.partition_of(key) == partition);
+            here.map(|(at, key)| {
+                Ok((at, KeyState::read(self.map, key, |table, key| grid.read(partition, table, key))?))
+            })
+            .collect()
+        };
+        partitions.into_iter().map(|partition| (partition, read_in(partition))).collect()
+    }
+}

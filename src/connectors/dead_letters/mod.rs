@@ -1,0 +1,184 @@
+//! Stores dead letters, within the limits of their map.
+
+pub(crate) mod calls;
+pub(crate) mod retry;
+
+use std::sync::Arc;
+
+use parking_lot::Mutex;
+
+use self::calls::Edit;
+pub(crate) use self::calls::serve;
+use crate::{
+    fault::{Fallible, Fault},
+    status::TaskStatus,
+};
+use embergrid_base::{
+    row::Schema,
+    types::{Error, Result},
+};
+use embergrid_core::{
+    catalog::{Connector, RunState},
+    ingest::{DeadLetter, Postmark},
+};
+use embergrid_node::runtime::Grid;
+
+/// The dead letters of one connector.
+pub(crate) struct DeadLetters {
+    grid: Grid,
+    connector: Connector,
+    status: Arc<TaskStatus>,
+    allowance: Mutex<Allowance>,
+}
+
+impl DeadLetters {
+    pub(crate) fn new(grid: &Grid, connector: &Connector, status: &Arc<TaskStatus>) -> Self {
+        DeadLetters {
+            grid: grid.clone(),
+            connector: connector.clone(),
+            status: status.clone(),
+            allowance: Mutex::default(),
+        }
+    }
+
+    /// Returns once the letters are committed. They are taken all or none, or a retry might never get past them.
+    ///
+    /// # Errors
+    /// Fatal if the map is full.
+    pub(crate) async fn store(&self, letters: Vec<DeadLetter>) -> Fallible<()> {
+        if !letters.is_empty()
+            && let Some(full) = self.refusal().await?
+        {
+            return Err(Fault::Fatal(full));
+        }
+        Ok(self.put(letters).await?)
+    }
+
+    /// The same, whether or not the map is full.
+    pub(crate) async fn put(&self, letters: Vec<DeadLetter>) -> Result<()> {
+        if letters.is_empty() {
+            return Ok(());
+        }
+        self.allowance.lock().spend(&letters);
+        let (schema, postmark) = (self.schema()?, self.postmark()?);
+        let add = |letter: DeadLetter| {
+            Ok((letter.key()?, Edit::Add(letter.row(&schema, postmark, &self.connector.seal_key)?.into())))
+        };
+        let edits = letters.into_iter().map(add).collect::<Result<_>>()?;
+        let added = calls::edit(&self.grid, self.connector.dead_letters, edits).await?;
+        self.status.update(|observed| observed.dead_letters += added);
+        Ok(())
+    }
+
+    /// The failure of the connector, if the map is full. A retry doubles the limits, because a sink has to run for it.
+    pub(crate) async fn refusal(&self) -> Result<Option<Error>> {
+        if !self.allowance.lock().is_spent() {
+            return Ok(None);
+        }
+        let (rows, bytes) = calls::usage(&self.grid, self.connector.dead_letters).await?;
+        if has_room(rows, bytes) || (self.status.retries.is_under_way() && has_room(rows / 2, bytes / 2)) {
+            *self.allowance.lock() = Allowance::new(rows, bytes, self.grid.others().len() as u64 + 1);
+            return Ok(None);
+        }
+        let (name, mib) = (&self.connector.name, bytes >> 20);
+        let hint = format!(
+            "find the cause with `embergrid map query {name}-dead --where true --columns error --limit 5`, correct it, and run \
+             `embergrid connector retry {name}`; or give the letters up with `embergrid map remove {name}-dead --where true` \
+             and `embergrid connector resume {name}`"
+        );
+        Ok(Some(
+            Error::conflict(format!("{}, with {rows} dead letters of {mib} MiB", self.is_full_text()))
+                .hint(hint),
+        ))
+    }
+
+    /// Whether the connector had failed by a [`refusal`](Self::refusal).
+    fn has_failed_full(&self) -> bool {
+        matches!(&self.connector.state, RunState::Failed(error) if error.message.starts_with(&self.is_full_text()))
+    }
+
+    fn is_full_text(&self) -> String {
+        format!("the map `{}-dead` is full", self.connector.name)
+    }
+
+    fn schema(&self) -> Result<Arc<Schema>> {
+        let view = self.grid.view();
+        view.maps
+            .get(&self.connector.dead_letters)
+            .and_then(|map| map.map.schema())
+            .cloned()
+            .ok_or_else(no_map)
+    }
+
+    /// The present state of the connector's map.
+    pub(crate) fn postmark(&self) -> Result<Postmark> {
+        let catalog = self.grid.catalog();
+        let map = catalog.map_by_id(self.connector.map).ok_or_else(no_map)?;
+        Ok(Postmark::new(&catalog, map, self.grid.time_of_day()))
+    }
+}
+
+fn has_room(rows: u64, bytes: u64) -> bool {
+    rows < DeadLetter::MAX_ROWS && bytes < DeadLetter::MAX_BYTES
+}
+
+fn no_map() -> Error {
+    Error::unavailable("a map of the connector is not there")
+}
+
+/// The letters that a task may store before it measures their map again, which takes a call to every node.
+#[derive(Default)]
+struct Allowance {
+    rows: u64,
+    bytes: u64,
+}
+
+impl Allowance {
+    /// A share of the free space of a map with so many rows and bytes. Each node may run a task of the connector, so together
+    /// they are allowed an eighth of it.
+    fn new(rows: u64, bytes: u64, nodes: u64) -> Self {
+        let share = |limit: u64, used: u64| limit.saturating_sub(used) / (8 * nodes);
+        Allowance { rows: share(DeadLetter::MAX_ROWS, rows), bytes: share(DeadLetter::MAX_BYTES, bytes) }
+    }
+
+    fn spend(&mut self, letters: &[DeadLetter]) {
+        let bytes: usize = letters.iter().map(DeadLetter::size).sum();
+        self.rows = self.rows.saturating_sub(letters.len() as u64);
+        self.bytes = self.bytes.saturating_sub(bytes as u64);
+    }
+
+    fn is_spent(&self) -> bool {
+        self.rows == 0 || self.bytes == 0
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Stores single letters until the map is found full. Returns their number, and that of the measurements.
+    fn fill(record_bytes: usize) -> (u64, u32) {
+        let letter = [DeadLetter { record: vec![0; record_bytes].into(), ..DeadLetter::default() }];
+        let (mut allowance, mut rows, mut measurements) = (Allowance::default(), 0, 0);
+        loop {
+            if allowance.is_spent() {
+                let bytes = rows * record_bytes as u64;
+                if !has_room(rows, bytes) {
+                    return (rows, measurements);
+                }
+                (allowance, measurements) = (Allowance::new(rows, bytes, 1), measurements + 1);
+            }
+            allowance.spend(&letter);
+            rows += 1;
+        }
+    }
+
+    #[test]
+    fn few_measurements_find_either_limit() {
+        for (record_bytes, limit) in [(10, 10_000), (DeadLetter::RECORD_BYTES, 1024)] {
+            let (rows, measurements) = fill(record_bytes);
+            assert_eq!(rows, limit);
+            assert!(measurements < 100, "{measurements}");
+        }
+    }
+}

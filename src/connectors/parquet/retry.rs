@@ -1,0 +1,69 @@
+//! Reads the rows of dead letters from their files again.
+
+use std::collections::VecDeque;
+
+use bytes::Bytes;
+use futures_util::future::BoxFuture;
+
+use super::ParquetFile;
+use crate::{
+    decode::Writes,
+    definition::SourceDefinition,
+    files::{Object, Store},
+    source::{
+        Context, Item,
+        retry::{RetryDecoder, incomplete},
+    },
+};
+use embergrid_base::types::{Error, Offset, Result};
+
+struct Rereader<'a> {
+    source: &'a SourceDefinition,
+    store: Store,
+    open: Option<OpenFile>,
+}
+
+/// The file of the last letter, which the next one probably shares.
+struct OpenFile {
+    object: Object,
+    file: ParquetFile,
+    /// The decoded rows after that letter's.
+    rows: VecDeque<Item>,
+}
+
+pub(crate) fn retry_decoder(source: &SourceDefinition) -> Result<Box<dyn RetryDecoder + '_>> {
+    Ok(Box::new(Rereader { source, store: Store::open(&source.options, &source.connection)?, open: None }))
+}
+
+impl RetryDecoder for Rereader<'_> {
+    fn decode(&mut self, _: Bytes, context: Context) -> BoxFuture<'_, Result<Writes>> {
+        Box::pin(async move {
+            let Context::Parquet { file, number } = context else { return Ok(incomplete()) };
+            match self.read(&file.0, &file.1, number).await {
+                Ok(item) => Ok(Writes { removal: None, write: Some(item.decoded) }),
+                Err(error) if error.is_transient() => Err(error),
+                Err(error) => Ok(error.within("failed to read the row from its file again").into()),
+            }
+        })
+    }
+}
+
+impl Rereader<'_> {
+    async fn read(&mut self, object: &Object, id: &str, number: u64) -> Result<Item> {
+        let open = match self.open.take().filter(|open| open.object == *object) {
+            Some(open) => open,
+            None => OpenFile {
+                object: object.clone(),
+                file: ParquetFile::open(self.source, &self.store, object, id).await?,
+                rows: VecDeque::new(),
+            },
+        };
+        let OpenFile { file, rows, .. } = self.open.insert(open);
+        while rows.pop_front_if(|row| row.offset != Offset::new(number)).is_some() {}
+        if rows.is_empty() {
+            file.seek(number.saturating_sub(1));
+            rows.extend(file.next().await?.into_iter().flatten());
+        }
+        rows.pop_front().ok_or_else(|| Error::invalid("the file has no such row"))
+    }
+}

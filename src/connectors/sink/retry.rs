@@ -1,0 +1,216 @@
+//! Sends the rows of a sink's dead letters again, as they are now.
+//!
+//! The running task reads them between two batches, so none is older than what the target has. It writes each once its stream has
+//! reached the row's version, so no older change follows. If the stream brings the row first, that change stands in for it.
+
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
+
+use parking_lot::Mutex;
+use tokio::sync::{Notify, oneshot};
+
+use super::{Change, Item, Op, Rejected, batch::Batch, letter::Refused};
+use crate::{
+    dead_letters::{
+        calls,
+        retry::{Letter, Outcome, Outcomes},
+    },
+    definition::SinkDefinition,
+};
+use embergrid_api::resource::sink::Removals;
+use embergrid_base::{
+    row::RowRef,
+    types::{Error, Key, PartitionId, Result, Seq, codec},
+};
+use embergrid_core::{expr::StepBudget, filter::RowFilter, store::Record};
+use embergrid_node::runtime::Grid;
+
+/// The longest wait for the task to commit a page.
+const PAGE_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// Passes pages of letters from a retry to the sink's task.
+#[derive(Debug, Default)]
+pub(crate) struct Mailbox {
+    page: Mutex<Option<Page>>,
+    arrival: Notify,
+}
+
+#[derive(Debug)]
+pub(super) struct Page {
+    letters: Arc<[Letter]>,
+    force: bool,
+    reply: oneshot::Sender<Outcomes>,
+}
+
+impl Mailbox {
+    /// Returns once the sink of this name has committed the rows of the letters.
+    pub(crate) async fn send(&self, name: &str, letters: Vec<Letter>, force: bool) -> Result<Outcomes> {
+        tokio::time::timeout(PAGE_TIMEOUT, self.post(letters.into(), force)).await.map_err(|_| {
+            Error::conflict("the sink is far behind, or cannot reach its target")
+                .hint(format!("retry again once `embergrid connector show {name}` has no error and no lag"))
+        })
+    }
+
+    /// Posts the page again whenever a task drops it, by a restart or an overrun.
+    async fn post(&self, letters: Arc<[Letter]>, force: bool) -> Outcomes {
+        loop {
+            let (reply, outcomes) = oneshot::channel();
+            *self.page.lock() = Some(Page { letters: letters.clone(), force, reply });
+            self.arrival.notify_one();
+            if let Ok(outcomes) = outcomes.await {
+                return outcomes;
+            }
+        }
+    }
+
+    pub(super) async fn arrived(&self) {
+        self.arrival.notified().await;
+    }
+
+    pub(super) fn take(&self) -> Option<Page> {
+        self.page.lock().take().filter(|page| !page.reply.is_closed())
+    }
+}
+
+/// A page that the task has taken up. Rows are given by their packed keys.
+pub(super) struct Resend {
+    /// The id of each letter, with its row. The letters of one row share its outcome.
+    letters: Vec<(Key, Vec<u8>)>,
+    waiting: BTreeMap<Vec<u8>, Change>,
+    unsent: BTreeMap<Vec<u8>, Outcome>,
+    /// Whether a snapshot has begun, which would not tell of the removal of a waiting row.
+    is_overrun: bool,
+    reply: oneshot::Sender<Outcomes>,
+}
+
+impl Resend {
+    /// Reads the present rows of a page.
+    pub(super) async fn begin(
+        grid: &Grid,
+        sink: &SinkDefinition,
+        Page { letters, force, reply }: Page,
+    ) -> Result<Self> {
+        let mut resend = Resend {
+            letters: Vec::new(),
+            waiting: BTreeMap::new(),
+            unsent: BTreeMap::new(),
+            is_overrun: false,
+            reply,
+        };
+        let mut refused = BTreeMap::new();
+        for letter in letters.iter() {
+            let Refused { key, row } = codec::decode(&letter.envelope.context)?;
+            refused.insert(Key::from_packed(&key)?, row);
+            resend.letters.push((letter.id.clone(), key));
+        }
+        let (map, keys) = (&sink.map.map, Vec::from_iter(refused.keys().cloned()));
+        let states = calls::read(grid, map.id, &keys).await?;
+        let filter = RowFilter::compile(map, sink.entry.spec.condition.as_deref())?;
+        for ((key, former), state) in refused.into_iter().zip(states) {
+            if let Some((schema, row)) = map.schema().zip(state.row.as_ref()) {
+                // A row of a newer schema needs a new task.
+                RowRef::trusted(schema, row.value())?;
+            }
+            match choose(sink, &filter, state.row, former, force) {
+                Ok((op, row)) => {
+                    let change = Change {
+                        op,
+                        version: row.row_version(),
+                        row,
+                        partition: grid.partition_of(&key),
+                        position: None,
+                    };
+                    resend.waiting.insert(key.packed().to_vec(), change);
+                }
+                Err(outcome) => drop(resend.unsent.insert(key.packed().to_vec(), outcome)),
+            }
+        }
+        Ok(resend)
+    }
+
+    pub(super) fn is_wanted(&self) -> bool {
+        !self.is_overrun && !self.reply.is_closed()
+    }
+
+    pub(super) fn is_waiting(&self) -> bool {
+        !self.waiting.is_empty()
+    }
+
+    /// Drops the rows that a batch of the stream has in the same or a later state. If that is refused, it gets its own letter.
+    pub(super) fn follow(&mut self, batch: &Batch) {
+        for item in &batch.items {
+            let Item::Change(Change { row, position: Some(position), .. }) = item else {
+                self.is_overrun = true;
+                return;
+            };
+            if self.waiting.get(row.key()).is_some_and(|waiting| waiting.version.0 <= position.seq.0) {
+                self.waiting.remove(row.key());
+            }
+        }
+    }
+
+    /// Takes the changes that the stream has `reached`, in the order of their versions. A removal has no version of its own, and
+    /// waits until the stream has no backlog.
+    pub(super) fn take_due(
+        &mut self,
+        reached: impl Fn(PartitionId) -> Option<Seq>,
+        is_drained: bool,
+    ) -> Vec<Change> {
+        let is_due = |change: &Change| {
+            reached(change.partition) >= Some(Seq(change.version.0))
+                && (is_drained || change.op != Op::Delete)
+        };
+        let mut due =
+            Vec::from_iter(self.waiting.extract_if(.., |_, change| is_due(change)).map(|(_, change)| change));
+        due.sort_by_key(|change| change.version.0);
+        due
+    }
+
+    pub(super) fn reject(&mut self, rejected: Vec<Rejected>) {
+        self.unsent.extend(
+            rejected
+                .into_iter()
+                .map(|Rejected { change, error }| (change.row.key().to_vec(), Outcome::Failed(error))),
+        );
+    }
+
+    /// Replies, after the commit.
+    pub(super) fn finish(self) {
+        let outcomes = self
+            .letters
+            .into_iter()
+            .map(|(id, row)| (id, self.unsent.get(&row).cloned().unwrap_or(Outcome::Sent)));
+        drop(self.reply.send(outcomes.collect()));
+    }
+}
+
+/// The change that brings the target up to date, given the row in the map and in its letter; or the outcome if there is none.
+fn choose(
+    sink: &SinkDefinition,
+    filter: &RowFilter,
+    present: Option<Record>,
+    former: Option<Record>,
+    force: bool,
+) -> std::result::Result<(Op, Record), Outcome> {
+    let (name, deletes) = (&sink.entry.connector.name, sink.entry.spec.removals == Removals::Delete);
+    let row = match (present, former) {
+        (Some(row), _) => row,
+        (None, Some(row)) if deletes => return Ok((Op::Delete, row)),
+        (None, Some(row)) if force => row,
+        (None, Some(_)) => {
+            let hint = format!("`embergrid connector retry {name} --force` sends it as it was");
+            return Err(Outcome::Held(
+                Error::conflict("held: the row has expired, or was removed or erased").hint(hint),
+            ));
+        }
+        (None, None) => {
+            let error = Error::invalid("the row is gone, and was too large for its letter");
+            return Err(Outcome::Failed(error.hint("correct the target yourself, and remove the letter")));
+        }
+    };
+    match filter.matches(&row, &StepBudget::for_row()) {
+        Ok(true) => Ok((Op::Snapshot, row)),
+        Ok(false) if deletes => Ok((Op::Delete, row)),
+        Ok(false) => Err(Outcome::Filtered),
+        Err(error) => Err(Outcome::Failed(error.within("`where`"))),
+    }
+}

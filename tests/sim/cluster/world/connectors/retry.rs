@@ -1,0 +1,49 @@
+//! Retries of dead letters (`connectors::retry`), at their worst: all nodes run them at once, and none ever removes a letter.
+
+use embergrid_base::types::{Error, Key, NodeId, Offset, SplitId};
+use embergrid_core::ingest::{Postmark, Retry, Ruling};
+use embergrid_core::partition::{KeyState, RecordOp, SourceBatch, SourceRecord};
+use embergrid_core::worker::Input;
+
+use crate::cluster::clock;
+use crate::cluster::events::Arrival;
+use crate::cluster::world::World;
+use crate::readings::{MAP, SOURCE};
+
+/// A retry takes one of so many latest letters of a split.
+const RECENT_LETTERS: u64 = 3;
+
+impl World {
+    pub(super) fn postmark(&self, at_us: u64) -> Postmark {
+        let catalog = self.control.latest();
+        Postmark::new(catalog, catalog.map(MAP).unwrap(), clock::elapsed(at_us))
+    }
+
+    /// Sometimes judges a letter, and sends its record.
+    pub(super) fn retry_letter(&mut self, node: NodeId) {
+        if self.is_calm || !self.dice.percent(20) {
+            return;
+        }
+        let logs = &self.connectors.topic.logs;
+        let letters = &logs[self.dice.below(logs.len() as u64) as usize].garbled;
+        let Some(&reading) = letters.iter().nth_back(self.dice.below(RECENT_LETTERS) as usize) else {
+            return;
+        };
+        let source = self.process_of(node).catalog().sources()[SOURCE].clone();
+        let (map, key) = (&self.view.maps[&source.connector.map], reading.key());
+        let partition = self.oracles.partition_of(&key);
+        let read = |table, key: &Key| {
+            self.read_at_primary(node, partition, table, key).ok_or_else(|| Error::unavailable("no primary"))
+        };
+        let Ok(state) = KeyState::read(map.map.id, &key, read) else { return };
+        let op = RecordOp::Put(reading.pack(map.map.schema().unwrap()).into());
+        let retry = Retry { stored: self.postmark(0), now: self.postmark(self.now_us), is_current: false };
+        if retry.judge(map, &op, &state) == Ruling::Write {
+            let record = SourceRecord::new(SplitId(0), Offset::ZERO, key, op);
+            let batch = SourceBatch::retry(&source, record, state.version());
+            self.call(node, partition, |origin| {
+                Arrival::Post(Input::Source(partition, origin, batch).into())
+            });
+        }
+    }
+}
