@@ -191,7 +191,7 @@ def test_a_source_warns_of_a_field_that_no_record_has_and_of_events_that_are_too
 
 def test_a_source_warns_of_a_time_unit_that_puts_its_records_into_1970(grid):
     append(grid, [reading(0)])
-    grid.apply(readings() + directory(grid) + SOURCE + 'time_unit = "ms"')
+    grid.apply(readings() + directory(grid) + SOURCE + 'columns.time = "epoch_ms(time)"')
     grid.until_size("readings", 1)
     assert "1970" not in warnings(grid, "in")
     append(grid, [reading(1) | {"time": 1_700_000_000}])

@@ -65,7 +65,7 @@ def test_aborted_records_are_hidden_and_poison_records_stop_nothing(grid, kafka)
     grid.until_size("in-dead", len(poison))
     found = letters(grid)
     assert base64.b64decode(found[0]["record"]) == poison[0]
-    for letter, cause in zip(found, ["not a JSON object", "`value` is f64", "in the future", 'time_unit = "s"'], strict=True):
+    for letter, cause in zip(found, ["not a JSON object", "`value` is f64", "in the future", "to_timestamp(time)"], strict=True):
         assert cause in letter["error"]
     eventually(lambda: grid.status("in")["state"] == "running")
 

@@ -6,7 +6,9 @@ use embergrid_base::{
     row::{Builder, Column, Kind, RowRef, Scalar, Schema, VectorRef},
     types::{KeyKind, KeyRef, SchemaId, Timestamp},
 };
-use embergrid_core::expr::{Expr, Predicate, Scope, Select, Source, Statement, StepBudget, Update};
+use embergrid_core::expr::{
+    Argument, Expr, Predicate, RecordExpr, Scope, Select, Source, Statement, StepBudget, Update,
+};
 
 static SCHEMA: LazyLock<Schema> = LazyLock::new(|| {
     let columns = vec![
@@ -44,6 +46,19 @@ static ROWS: LazyLock<[Vec<u8>; 2]> = LazyLock::new(|| {
     [Builder::new(&SCHEMA).finish().expect("nulls"), full.finish().expect("values")]
 });
 
+/// Evaluates the text over records, in which each field has a value of every type in turn.
+fn over_records(text: &str) {
+    let Ok(expression) = RecordExpr::parse(text) else { return };
+    let row = RowRef::new(&SCHEMA, &ROWS[1]).expect("a row");
+    let others =
+        [None, Some(Scalar::Null), Some(Scalar::Str("-1.50")), Some(Scalar::Str("2024-02-29 12:00"))];
+    let values = Vec::from_iter(row.values().map(Some).chain(others));
+    for first in 0..values.len() {
+        let fields = values.iter().cycle().skip(first).take(expression.fields().len());
+        let _ = expression.eval(&Vec::from_iter(fields.copied().map(Argument::new)), &StepBudget::for_row());
+    }
+}
+
 /// Reads the text as each kind of expression.
 pub fn read(text: &str) {
     let scope = Scope::feature(&SCHEMA, Some(KeyKind::Str));
@@ -54,6 +69,7 @@ pub fn read(text: &str) {
         let _ =
             Statement::parse(text).map(|statement| Select::compile(&statement, &scope, Some(SCHEMA.id())));
     }
+    over_records(text);
     let key = KeyRef::Str("{a}b");
     for row in ROWS.iter().map(|row| RowRef::new(&SCHEMA, row).expect("a row")) {
         let steps = StepBudget::for_row();

@@ -21,6 +21,12 @@ columns = [
 ]
 ";
 const NESTED: &str = "columns = { big = 'total.value' }";
+const COMPUTED: &str = r#"
+where = "amount > 0 OR small < big"
+columns.note = "coalesce(note.items[1].sku, card || total)"
+columns.single = "v[2] / amount"
+columns.at = "coalesce(try_strptime(note, '%d/%b/%Y:%T %z'), to_timestamp(big), at)"
+"#;
 const PATTERN: &str =
     "^(?<id>[^ ]+) (?<card>[^ ]*) (?<amount>[^ ]+)(?: (?<at>[^ ]*) (?<v>[^ ]*) (?<note>.*))?$";
 
@@ -28,6 +34,7 @@ const PATTERN: &str =
 pub(super) static SOURCES: LazyLock<[Probe; 2]> = LazyLock::new(|| sources(NESTED));
 pub(super) static DEBEZIUM: LazyLock<[Probe; 2]> =
     LazyLock::new(|| sources(&format!("envelope = 'debezium'\n{NESTED}")));
+static EXPRESSIONS: LazyLock<[Probe; 2]> = LazyLock::new(|| sources(COMPUTED));
 static CSV: LazyLock<[Probe; 2]> = LazyLock::new(|| sources("encoding = 'csv'"));
 static TEXT: LazyLock<[Probe; 2]> =
     LazyLock::new(|| sources(&format!("encoding = 'text'\npattern = '{PATTERN}'")));
@@ -70,6 +77,7 @@ pub(super) fn split_part<'a>(bytes: &mut &'a [u8]) -> Option<&'a [u8]> {
 
 /// Reads the bytes as a JSON record, as a change from Debezium, and as the key of a tombstone.
 pub fn json(bytes: &[u8]) -> usize {
+    accepted(&*EXPRESSIONS, |source| [source.record(bytes), source.tombstone(bytes)]);
     accepted(&*SOURCES, |source| [source.record(bytes), source.tombstone(bytes)])
         + accepted(&*DEBEZIUM, |source| [source.record(bytes)])
 }
@@ -94,5 +102,6 @@ fn file(source: &Probe, bytes: &[u8]) -> Vec<Result<(Key, RecordOp)>> {
 /// Reads the bytes as a [part](split_part) with a descriptor set, and a `shop.Payment`.
 pub fn protobuf(mut bytes: &[u8]) -> usize {
     let Some(descriptor_set) = split_part(&mut bytes) else { return 0 };
+    accepted(&*EXPRESSIONS, |source| [source.protobuf(descriptor_set, "shop.Payment", bytes)]);
     accepted(&*SOURCES, |source| [source.protobuf(descriptor_set, "shop.Payment", bytes)])
 }

@@ -10,6 +10,8 @@
 mod change;
 mod origin;
 mod plan;
+#[cfg(test)]
+mod tests;
 mod write;
 
 use std::sync::Arc;

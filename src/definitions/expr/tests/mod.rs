@@ -5,6 +5,7 @@ mod bounds;
 mod hostile;
 mod missing;
 mod programs;
+mod records;
 mod reference;
 mod refusals;
 mod texts;

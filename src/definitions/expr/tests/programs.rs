@@ -13,7 +13,7 @@ const GRAMMAR: [(char, &str, &str); 5] = [
         "small; big; zero; __key; 0; 1; 7; -1; 9223372036854775807",
         "$i + $i; $i - $i; $i * $i; $i / $i; $i % $i; - $i; abs($i); sign($i); round($i, $i); length($s); hash($s); length(blob); \
       cast($f as int); try_cast($s as bigint); cast($s as bigint); cast($b as int); extract(hour from $t); cast($t - $t as bigint); \
-      $i + NULL; nullif($i, $f)",
+      $i + NULL; nullif($i, $f); epoch_ms($t)",
     ),
     (
         'f',
@@ -24,12 +24,14 @@ const GRAMMAR: [(char, &str, &str); 5] = [
     (
         's',
         "name; gone; 'Ann'; ''; '7'",
-        "$s || $s; concat($s, $i, $f); lower($s); substr($s, $i, $i); replace($s, $s, $s); cast($i as varchar); cast(blob as varchar)",
+        "$s || $s; concat($s, $i, $f); lower($s); substr($s, $i, $i); replace($s, $s, $s); cast($i as varchar); cast(blob as varchar); \
+      regexp_extract($s, '(n+)|7', 1)",
     ),
     (
         't',
         "at; timestamptz '2024-03-01'",
-        "$t + $i * interval '1 day'; $t - $f * interval '1 hour'; date_trunc('day', $t); $t at time zone $s; cast($i as timestamptz)",
+        "$t + $i * interval '1 day'; $t - $f * interval '1 hour'; date_trunc('day', $t); $t at time zone $s; cast($i as timestamptz); \
+      to_timestamp($f); epoch_ms($i); make_timestamp($i); strptime($s, '%Y'); try_strptime($s, '%Y')",
     ),
     (
         'b',

@@ -1,0 +1,129 @@
+use std::sync::Arc;
+
+use serde_json::{Value, json};
+
+use super::*;
+use crate::{
+    decode::{Decoder, Fields, Metadata},
+    definition::SourceDefinition,
+    source::Decoded,
+};
+use embergrid_base::row::{RowRef, scalar_to_json};
+use embergrid_core::partition::RecordOp;
+
+const MAP: &str =
+    "key = { name = 'id', type = 'i64' }\ncolumns = [{ name = 'n', type = 'i64', nullable = true }]";
+
+/// A JSON object in which `"="` is an unchanged value.
+struct Row(Value);
+
+impl Fields for Row {
+    fn get(&self, input: &Input) -> Result<Option<Field<'_>>> {
+        let field = Field::Json(self.0.clone()).follow(&input.path)?;
+        Ok(field.map(|field| if field == Field::Json("=".into()) { Field::Unchanged } else { field }))
+    }
+}
+
+/// The value of a column of this type that reads `field`, if that is not refused.
+fn converted(kind: &str, field: &str) -> Option<Value> {
+    let map = MAP.replace("'i64', nullable", &format!("'{kind}', nullable"));
+    let record = format!(r#"{{"id": 1, "n": {field}, "list": [0, {field}]}}"#);
+    let [plain, nested] = ["", "columns.n = 'list[2]'"].map(|spec| {
+        let source = SourceDefinition::from_toml(&map, spec);
+        let decoded = Decoder::new(&source).unwrap().decode(&Metadata::of("t"), record.as_bytes()).ok()??;
+        Some(scalar_to_json(RowRef::new(source.map.map.schema()?, decoded.op.row()?).unwrap().value(0)))
+    });
+    assert_eq!(plain, nested, "{field}");
+    plain
+}
+
+#[test]
+fn only_lossless_conversions_are_made() {
+    for (kind, field, expected) in [
+        ("f64", r#""12.50""#, json!(12.5)),
+        ("i64", r#""9007199254740993""#, json!(9_007_199_254_740_993_i64)),
+        ("i32", r#""3.0""#, json!(3)),
+        ("bool", r#""true""#, json!(true)),
+        ("bool", "0", json!(false)),
+        ("str", "4711.0", json!("4711")),
+        ("str", "18446744073709551617", json!("18446744073709551617")),
+        ("str", r#"{"b": [1.10], "a": 2}"#, json!(r#"{"b": [1.10], "a": 2}"#)),
+        ("timestamp", r#""1709208000000""#, json!("2024-02-29T12:00:00Z")),
+    ] {
+        assert_eq!(converted(kind, field), Some(expected), "{field}");
+    }
+    for (kind, field) in [
+        ("f64", r#""9007199254740993""#),
+        ("i64", r#""1.5""#),
+        ("bool", "2"),
+        ("timestamp", r#""202402291200""#),
+    ] {
+        assert_eq!(converted(kind, field), None, "{field}");
+    }
+}
+
+#[test]
+fn a_model_takes_only_a_stated_default_for_an_absent_field() {
+    for (text, is_accepted) in [
+        ("x * 2", false),
+        ("x * id", false),
+        ("coalesce(x, y)", false),
+        ("CASE WHEN x > 0 THEN 1 ELSE 0 END", false),
+        ("coalesce(x, 0)", true),
+        ("coalesce(x, nothing)", true),
+        ("nothing * 2", true),
+        ("CASE WHEN id = 2 THEN x END", true),
+    ] {
+        let mut source = SourceDefinition::from_toml(MAP, &format!("columns.n = '{text}'"));
+        Arc::get_mut(&mut source.map).unwrap().model_inputs = vec![0];
+        let written =
+            Mapping::new(&source).unwrap().write(&Metadata::of("t"), &Row(json!({"id": 1, "nothing": null})));
+        assert_eq!(written.is_ok(), is_accepted, "{text}");
+    }
+}
+
+/// The kinds of the writes for a change under a filter.
+fn writes(map: &str, change: Change<'_>) -> String {
+    let source = SourceDefinition::from_toml(map, "where = 'paid AND id < 100'\ncolumns.n = 'length(note)'");
+    let Writes { removal, write } = Mapping::new(&source).unwrap().change(&Metadata::of("t"), change);
+    let kind =
+        |decoded: Result<Option<Decoded>>| match decoded.map(|decoded| decoded.map(|decoded| decoded.op)) {
+            Err(_) => "letter",
+            Ok(None) => "drop",
+            Ok(Some(RecordOp::Put(_))) => "put",
+            Ok(Some(RecordOp::Remove)) => "remove",
+            Ok(Some(RecordOp::Replace(new))) if new.has_new_key => "move",
+            Ok(Some(RecordOp::Replace(new))) if new.unchanged.is_empty() => "replace",
+            Ok(Some(RecordOp::Replace(_))) => "merge",
+            Ok(Some(other)) => panic!("unexpected {other:?}"),
+        };
+    Vec::from_iter(removal.map(|removal| removal.map(Some)).into_iter().chain(write).map(kind)).join(" ")
+}
+
+#[test]
+fn rows_enter_and_leave_the_filter() {
+    let row = |id: i64, paid: Value, note: &str| Row(json!({"id": id, "paid": paid, "note": note}));
+    let (paid, open, other) = (row(1, json!(true), "a"), row(1, json!(false), "a"), row(2, json!(true), "a"));
+    let (toasted, undecided) = (row(1, json!(true), "="), row(1, json!("="), "a"));
+    for (old, new, expected) in [
+        (Old::Row(&open), &paid, "put"),
+        (Old::Row(&paid), &paid, "replace"),
+        (Old::Row(&paid), &open, "remove"),
+        (Old::Row(&open), &open, "drop"),
+        (Old::Row(&paid), &other, "remove move"),
+        (Old::Row(&paid), &toasted, "replace"),
+        (Old::Unknown, &paid, "put"),
+        (Old::Unknown, &open, "remove"),
+        (Old::Unknown, &toasted, "merge"),
+        (Old::Unknown, &undecided, "letter"),
+    ] {
+        assert_eq!(writes(MAP, Change::Update { old, new }), expected, "{}", new.0);
+    }
+    assert_eq!(
+        writes(&format!("{MAP}\nttl = '1h'"), Change::Update { old: Old::Unknown, new: &paid }),
+        "replace"
+    );
+    assert_eq!(writes(MAP, Change::Delete(Old::Row(&open))), "drop");
+    assert_eq!(writes(MAP, Change::Delete(Old::Key(&Row(json!({"id": 1}))))), "remove");
+    assert_eq!(writes(MAP, Change::Delete(Old::Key(&Row(json!({"id": 100}))))), "drop");
+}
