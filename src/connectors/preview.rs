@@ -2,7 +2,7 @@
 
 use serde_json::Value;
 
-use crate::source::{Decoded, Item};
+use crate::source::{Context, Decoded, Item};
 use embergrid_base::{
     row::{RowRef, scalar_to_json, to_json},
     types::Result,
@@ -20,16 +20,29 @@ pub(crate) fn lines(map: &Map, item: Item) -> [String; 2] {
         None => Ok("dropped by `where`".to_owned()),
     });
     let outcome = outcome.unwrap_or_else(|error| format!("dead letter: {error}"));
-    [format!("record {}", record_text(&item.payload)), format!("    -> {outcome}")]
+    let value = if item.payload.is_empty() { "without a value".to_owned() } else { text(&item.payload) };
+    [format!("record {value}{}", metadata(&item.context)), format!("    -> {outcome}")]
         .map(|line| one_line(&line))
 }
 
-fn record_text(record: &[u8]) -> String {
-    match str::from_utf8(record) {
-        Ok("") => "without a value".to_owned(),
-        Ok(text) => text.to_owned(),
-        Err(_) => record[..record.len().min(MAX_CHARS)].escape_ascii().to_string(),
-    }
+/// The key or the topic of a message, and its headers.
+fn metadata(context: &Context) -> String {
+    let (first, headers) = match context {
+        Context::Kafka { key, headers, .. } => {
+            (key.as_ref().map(|key| format!(", @key {}", text(key))), headers)
+        }
+        Context::Mqtt(arrival) => (Some(format!(", @topic {}", text(&arrival.topic))), &arrival.properties),
+        _ => return String::new(),
+    };
+    let headers = headers
+        .iter()
+        .map(|(name, value)| format!(", @headers.{} {}", text(name), text(value.unwrap_or(b"null"))));
+    first.into_iter().chain(headers).collect()
+}
+
+fn text(bytes: &[u8]) -> String {
+    str::from_utf8(bytes)
+        .map_or_else(|_| bytes[..bytes.len().min(MAX_CHARS)].escape_ascii().to_string(), str::to_owned)
 }
 
 /// Cuts a text short, and escapes its control characters: those of a record could command the terminal.

@@ -168,7 +168,7 @@ def test_protobuf_paths_keys_and_headers(node, kafka):
 def test_the_key_is_a_part_of_an_mqtt_topic(node, mqtt):
     text = f'[connection.mqtt]\ntype = "mqtt"\nport = {mqtt.port}\n{LOGIN}'
     text += pipe("devices", {"seen": ("timestamp", "@timestamp")}, "split_part(@topic, '/', 2)", connection="mqtt", topic="device/+/state")
-    assert "`where` cannot read `@id`" in node.refusal(text + 'where = "hash(@id) % 2 = 0"')
+    assert "`where` cannot read `@key`" in node.refusal(text + 'where = "hash(@key) % 2 = 0"')
     node.apply(text)
     eventually(lambda: node.until_state("devices", "running")["splits"] > 0)
     message = {"topic": "device/7/state", "payload": '{"@timestamp": "2024-02-29T12:00:00Z"}', "qos": 1}

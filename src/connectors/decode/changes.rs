@@ -14,6 +14,14 @@ static SINK_OP: LazyLock<Input> = LazyLock::new(|| Input::named("op"));
 impl Decoder {
     /// Decodes one record, without its line break.
     pub(crate) fn writes(&mut self, metadata: &Metadata<'_>, record: &[u8]) -> Writes {
+        match self.parsed_writes(metadata, record) {
+            Writes { removal: None, write: Some(Err(error)) } => self.mapping.undecodable(metadata, error),
+            writes => writes,
+        }
+    }
+
+    #[inline]
+    fn parsed_writes(&mut self, metadata: &Metadata<'_>, record: &[u8]) -> Writes {
         let Reader::Json(reader) = &self.reader else {
             return Writes::of_write(self.decode(metadata, record));
         };
@@ -45,7 +53,7 @@ impl Decoder {
             Some(debezium) => debezium.writes(&self.mapping, metadata, &value),
             None => self.row_writes(metadata, &value).map_err(|error| debezium::explain(error, &value)),
         });
-        writes.unwrap_or_else(Writes::from)
+        writes.unwrap_or_else(|error| self.mapping.undecodable(metadata, error))
     }
 
     fn row_writes(&self, metadata: &Metadata<'_>, datum: &Datum<'_>) -> Result<Writes> {

@@ -27,9 +27,13 @@ impl Headers {
 
     /// The value of the last header of a name, which is the one that counts in Kafka's clients. The inner `None` is a null.
     pub(crate) fn last(&self, name: &str) -> Option<Option<&[u8]>> {
+        self.iter().filter(|(other, _)| *other == name.as_bytes()).last().map(|(_, value)| value)
+    }
+
+    /// Each name with its value.
+    pub(crate) fn iter(&self) -> impl Iterator<Item = (&[u8], Option<&[u8]>)> {
         let mut rest = &self.0[..];
-        let all = iter::from_fn(|| Some((take(&mut rest)??, take(&mut rest)?)));
-        all.filter(|(other, _)| *other == name.as_bytes()).last().map(|(_, value)| value)
+        iter::from_fn(move || Some((take(&mut rest)??, take(&mut rest)?)))
     }
 }
 

@@ -56,7 +56,10 @@ pub(crate) use self::{
     metadata::Metadata,
     path::Input,
 };
-use crate::{definition::SourceDefinition, source::Decoded};
+use crate::{
+    definition::SourceDefinition,
+    source::{Decoded, Item},
+};
 use embergrid_api::resource::source::{Encoding, Envelope};
 use embergrid_base::types::{Error, Result};
 pub(crate) use embergrid_core::expr::{Part, Step};
@@ -127,6 +130,15 @@ impl Decoder {
                 .hint("name its fields in the source's `header`")),
             Reader::Text(reader) => write(&reader.read(record)?),
             Reader::Protobuf(reader) => write(&reader.read(record)?),
+        }
+    }
+
+    /// Replaces the payload of a Protobuf message with its JSON, for a dry run.
+    pub(crate) fn make_readable(&self, item: &mut Item) {
+        if let Reader::Protobuf(reader) = &self.reader
+            && let Ok(message) = reader.read(&item.payload)
+        {
+            item.payload = message.to_json().to_string().into();
         }
     }
 

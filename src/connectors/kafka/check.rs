@@ -77,6 +77,9 @@ pub(crate) async fn check_source(
     };
     tokio::time::timeout(PREVIEW_TIMEOUT, read).await.unwrap_or(Ok(()))?;
     items.truncate(preview);
+    for item in &mut items {
+        decoder.make_readable(item).await?;
+    }
     Ok(items)
 }
 

@@ -25,6 +25,9 @@ use embergrid_api::resource::{
 };
 use embergrid_base::types::{Error, Offset, Result};
 
+/// The header that has the schema id of a value without a prefix.
+const SCHEMA_HEADER: &str = "__value_schema_id";
+
 /// Decodes the records of one source.
 pub(super) struct RecordDecoder {
     topic: String,
@@ -100,8 +103,22 @@ impl RecordDecoder {
         Ok(items)
     }
 
+    /// As [`Decoder::make_readable`], also for Avro.
+    pub(super) async fn make_readable(&mut self, item: &mut Item) -> Result<()> {
+        let Context::Kafka { headers, is_tombstone: false, .. } = &item.context else { return Ok(()) };
+        let Some(registry) = &mut self.registry else {
+            self.decoder.make_readable(item);
+            return Ok(());
+        };
+        let tree = registry.decode(headers.last(SCHEMA_HEADER).flatten(), &item.payload, None).await?;
+        if let Ok(json) = tree.and_then(|tree| tree.to_json()) {
+            item.payload = json.to_string().into();
+        }
+        Ok(())
+    }
+
     async fn writes(&mut self, split: &str, record: &Record) -> Result<Writes> {
-        let (value, header) = (record.value.as_deref(), record.headers.last("__value_schema_id").flatten());
+        let (value, header) = (record.value.as_deref(), record.headers.last(SCHEMA_HEADER).flatten());
         let key = if self.reads_keys || value.is_none() { self.keys.decode(record).await? } else { None };
         let avro = match (&mut self.registry, value) {
             (Some(registry), Some(value)) => {
@@ -122,7 +139,9 @@ impl RecordDecoder {
         Ok(match (avro, value) {
             (Some(tree), _) => decoder.tree_writes(&metadata, tree),
             (None, Some(value)) => match header.and_then(SchemaId::parse) {
-                Some((_, indexes)) if let Err(error) = decoder.check_message_indexes(indexes) => error.into(),
+                Some((_, indexes)) if let Err(error) = decoder.check_message_indexes(indexes) => {
+                    decoder.mapping().undecodable(&metadata, error)
+                }
                 _ => decoder.writes(&metadata, value),
             },
             (None, None) => Writes::of_removal(decoder.tombstone(&metadata)),

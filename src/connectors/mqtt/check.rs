@@ -52,6 +52,7 @@ pub(crate) async fn check_source(
         items.extend(reader::decode(&mut decoder, messages, items.len() as u64, now));
     }
     client.disconnect().await?;
+    items.iter_mut().for_each(|item| decoder.make_readable(item));
     Ok(Checked { items, warning: id_warning(decoder.mapping()) })
 }
 

@@ -111,6 +111,12 @@ impl Mapping {
         removal.map_err(|error| error.hint(TOMBSTONE_HINT))
     }
 
+    /// The outcome of a record whose value cannot be decoded: a dead letter, unless its metadata alone fails `where`.
+    pub(crate) fn undecodable(&self, metadata: &Metadata<'_>, error: Error) -> Writes {
+        let may_pass = Record::partial(self, metadata, &NoFields).passes().unwrap_or(true);
+        Writes::of_write(if may_pass { Err(error) } else { Ok(None) })
+    }
+
     fn replace(&self, metadata: &Metadata<'_>, old: Old<'_>, new: &dyn Fields) -> Writes {
         let (after, key) = (Record::new(self, metadata, new), KeyFields(metadata));
         let before = match old {

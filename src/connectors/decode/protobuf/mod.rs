@@ -115,6 +115,12 @@ fn no_message(pool: &DescriptorPool, name: &str) -> Error {
     Error::invalid(format!("`descriptor` has no message `{}`", shown_name(name))).hint(hint)
 }
 
+impl Message<'_> {
+    pub(super) fn to_json(&self) -> serde_json::Value {
+        value::message(&self.message).into_json()
+    }
+}
+
 impl Fields for Message<'_> {
     fn get(&self, input: &Input) -> Result<Option<Field<'_>>> {
         let Some(path) = &self.reader.paths[input.index] else { return Ok(None) };

@@ -67,7 +67,7 @@ fn key_text(key: &MapKey) -> String {
 
 /// A `Timestamp` as a time, a wrapper such as `DoubleValue` as its value, and a `Struct` as its JSON. Any other message is an
 /// object of the fields that are set.
-fn message(message: &DynamicMessage) -> Field<'_> {
+pub(super) fn message(message: &DynamicMessage) -> Field<'_> {
     let descriptor = message.descriptor();
     match (descriptor.full_name().strip_prefix("google.protobuf."), descriptor.get_field(1)) {
         (Some("Timestamp"), _) => {
