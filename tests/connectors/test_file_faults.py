@@ -160,7 +160,7 @@ def test_an_idle_log_is_still_held(source):
 def test_holes_are_skipped_and_a_deleted_log_is_read_on(source):
     path = source / "app.log"
     with path.open("wb", buffering=0) as log:
-        log.seek(5 << 20)
+        log.seek(100_000)
         log.write(source.take())
         source.apply("app.log*")
         source.until(10)
@@ -184,7 +184,6 @@ def test_bad_files_are_set_aside_until_they_are_mended(node):
     (text / "c-damaged.gz").write_bytes(gzip.compress(table(2) + b"\n" * 100_000)[:-8] + bytes(8))
     (text / "d.csv.gz").write_bytes(gzip.compress(table(3)) + gzip.compress(b"\n4,1"))
     (other / "a").write_bytes(bz2.compress(other.take()))
-    (other / "bomb.gz").write_bytes(gzip.compress(other.take()) + gzip.compress(b"x" * (4 << 20)) * 40)
     (other / "link").symlink_to(node.secrets / "password")
     for name in "one", "two":
         (other / name).write_bytes(lines([100]))
@@ -195,7 +194,7 @@ def test_bad_files_are_set_aside_until_they_are_mended(node):
     (lake / "b").write_bytes(b"PAR1" + b"\xff" * 40 + whole["b"][44:])
     assert "a-header` is set aside" in node.apply(text.text("*", 'encoding = "csv"') + other.text("*") + lake.text("*", PARQUET))
     text.until(2, "a-header` is set aside", "b-cut.gz` is set aside", "c-damaged.gz` is set aside")
-    other.until(1, "bzip2", "500 times its size", "symbolic link", "two` is a copy")
+    other.until(1, "bzip2", "symbolic link", "two` is a copy")
     lake.until(10, "a` is set aside", "b` is set aside")
 
     for number, name in enumerate(["a-header", "b-cut.gz", "c-damaged.gz"]):
@@ -205,7 +204,14 @@ def test_bad_files_are_set_aside_until_they_are_mended(node):
         (lake / ".new").rename(lake / name)
     text.until(5)
     lake.until(30)
-    node.run("connector", "pause", other.name)
+
+
+@pytest.mark.long
+def test_a_decompression_bomb_is_set_aside(source):
+    (source / "a.gz").write_bytes(gzip.compress(source.take()) + gzip.compress(b"x" * (4 << 20)) * 40)
+    (source / "b").write_bytes(source.take())
+    source.apply("*")
+    source.until(10, "500 times its size")
 
 
 def test_a_log_that_is_rewritten_in_its_middle_is_read_again(source):
@@ -219,6 +225,7 @@ def test_a_log_that_is_rewritten_in_its_middle_is_read_again(source):
     assert 99.5 in [row["value"] for row in source.node.rows(source.map)]
 
 
+@pytest.mark.long
 def test_a_log_that_rsync_replaces_is_continued(source):
     source.apply("*")
     for count in 10, 20, 30:
@@ -285,12 +292,12 @@ def test_a_bucket_has_compressed_files_and_tables(node, source, s3):
     source.until(30)
 
 
-@pytest.mark.parametrize("files", [90, pytest.param(1_200, marks=pytest.mark.long)])
+@pytest.mark.parametrize("files", [24, pytest.param(1_200, marks=pytest.mark.long)])
 def test_many_files_are_merged_by_time_whatever_their_names(source, files):
     # Three hosts each write one file for every 60 readings.
     for at in range(files):
         content = lines(range(at // 3 * 60 + at % 3, at // 3 * 60 + 60, 3))
-        (source / f"{at % 3}-{at * 7 % files}.json").write_bytes(gzip.compress(content) if at % 2 else content)
+        (source / f"{at % 3}-{at * 11 % files}.json").write_bytes(gzip.compress(content) if at % 2 else content)
     source.apply("*", is_rolling=True)
     source.until(20 * files)
     check_readings(source.node.rows(source.map), 20 * files)

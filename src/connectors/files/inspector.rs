@@ -14,7 +14,7 @@ use super::{
     plan::Contents,
     warnings::Finding,
 };
-use embergrid_base::types::{Error, Offset};
+use embergrid_base::types::{Class, Error, Offset};
 
 /// Backoff for a bad file that has not changed: its cause may be a permission. A new version is tried at once.
 const FIRST_RETRY_US: u64 = 1_000_000;
@@ -60,10 +60,14 @@ impl Inspector {
 
     /// Sets a file aside, unless the error only says that its listing is outdated.
     pub(super) fn set_aside(&self, file: &File, error: Error) {
+        self.set_aside_for(file, error, FIRST_RETRY_US);
+    }
+
+    fn set_aside_for(&self, file: &File, error: Error, first_pause_us: u64) {
         if !is_outdated(&error) {
             let (mut state, key) = (self.state.lock(), (file.id, file.version));
             let pause_us =
-                state.bad.get(&key).map_or(FIRST_RETRY_US, |bad| (2 * bad.pause_us).min(MAX_RETRY_US));
+                state.bad.get(&key).map_or(first_pause_us, |bad| (2 * bad.pause_us).min(MAX_RETRY_US));
             let bad = BadFile { name: file.name.clone(), error, tried_us: state.listed_us, pause_us };
             state.bad.insert(key, bad);
         }
@@ -98,8 +102,13 @@ impl Contents for Inspector {
             return known;
         }
         let content = Content::open(access, file, (upto - from.major).clamp(4 << 10, BUFFER_BYTES) as usize);
-        let offset = content.and_then(|content| content.offset(from, upto));
-        let offset = offset.map_err(|error| self.set_aside(file, error)).ok()?;
+        let content = content.map_err(|error| self.set_aside(file, error)).ok()?;
+        // Damage does not pass by itself, and the other files wait during each try.
+        let failed = |error: Error| {
+            let pause_us = if error.class == Class::Invalid { MAX_RETRY_US } else { FIRST_RETRY_US };
+            self.set_aside_for(file, error, pause_us);
+        };
+        let offset = content.offset(from, upto).map_err(failed).ok()?;
         self.clear(file);
         self.state.lock().offsets.extend((from == Offset::ZERO).then_some((key, offset)));
         Some(offset)

@@ -47,15 +47,7 @@ impl<'a> Planner<'a> {
     fn find_same(&mut self, entry: &mut Entry) -> bool {
         let earlier = entry.file.take();
         let Some(file) = self.free_file(entry.mark.head, entry.mark.inode) else { return false };
-        // rsync replaces a file by a longer one, which need not wait until the deleted file is let go.
-        let is_spent = file.place == Place::Deleted && file.version == entry.mark.version;
-        let is_replacement = |new: &&Arc<File>| new.place == Place::Listed && new.path == file.path;
-        if is_spent
-            && let Some(new) = self.candidates(entry).into_iter().find(is_replacement)
-            && entry.mark.extent != Extent::Unread
-            && self.continues(entry, new, Offset::ZERO) == Some(true)
-        {
-            self.bind(entry, new);
+        if self.find_replacement(entry, file).is_some() {
             return true;
         }
         let is_append = earlier.is_some_and(|earlier| file.extends(&earlier)) && file.size > SHORT_BYTES;
@@ -75,6 +67,21 @@ impl<'a> Planner<'a> {
             }
         }
         true
+    }
+
+    /// Turns from a deleted file that is read to a longer one at its path, as rsync leaves it, without waiting for late writes.
+    fn find_replacement(&mut self, entry: &mut Entry, file: &File) -> Option<()> {
+        if file.place != Place::Deleted
+            || file.version != entry.mark.version
+            || entry.mark.extent == Extent::Unread
+        {
+            return None;
+        }
+        let new = self
+            .candidates(entry)
+            .into_iter()
+            .find(|new| new.place == Place::Listed && new.path == file.path)?;
+        self.continues(entry, new, Offset::ZERO)?.then(|| self.bind(entry, new))
     }
 
     fn continues(&mut self, entry: &Entry, file: &Arc<File>, from: Offset) -> Option<bool> {
