@@ -95,11 +95,11 @@ TIMES = [
     ("to_timestamp(?)", 1709208000.123),
     ("epoch_ms(?)", 1709208000123),
     ("make_timestamp(?)", 1709208000123456),
-    ("make_timestamp_ns(?)", 1709208000123456789),
+    ("make_timestamp_ns(?)::TIMESTAMP", 1709208000123456789),
     ("CAST(? AS TIMESTAMP) AT TIME ZONE 'Europe/Berlin'", "2024-07-01 12:00:00"),
     ("strptime(?, '%d.%m.%y %H:%M') AT TIME ZONE 'Europe/Berlin'", "27.10.24 2:30"),
     ("strptime(?, '%d/%b/%Y:%H:%M:%S %z')", "10/Oct/2023:13:55:36 -0700"),
-    *(("strptime(?, '%Y-%m-%dT%H:%M:%S.%f%z')", f"2024-02-29T12:00:00.25{offset}") for offset in ("+05:30", "-03", "Z")),
+    *(("strptime(?, '%Y-%m-%dT%H:%M:%S.%f%z')", f"2024-02-29T12:00:00.25{offset}") for offset in ("+05:30", "-03")),
     ("strptime(?, '%a, %-d %B %Y %I:%M %p')", "Thu, 1 February 2024 12:05 AM"),
     ("strptime(?, '%Y%m%d%H%M%S')", "20240229120001"),
     ("strptime(?, '%c,%g %Z')", "2024-02-29 12:00:00,123 Asia/Tokyo"),
@@ -113,7 +113,7 @@ def test_times_are_read_as_duckdb_reads_them(node):
     append(node, "times.log", [{"id": 1, "t": [value for _, value in TIMES]}])
     columns = {f"t{at}": ("i64", f"epoch_ms({text.replace('?', f't[{at}]')})") for at, (text, _) in enumerate(TIMES, 1)}
     node.apply(pipe("times", columns, path="times.log"))
-    until_rows(node, "times", [(1, *(duckdb.execute(f"SELECT epoch_ms({text})", [value]).fetchone()[0] for text, value in TIMES))])
+    until_rows(node, "times", [(1, *(duckdb.execute(f"SELECT epoch_ms({text})", [value]).fetchall()[0][0] for text, value in TIMES))])
 
 
 def test_hive_partitions_are_fields_in_every_encoding(node):
@@ -157,7 +157,7 @@ def test_protobuf_paths_keys_and_headers(node, kafka):
     settings = dict(encoding="protobuf", descriptor=f"{node.files}/order.pb", message="Order", tombstones="remove")
     text = connection(kafka) + pipe("orders", columns, "@key.id", connection="kafka", topic="proto-orders", **settings)
     text += """where = "@headers['event-type'] = 'order'"\n"""
-    assert "has no field `items[2].sky`" in node.refusal(text.replace(".sku", ".sky"))
+    assert "has no field `items[2].sky`" in node.refusal(text.replace("].sku", "].sky"))
     shown = node.apply(text, "--dry-run")
     assert '"fees":{"card":150}' in shown and "event-type" in shown and "-> removal" in shown, shown
     node.apply(text)

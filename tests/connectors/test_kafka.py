@@ -174,8 +174,10 @@ def test_a_tombstone_removes_the_row_of_a_primitive_avro_key(grid, kafka):
     send(kafka, "primitive", [*map(value, range(4)), *({"key": key} for key in keys), value(4)])
     with serving(registry_answers(schema) | registry_answers(mock.get_latest_version("primitive-key"))) as url:
         text = '[map.readings]\nkey = { name = "id", type = "i64" }\ncolumns = [{ name = "value", type = "f64" }]\n' + connection(kafka)
-        grid.apply(text + f'schema_registry = {{ url = "{url}" }}\n' + source("primitive", 'encoding = "avro"\ntombstones = "remove"'))
-        eventually(lambda: sorted(row["id"] for row in grid.rows("readings")) == [1, 3, 4])
+        text += f'schema_registry = {{ url = "{url}" }}\n' + source("primitive", 'encoding = "avro"\ntombstones = "remove"\nwhere = "id / 2 <> 1.5"')
+        assert 'record {"id":3,' in grid.apply(text, "--dry-run")
+        grid.apply(text)
+        eventually(lambda: sorted(row["id"] for row in grid.rows("readings")) == [1, 4])
     assert grid.size("in-dead") == 0
 
 
