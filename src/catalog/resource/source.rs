@@ -16,8 +16,11 @@ use embergrid_api::resource::{
     map::MapSpec,
     source::{Encoding, SourceSpec, WriteMode},
 };
-use embergrid_base::types::{Error, Result, Timestamp};
-use embergrid_definitions::expr::RecordExpr;
+use embergrid_base::types::{Error, Result, Timestamp, shown_name};
+use embergrid_definitions::expr::{RecordExpr, compiled_bytes};
+
+/// The memory of all compiled expressions of a source: enough for a hundred with regular expressions.
+const MAX_EXPRESSION_BYTES: usize = 8 << 20;
 
 impl Kind for SourceSpec {
     const INFO: KindInfo = KindInfo {
@@ -183,9 +186,29 @@ pub(super) fn check(catalog: &Catalog, spec: &SourceSpec) -> Result<()> {
 }
 
 fn check_expressions(spec: &SourceSpec) -> std::result::Result<(), SpecError> {
-    spec.filter.as_deref().map(RecordExpr::parse_condition).transpose().map_err(SpecError::at("where"))?;
+    if spec.columns.values().chain(&spec.filter).map(|text| compiled_bytes(text)).sum::<usize>()
+        > MAX_EXPRESSION_BYTES
+    {
+        let error = Error::invalid(format!(
+            "its expressions would take more than {} MiB",
+            MAX_EXPRESSION_BYTES >> 20
+        ));
+        return Err(SpecError::at("columns")(error.hint("shorten them, or use fewer regular expressions")));
+    }
+    let blame = |setting: &str, error: Error| {
+        let error = match error.hint {
+Some(_) => error,
+None => error.hint("fields are written `total.value` or `items[1].sku`, and keywords and odd names in double quotes"),
+};
+        SpecError::at(setting)(error.within(format_args!("`{}`", shown_name(setting))))
+    };
+    spec.filter
+        .as_deref()
+        .map(RecordExpr::parse_condition)
+        .transpose()
+        .map_err(|error| blame("where", error))?;
     for (column, text) in &spec.columns {
-        RecordExpr::parse(text).map_err(SpecError::at(format!("columns.{column}")))?;
+        RecordExpr::parse(text).map_err(|error| blame(&format!("columns.{column}"), error))?;
     }
     Ok(())
 }
