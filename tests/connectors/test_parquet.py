@@ -21,7 +21,7 @@ def write(node, name, query, options="compression snappy"):
     return path
 
 
-def table(name, **types):
+def table(name, /, **types):
     columns = ", ".join(f'{{ name = "{column}", type = "{type}", nullable = true }}' for column, type in types.items())
     return f'[map.{name}]\nkey = {{ name = "id", type = "i64" }}\ncolumns = [{columns}]\n'
 
@@ -76,7 +76,7 @@ def test_paths_and_logical_types_give_what_duckdb_gives(node):
 
 def shuffled(count):
     """Readings in no order, of which those of a sensor come in pairs of equal times."""
-    time = f"epoch_ms({reading(0)['time']} + i // 10 * 60000)"
+    time = f"epoch_ms({reading(0)['time']} + i // 10 * 30000)"
     return f"select i as id, 's' || i % 5 as sensor, {time} as time, i / 4 as value, '' as note from range({count}) t(i) order by hash(i)"
 
 
@@ -89,6 +89,16 @@ def test_unsorted_files_give_the_features_of_a_load(node):
     assert values(node, "unsorted", "n") == values(node, "oracle", "n")
     numbers = duckdb.sql(f"select id, file_row_number + 1 from '{node.files}/unsorted*.parquet' where id % 7 <> 0 order by id")
     assert [(id, int(note.split(":")[-1])) for id, note in values(node, "unsorted", "note")] == numbers.fetchall()
+
+
+def test_many_overlapping_files_are_read_ahead(node):
+    # The first file is longer than one read-ahead.
+    for part, (rows, filler) in enumerate([(1_500, 20_000)] + [(1_100, 1)] * 17):
+        write(node, f"many{part}", f"select *, repeat('x', {filler}) as filler from ({shuffled(18 * rows)}) where id % 18 = {part} order by id")
+    node.apply(readings("many") + source("many", 'where = "id % 35 = 0"', note="substr(filler, 1, 1)"))
+    ids = [id for id in range(0, 18 * 1_500, 35) if id < 18 * 1_100 or id % 18 == 0]
+    node.until_size("many", len(ids))
+    assert values(node, "many", "n") == [(id, n) for n, id in enumerate(ids)]
 
 
 def test_a_file_goes_on_in_the_order_in_which_it_was_begun(node):

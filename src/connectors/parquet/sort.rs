@@ -6,7 +6,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::{
     row::RowDecoder,
-    spill::{Spill, pack},
+    spill::{self, Spill, SpillWriter, pack},
 };
 use crate::definition::SourceDefinition;
 use embergrid_base::{
@@ -24,8 +24,6 @@ const RUN_BYTES: usize = 32 << 20;
 const MERGE_BYTES: u64 = 256 << 20;
 /// The bytes that a run adds to each row and its key.
 const ROW_OVERHEAD_BYTES: usize = 40;
-/// A sort leaves this much of the disk free, or a tenth of a small one.
-const RESERVED_BYTES: u64 = 2 << 30;
 
 /// The sort of one source's files. Its methods block.
 pub(super) struct Sort {
@@ -34,7 +32,6 @@ pub(super) struct Sort {
     time: usize,
     /// Whether the rows of different entities meet in context windows.
     spans_entities: bool,
-    /// The directory of the temporary files. In a container, only the data directory may be writable.
     directory: PathBuf,
     cancelled: CancellationToken,
 }
@@ -48,7 +45,7 @@ impl Sort {
             order: EventOrder::new(map.schema()?, time),
             time,
             spans_entities: map.enrichment.windows().next().is_some(),
-            directory: source.options.data_dir.clone().unwrap_or_else(std::env::temp_dir),
+            directory: spill::directory(&source.options),
             cancelled,
         })
     }
@@ -67,30 +64,37 @@ impl Sort {
     }
 
     /// Sorts all rows, also those that `where` drops, so that a new `where` leaves the ranks alone. Rows without a key or a time
-    /// come first. Fails with `invalid` if the disk lacks the room.
+    /// come first. Fails with `invalid` if the disk lacks the space.
     pub(super) fn run(&self, footer: &Footer, decoder: &RowDecoder) -> Result<Spill> {
         let mut reader = footer.select(decoder.fields())?;
         let mut sorter = EventSorter::new(RUN_BYTES, &self.directory);
-        let (room, mut bytes, mut largest) = (self.room().map_err(|error| self.failed(error))?, 0, 0);
+        let (capacity, mut bytes, mut largest) =
+            (spill::capacity(&self.directory).map_err(|error| self.failed(error))?, 0, 0);
         while let Some(batch) = self.next_batch(&mut reader)? {
             for row in batch.rows().map(|index| decoder.row(&batch, index)) {
                 let first = || SortKey { time: Timestamp(i64::MIN), key: Key::from(i64::MIN) };
                 let (key, packed) = (row.sort_key(self.time).unwrap_or_else(first), pack(row.values()));
                 let size = (ROW_OVERHEAD_BYTES + key.key.packed().len() + packed.len()) as u64;
                 (bytes, largest) = (bytes + size, size.max(largest));
-                if bytes > room || bytes / RUN_BYTES as u64 * largest > MERGE_BYTES {
+                if bytes > capacity || bytes / RUN_BYTES as u64 * largest > MERGE_BYTES {
                     return Err(
-                        self.failed(format_args!("there is room for only {} MiB of its rows", bytes >> 20))
+                        self.failed(format_args!("there is space for only {} MiB of its rows", bytes >> 20))
                     );
                 }
                 let is_written = matches!(row.decode(), Ok(Some(_)));
                 sorter.push(key, row.number, packed, is_written).map_err(|error| self.failed(error))?;
             }
         }
-        sorter
-            .finish()
-            .and_then(|rows| Spill::write(rows, &self.directory))
-            .map_err(|error| self.failed(error))
+        self.write(sorter).map_err(|error| self.failed(error))
+    }
+
+    fn write(&self, sorter: EventSorter) -> io::Result<Spill> {
+        let mut spill = SpillWriter::new(0, &self.directory);
+        for row in sorter.finish()? {
+            let (number, packed) = row?;
+            spill.push(number, &packed)?;
+        }
+        spill.finish()
     }
 
     fn next_batch(&self, reader: &mut Reader) -> Result<Option<Batch>> {
@@ -101,18 +105,11 @@ impl Sort {
         }
     }
 
-    /// The bytes of rows that fit on the disk. A sort has two copies there at a time.
-    fn room(&self) -> io::Result<u64> {
-        let disk = rustix::fs::statvfs(&self.directory)?;
-        let [free, total] = [disk.f_bavail, disk.f_blocks].map(|blocks| blocks.saturating_mul(disk.f_frsize));
-        Ok(free.saturating_sub(RESERVED_BYTES.min(total / 10)) / 2)
-    }
-
     fn failed(&self, why: impl std::fmt::Display) -> Error {
         Error::invalid(format!(
             "the file is not in the order of its events, and cannot be sorted in {}: {why}",
             self.directory.display()
         ))
-        .hint("make room there, write the file ordered by time and key, or use `embergrid map load`")
+        .hint("free some space there, write the file ordered by time and key, or use `embergrid map load`")
     }
 }

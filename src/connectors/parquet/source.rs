@@ -1,6 +1,6 @@
 //! The rows of a Parquet file as records.
 
-use std::sync::Arc;
+use std::{io, path::PathBuf, sync::Arc};
 
 use bytes::Bytes;
 use parking_lot::Mutex;
@@ -10,7 +10,7 @@ use super::{
     blocking, read_footer,
     row::{Row, RowDecoder},
     sort::Sort,
-    spill::{Spill, unpack},
+    spill::{self, Spill, SpillWriter, pack, unpack},
 };
 use crate::{
     definition::SourceDefinition,
@@ -24,6 +24,8 @@ use embergrid_service::row_files::parquet::{Batch, Footer, Reader};
 const STEP_BYTES: usize = 1 << 20;
 /// The most records that are decoded at once.
 const STEP_RECORDS: usize = 512;
+/// The bytes of the rows that a released file reads ahead.
+const READ_AHEAD_BYTES: u64 = 16 << 20;
 
 /// The rows of one Parquet file, as records of a source.
 ///
@@ -46,6 +48,8 @@ struct Shared {
     footer: Footer,
     decoder: RowDecoder,
     sort: Option<Sort>,
+    /// The directory of spills.
+    directory: PathBuf,
     rows: Mutex<Rows>,
 }
 
@@ -56,7 +60,10 @@ enum Rows {
     ToSort(u64),
     /// In the order of the file, with the batch that was read last.
     Stored(Reader, Option<Batch>),
-    Sorted(Spill),
+    /// In the order of the file, without its pages.
+    Released,
+    /// All rows of a sorted file, or the next ones of a released one.
+    Spilled(Spill),
 }
 
 impl ParquetFile {
@@ -71,8 +78,13 @@ impl ParquetFile {
         let mut footer = read_footer(store, object).await?;
         let decoder = RowDecoder::new(source, &mut footer, &object.path, id)?;
         let (rows, cancel) = (Rows::Stored(footer.select(decoder.fields())?, None), CancellationToken::new());
-        let shared =
-            Arc::new(Shared { footer, decoder, sort: Sort::of(source, cancel.clone()), rows: rows.into() });
+        let shared = Arc::new(Shared {
+            footer,
+            decoder,
+            sort: Sort::of(source, cancel.clone()),
+            directory: spill::directory(&source.options),
+            rows: rows.into(),
+        });
         Ok(ParquetFile {
             shared,
             file: Arc::new((object.clone(), id.to_owned())),
@@ -117,11 +129,10 @@ impl ParquetFile {
         }
     }
 
-    /// Frees its pages, which the next call reads again.
+    /// Frees its pages for good, in a merge of many files. Further rows are read ahead into a temporary file.
     pub(crate) fn release(&mut self) {
-        if let Some(Rows::Stored(reader, batch)) = self.shared.rows.try_lock().as_deref_mut() {
-            reader.release();
-            *batch = None;
+        if let Some(rows @ Rows::Stored(..)) = self.shared.rows.try_lock().as_deref_mut() {
+            *rows = Rows::Released;
         }
     }
 
@@ -147,10 +158,10 @@ impl Shared {
                 Rows::Unchecked => self.choose_order()?,
                 Rows::ToSort(digest) => self.sort_again(*digest)?,
                 Rows::Stored(reader, batch) => return self.read_stored(reader, batch, position, step),
-                Rows::Sorted(spill) => {
-                    let failed = |error| Error::internal(format!("failed to read a temporary file: {error}"));
-                    return self.read_sorted(spill, position, step).map_err(failed);
+                Rows::Spilled(spill) if spill.ranks.contains(&position) => {
+                    return self.read_spilled(spill, position, step).map_err(spill_failed);
                 }
+                Rows::Spilled(_) | Rows::Released => self.read_ahead(position)?,
             };
         }
     }
@@ -158,17 +169,39 @@ impl Shared {
     fn choose_order(&self) -> Result<Rows> {
         let Shared { footer, decoder, sort, .. } = self;
         match sort {
-            Some(sort) if sort.is_needed(footer, decoder)? => sort.run(footer, decoder).map(Rows::Sorted),
+            Some(sort) if sort.is_needed(footer, decoder)? => sort.run(footer, decoder).map(Rows::Spilled),
             _ => Ok(Rows::Stored(footer.select(decoder.fields())?, None)),
         }
     }
 
     fn sort_again(&self, digest: u64) -> Result<Rows> {
         let spill = self.sort.as_ref().map(|sort| sort.run(&self.footer, &self.decoder)).transpose()?;
-        spill.filter(|spill| spill.digest == digest).map(Rows::Sorted).ok_or_else(|| {
+        spill.filter(|spill| spill.digest == digest).map(Rows::Spilled).ok_or_else(|| {
             Error::invalid("the file is partly read, and the source's new `columns` or `where` would sort it differently")
                 .hint("apply the earlier ones until the file is read, or reset the source")
         })
+    }
+
+    /// A reader decodes a row group from its start, so opening one for each batch takes quadratic time. That remains the
+    /// fallback on a full disk.
+    fn read_ahead(&self, position: u64) -> Result<Rows> {
+        let mut reader = self.footer.select(self.decoder.fields())?;
+        if !spill::capacity(&self.directory).is_ok_and(|capacity| capacity >= READ_AHEAD_BYTES) {
+            return Ok(Rows::Stored(reader, None));
+        }
+        reader.seek(position);
+        let (mut spill, mut bytes) = (SpillWriter::new(position, &self.directory), 0);
+        'rows: while let Some(batch) = reader.next_batch()? {
+            for row in batch.rows().map(|index| self.decoder.row(&batch, index)) {
+                let packed = pack(row.values());
+                spill.push(row.number, &packed).map_err(spill_failed)?;
+                bytes += (size_of::<u64>() + packed.len()) as u64;
+                if bytes >= READ_AHEAD_BYTES {
+                    break 'rows;
+                }
+            }
+        }
+        spill.finish().map(Rows::Spilled).map_err(spill_failed)
     }
 
     fn read_stored(
@@ -192,9 +225,9 @@ impl Shared {
         Ok(())
     }
 
-    fn read_sorted(&self, spill: &mut Spill, position: u64, step: &mut Step) -> std::io::Result<()> {
+    fn read_spilled(&self, spill: &mut Spill, position: u64, step: &mut Step) -> io::Result<()> {
         let mut packed = Vec::new();
-        for rank in position..self.footer.rows() {
+        for rank in position..spill.ranks.end {
             let number = spill.read(rank, &mut packed)?;
             let offset = Offset { major: rank + 1, minor: spill.digest };
             if !step.push(offset, &self.decoder.restored(number, unpack(&packed)?)) {
@@ -203,6 +236,11 @@ impl Shared {
         }
         Ok(())
     }
+}
+
+fn spill_failed(error: io::Error) -> Error {
+    Error::internal(format!("failed to use a temporary file: {error}"))
+        .hint("the node's data directory, or else TMPDIR, must be writable and have free space")
 }
 
 /// The records of one call.
@@ -214,7 +252,7 @@ struct Step {
 }
 
 impl Step {
-    /// Decodes a row. Returns whether there is room for more.
+    /// Decodes a row. Returns whether more rows fit.
     fn push(&mut self, offset: Offset, row: &Row<'_>) -> bool {
         let decoded = row.decode();
         let payload = if decoded.is_err() || self.shows_records { row.to_json() } else { Bytes::new() };

@@ -1,14 +1,18 @@
-//! The sorted rows of a file, in a temporary file.
+//! Rows of a Parquet file in a temporary file: sorted, or read ahead.
 
 use std::{
     io::{self, BufReader, BufWriter, Read, Seek, Write},
-    path::Path,
+    ops::Range,
+    path::{Path, PathBuf},
 };
 
 use tempfile::SpooledTempFile;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-use crate::decode::{MAX_RECORD_BYTES, too_long};
+use crate::{
+    Options,
+    decode::{MAX_RECORD_BYTES, too_long},
+};
 use embergrid_base::{
     row::{Scalar, VectorRef},
     types::{Error, Result, Timestamp},
@@ -17,36 +21,72 @@ use embergrid_service::row_files::parquet::Value;
 
 /// Rows up to this size stay in memory, and need no file descriptor.
 const MEMORY_BYTES: usize = 32 << 10;
+/// Spills leave this much of the disk free, or a tenth of a small one.
+const RESERVED_BYTES: u64 = 2 << 30;
+
+/// The directory of temporary files. In a container, only the data directory may be writable.
+pub(super) fn directory(options: &Options) -> PathBuf {
+    options.data_dir.clone().unwrap_or_else(std::env::temp_dir)
+}
+
+/// The bytes of rows that fit into a directory twice, as a sort needs.
+pub(super) fn capacity(directory: &Path) -> io::Result<u64> {
+    let disk = rustix::fs::statvfs(directory)?;
+    let [free, total] = [disk.f_bavail, disk.f_blocks].map(|blocks| blocks.saturating_mul(disk.f_frsize));
+    Ok(free.saturating_sub(RESERVED_BYTES.min(total / 10)) / 2)
+}
 
 /// [Packed](pack) rows with their numbers. The file has no name, and so does not outlast the process.
 pub(super) struct Spill {
     file: BufReader<SpooledTempFile>,
     /// The rank of the row at the file's cursor; none after an error.
     next: Option<u64>,
-    /// A hash of the order of the numbers. It is never 0.
+    pub(super) ranks: Range<u64>,
+    /// A hash of the order of the numbers; 0 only for the order of the Parquet file.
     pub(super) digest: u64,
 }
 
-impl Spill {
-    pub(super) fn write(
-        rows: impl Iterator<Item = io::Result<(u64, Vec<u8>)>>,
-        directory: &Path,
-    ) -> io::Result<Self> {
-        let (mut file, mut hash) = (BufWriter::new(SpooledTempFile::new_in(MEMORY_BYTES, directory)), 0);
-        for row in rows {
-            let (number, packed) = row?;
-            hash = xxh3_64_with_seed(&number.to_le_bytes(), hash);
-            file.write_all([number, packed.len() as u64].map(u64::to_le_bytes).as_flattened())?;
-            file.write_all(&packed)?;
+/// A spill that is being written.
+pub(super) struct SpillWriter {
+    file: BufWriter<SpooledTempFile>,
+    ranks: Range<u64>,
+    /// None while each row is in its own place.
+    hash: Option<u64>,
+}
+
+impl SpillWriter {
+    /// Begins with the row of this rank.
+    pub(super) fn new(first: u64, directory: &Path) -> Self {
+        SpillWriter {
+            file: BufWriter::new(SpooledTempFile::new_in(MEMORY_BYTES, directory)),
+            ranks: first..first,
+            hash: None,
         }
-        Ok(Spill { file: BufReader::new(file.into_inner()?), next: None, digest: (hash >> 32).max(1) })
     }
 
+    pub(super) fn push(&mut self, number: u64, packed: &[u8]) -> io::Result<()> {
+        self.ranks.end += 1;
+        if number != self.ranks.end {
+            let moved = [number, self.ranks.end].map(u64::to_le_bytes);
+            self.hash = Some(xxh3_64_with_seed(moved.as_flattened(), self.hash.unwrap_or(0)));
+        }
+        self.file.write_all([number, packed.len() as u64].map(u64::to_le_bytes).as_flattened())?;
+        self.file.write_all(packed)
+    }
+
+    pub(super) fn finish(self) -> io::Result<Spill> {
+        // The mark of a file keeps 32 bits of an offset's minor part.
+        let digest = self.hash.map_or(0, |hash| (hash >> 32).max(1));
+        Ok(Spill { file: BufReader::new(self.file.into_inner()?), next: None, ranks: self.ranks, digest })
+    }
+}
+
+impl Spill {
     /// Reads the row of a rank, from 0, and returns its number. Only consecutive ranks are cheap.
     pub(super) fn read(&mut self, rank: u64, packed: &mut Vec<u8>) -> io::Result<u64> {
         let first = match self.next.take().filter(|next| *next <= rank) {
             Some(next) => next,
-            None => self.file.rewind().map(|()| 0)?,
+            None => self.file.rewind().map(|()| self.ranks.start)?,
         };
         let mut head = [[0; 8]; 2];
         for _ in first..=rank {
@@ -140,8 +180,9 @@ mod tests {
         ];
         let mut values = Vec::from(scalars.map(|scalar| Ok(Value::Scalar(scalar))));
         values.extend([Ok(Value::Text("1.50")), Err(Error::invalid("broken"))]);
-        let rows = (0..1_000).map(|rank| Ok((1_000 - rank, pack(values.iter().cloned()))));
-        let (mut spill, mut packed) = (Spill::write(rows, &std::env::temp_dir()).unwrap(), Vec::new());
+        let mut writer = SpillWriter::new(0, &std::env::temp_dir());
+        (0..1_000).for_each(|rank| writer.push(1_000 - rank, &pack(values.iter().cloned())).unwrap());
+        let (mut spill, mut packed) = (writer.finish().unwrap(), Vec::new());
         for rank in [700, 701, 0, 999] {
             assert_eq!(spill.read(rank, &mut packed).unwrap(), 1_000 - rank);
             assert_eq!(format!("{:?}", unpack(&packed).unwrap()), format!("{values:?}"));

@@ -37,6 +37,8 @@ const MAX_FIXED_BYTES: i32 = 64 << 10;
 const ENTRY_BYTES: u64 = 32;
 /// The charge for an element of a list: run-length encoding lets a tiny page hold a huge row.
 const ELEMENT_BYTES: u64 = 16;
+/// The same if the list keeps its entries, and does not become a vector.
+const KEPT_ELEMENT_BYTES: u64 = 64;
 
 /// The memory of the pages of one row group, in bytes.
 #[derive(Default)]
@@ -121,6 +123,7 @@ pub(super) struct Pages {
     codec: Option<Codec>,
     column: ColumnDescPtr,
     peeked: Option<Page>,
+    element_bytes: u64,
     budget: Arc<Mutex<Budget>>,
     /// The charge for the last data page.
     charged: u64,
@@ -132,6 +135,7 @@ impl Pages {
         file: &Arc<dyn RandomAccess>,
         chunk: &ColumnChunkMetaData,
         rows: usize,
+        keeps_entries: bool,
         read_ahead: u64,
         budget: &Arc<Mutex<Budget>>,
     ) -> Result<Self> {
@@ -162,6 +166,7 @@ impl Pages {
             codec,
             column: chunk.column_descr_ptr(),
             peeked: None,
+            element_bytes: if keeps_entries { KEPT_ELEMENT_BYTES } else { ELEMENT_BYTES },
             budget: budget.clone(),
             charged: 0,
         })
@@ -174,7 +179,8 @@ impl Pages {
             budget.used += bytes + values * ENTRY_BYTES;
         } else {
             budget.finished += self.charged;
-            self.charged = bytes + if self.column.max_rep_level() > 0 { values * ELEMENT_BYTES } else { 0 };
+            self.charged =
+                bytes + if self.column.max_rep_level() > 0 { values * self.element_bytes } else { 0 };
             budget.used += self.charged;
         }
         if budget.used > MAX_BATCH_BYTES {

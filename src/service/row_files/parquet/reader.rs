@@ -198,11 +198,6 @@ impl Reader {
         }
     }
 
-    /// Frees its pages. The next batch decodes its row group again, up to the same row.
-    pub fn release(&mut self) {
-        self.group = None;
-    }
-
     /// Reads up to 512 further rows; `None` at the end. After an error, the next call tries the same rows again.
     pub fn next_batch(&mut self) -> Result<Option<Batch>> {
         if self.row >= self.footer.rows() {
@@ -231,13 +226,9 @@ impl Reader {
         let (budget, mut columns, mut bytes) = (Arc::default(), Vec::new(), 0_u64);
         for (at, logical) in &self.selected {
             let chunk = group.column(fields[*at].leaf);
-            let pages = Pages::open(file, chunk, rows as usize, read_ahead, &budget)?;
-            columns.push(Column::new(
-                chunk.column_descr_ptr(),
-                *logical,
-                matches!(fields[*at].form, Form::Entries),
-                pages,
-            ));
+            let keeps_entries = matches!(fields[*at].form, Form::Entries);
+            let pages = Pages::open(file, chunk, rows as usize, keeps_entries, read_ahead, &budget)?;
+            columns.push(Column::new(chunk.column_descr_ptr(), *logical, keeps_entries, pages));
             bytes = bytes.saturating_add(chunk.uncompressed_size().unsigned_abs());
         }
         let batch_rows = (BATCH_BYTES / (bytes / rows).max(1)).clamp(1, MAX_BATCH_ROWS);
