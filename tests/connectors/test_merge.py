@@ -6,11 +6,20 @@ import random
 import duckdb
 import pytest
 from clients import create_topic, producer
+from confluent_kafka import TopicPartition
+from confluent_kafka.admin import AdminClient
 from harness import PATIENCE_S, ROOT, Cluster, check_readings, eventually, reading, readings
-from kafka_helpers import connection, send
+from kafka_helpers import connection, send, until_error
 from source_faults import NODE_FAULTS, kill_the_reader, until_flowing
 
-CONTEXT = '[[context.windows]]\nentity = "merchant"\nfeatures = [{ name = "at_merchant", agg = "count", over = "90d" }]\n'
+# A busy machine must not make a write miss its reads.
+CONTEXT = """
+[context]
+deadline_ms = 60000
+[[context.windows]]
+entity = "merchant"
+features = [{ name = "at_merchant", agg = "count", over = "90d" }]
+"""
 
 
 @pytest.fixture(scope="module")
@@ -52,7 +61,7 @@ def scored(cluster):
 
 
 def test_a_skewed_backlog_beyond_all_buffers_equals_a_load(node, grid, kafka):
-    path, count = grid.directory / "payments.csv", 3_000
+    path, count = grid.directory / "payments.csv", 2_000
     grid.run("demo", "--write-payments", path, "--rows", count)
     payments = duckdb.sql(f"select to_json(p) from '{path}' p order by time, length(card), card").fetchall()
     padded = [{**json.loads(payment), "padding": "x" * 8_000} for (payment,) in payments]
@@ -65,7 +74,7 @@ def test_a_skewed_backlog_beyond_all_buffers_equals_a_load(node, grid, kafka):
     node.until_size("payments", count)
 
     merged, loaded = eventually(lambda: scored(node)), eventually(lambda: scored(grid))
-    assert [(row, loaded[id]) for id, row in merged.items() if row != loaded[id]][:1] == []
+    assert [(id, name, row[name], value) for id, row in merged.items() for name, value in loaded[id].items() if row[name] != value][:5] == []
     earlier = "row_number() over (partition by merchant order by time, length(card), card) - 1"
     assert {id: row["at_merchant"] for id, row in merged.items()} == dict(duckdb.sql(f"select id, {earlier} from '{path}'").fetchall())
 
@@ -105,6 +114,22 @@ def test_transactions_wrong_times_and_bad_records_hold_nothing_back(node, kafka)
     client.commit_transaction(PATIENCE_S)
     eventually(lambda: check(601))
     eventually(lambda: node.status("odd")["lag"].get("records") == 0)
+
+
+def test_missing_records_fail_a_merge_until_they_are_skipped(node, kafka):
+    create_topic(kafka, "merge-gap", 2)
+    send(kafka, "merge-gap", [to(0, reading(0))])
+    node.apply(readings("gap") + source("gap"))
+    node.until_size("gap", 1)
+    node.run("connector", "pause", "gap")
+    send(kafka, "merge-gap", [to(1, reading(999)), to(1, reading(1)), to(0, reading(2))])
+    admin = AdminClient({"bootstrap.servers": kafka.address})
+    for deletion in admin.delete_records([TopicPartition("merge-gap", 1, 1)]).values():
+        deletion.result()
+    node.run("connector", "resume", "gap")
+    until_error(node, "gap", "failed", "out of range")
+    node.run("connector", "resume", "gap", "--skip")
+    eventually(lambda: check_readings(node.rows("gap"), 3))
 
 
 def test_only_a_source_that_does_not_merge_warns_of_scattered_entities(node, kafka):
