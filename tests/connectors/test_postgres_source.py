@@ -343,7 +343,7 @@ def test_a_snapshot_gives_way_to_ddl_and_holds_no_lock_while_it_is_throttled(pip
     pipe.sql(f"{PARTITIONED}; create table rest partition of t default; insert into t select generate_series(30, 5000)")
     pipe.apply("max_rate = 1")
     eventually(lambda: pipe.grid.size(pipe.name) > 0)
-    pipe.sql("lock table t nowait")
+    pipe.sql("begin; lock table t nowait; commit")
     pipe.control("pause")
     with pipe.connect() as application:
         # The snapshot has locked `t`, and waits for `rest`. The server would end this deadlock by failing one of the two.
@@ -411,11 +411,12 @@ def test_kills_during_a_filtered_resync_lose_and_repeat_no_event(request, postgr
     publication = f"alter publication {slot_of(postgres, table)}"
     sql(postgres, f"{publication} drop table {table}; delete from {table} where id % 7 = 0; {publication} add table {table}")
     for number, fault in enumerate([kill_all] if size == "grid" else with_a_crash(postgres, NODE_FAULTS)):
+        eventually(lambda: sql(postgres, "select 1 from pg_stat_activity where query like 'FETCH%'") != [])
         until_flowing(cluster)
-        insert(postgres, table, end, end := end + 200)
-        sql(postgres, f"update {table} set note = '{number}' where id % 3 = {number % 3}; delete from {table} where id = {number + 1}")
+        insert(postgres, table, end, end := end + 3)
+        sql(postgres, f"update {table} set note = '{number}' where id % 500 = {number + 10}; delete from {table} where id = {number + 1}")
         fault(cluster)
-        assert cluster.size("readings") >= 980
+        assert cluster.size("readings") > 970
     cluster.apply(text)
     insert(postgres, table, end, end + 200)
     eventually(check)

@@ -35,19 +35,23 @@ impl Follower<'_> {
     /// Runs until an error.
     pub(super) async fn run(&self) -> Fallible<()> {
         let (mut cursor, mut layout) = (Cursor::at(self.writer.start()), None);
+        let mut awaits_stream = snapshot::awaits_stream(self.task).await?;
         loop {
             let baseline = splits::baseline(self.task)?;
             let reading = self.describe(&baseline, layout.as_ref()).await?;
             layout = Some(reading.table_layout());
             let described_lsn = self.verify(&cursor).await?;
             self.task.status.connected();
-            let snapshot = snapshot::run(self, &reading).await?;
-            let is_due = baseline.is_stale || baseline.fingerprint != Fingerprint::of(&reading);
+            let snapshot = if awaits_stream { None } else { snapshot::run(self, &reading).await? };
+            self.task.status.update(|observed| observed.behind_since_us = None);
+            let is_due =
+                awaits_stream || baseline.is_stale || baseline.fingerprint != Fingerprint::of(&reading);
             let has_caught_up = Stream::run(self, &reading, &mut cursor, described_lsn, is_due).await?;
             drop(snapshot);
             if is_due && has_caught_up {
                 waits::until_visible(self.session, cursor.transactions.make_contiguous()).await?;
                 self.renew_baseline(&reading).await?;
+                awaits_stream = false;
             }
         }
     }
@@ -122,6 +126,7 @@ impl Follower<'_> {
                 occupied.push(member);
             }
         }
+        let has_unread = occupied.iter().any(|member| before.is_unread(member));
         let drift = before.drift(&fingerprint, &occupied, reading.owns_rows());
         let (inserts, divergence) = drift.remedy(before.policy(reading));
         if inserts.is_some() {
@@ -132,7 +137,7 @@ impl Follower<'_> {
         }
         let divergence = divergence.or(before.divergence).filter(|_| inserts != Some(snapshot::Inserts::All));
         let baseline = Identity::Baseline(Baseline { fingerprint, is_stale: false, divergence, ..before });
-        let snapshot = inserts.map(|inserts| Identity::Snapshot(Snapshot::due(inserts)));
+        let snapshot = inserts.map(|inserts| Identity::Snapshot(Snapshot::due(inserts, has_unread)));
         self.task
             .change_splits(splits::replacement(self.task, snapshot.into_iter().chain([baseline])))
             .await

@@ -24,7 +24,7 @@ pub(super) async fn run(task: &SourceTask, session: &Session, seek: Seek) -> Res
         Seek::To(start) => {
             check::start(&reading, start)?;
             let has_history = start == Start::Earliest;
-            let snapshot = has_history.then(|| Identity::Snapshot(Snapshot::due(Inserts::All)));
+            let snapshot = has_history.then(|| Identity::Snapshot(Snapshot::due(Inserts::All, true)));
             splits::replacement(
                 task,
                 new_stream(session, source, has_history).await?.into_iter().chain(snapshot),

@@ -20,7 +20,8 @@ use crate::{
     decode::{Metadata, too_long},
     definition::SourceDefinition,
     fault::Fallible,
-    source::{Decoded, Item, SplitWriter, context::Operation},
+    source::{Decoded, Item, SourceTask, SplitWriter, context::Operation},
+    status::Lag,
 };
 use embergrid_base::types::{Error, Offset, Result, Timestamp};
 use embergrid_core::partition::{RecordOp, Replacement};
@@ -36,6 +37,8 @@ pub(super) struct Snapshot {
     /// Attempt 0 never has records: it says that a snapshot is due.
     attempt: u64,
     pub(super) inserts: Inserts,
+    /// Whether it has events that are older than the stream's next ones. If not, the stream catches up before each attempt.
+    precedes_stream: bool,
     /// None unless the attempt may create rows.
     pub(super) overlap: Option<Overlap>,
 }
@@ -57,8 +60,8 @@ impl Inserts {
 }
 
 impl Snapshot {
-    pub(super) fn due(inserts: Inserts) -> Self {
-        Snapshot { attempt: 0, inserts, overlap: None }
+    pub(super) fn due(inserts: Inserts, precedes_stream: bool) -> Self {
+        Snapshot { attempt: 0, inserts, precedes_stream, overlap: None }
     }
 
     /// Whether another attempt counts no event twice.
@@ -77,6 +80,14 @@ pub(super) fn may_repeat(source: &SourceDefinition) -> bool {
     source.map.map.rolling.is_none() || !rows_expire(source)
 }
 
+/// Whether an unfinished snapshot lets the stream catch up first.
+pub(super) async fn awaits_stream(task: &SourceTask) -> Result<bool> {
+    match splits::snapshot(task).filter(|(.., snapshot)| !snapshot.precedes_stream) {
+        Some((id, split, _)) => Ok(task.open(id, &split).await?.start() != COMPLETE),
+        None => Ok(false),
+    }
+}
+
 /// Commits the snapshot, unless it is complete. Keep the writer: it notices a partition that loses the rows.
 pub(super) async fn run(follower: &Follower<'_>, reading: &Reading<'_>) -> Fallible<Option<SplitWriter>> {
     let task = follower.task;
@@ -87,12 +98,14 @@ pub(super) async fn run(follower: &Follower<'_>, reading: &Reading<'_>) -> Falli
     if !earlier.may_begin(reading.source) {
         return Err(faults::interrupted(reading.source));
     }
+    task.status.set_lag(Lag::default());
+    task.status.update(|observed| _ = observed.behind_since_us.get_or_insert(task.mono_us()));
     let scan = Scan::begin(follower.server, follower.session, reading, None).await?;
     let mut records = Records { reading, scan, inserts: &earlier.inserts, time: task.now(), count: 0 };
     let mut items = records.next_batch().await?;
     let creates_rows = !items.is_empty() && earlier.inserts != Inserts::Of(BTreeSet::new());
     let overlap = creates_rows.then(|| records.scan.overlap.clone());
-    let snapshot = Snapshot { attempt: earlier.attempt + 1, inserts: earlier.inserts.clone(), overlap };
+    let snapshot = Snapshot { attempt: earlier.attempt + 1, overlap, ..earlier.clone() };
     task.change_splits(splits::replacement(task, [Identity::Snapshot(snapshot.clone())])).await?;
     let (id, split, _) = splits::snapshot(task)
         .filter(|(.., open)| *open == snapshot)
