@@ -153,7 +153,7 @@ def test_an_idle_log_is_still_held(source):
         eventually(lambda: source.node.status(source.name)["splits"] == 0)
         os.unlink(log.name)
         log.write(source.take())
-    source.until(20)
+    source.until(20, "no file matches")
     eventually(lambda: source.descriptors() == [])
 
 
