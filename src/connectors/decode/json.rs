@@ -175,12 +175,11 @@ impl Fields for Members<'_> {
             None if has_elements || (self.has_embedded && input.path.len() > 1) => {
                 return self.as_written(input);
             }
-            Some(Field::Scalar(Scalar::F64(number)))
-                if is_text || (is_whole && number.abs() >= i64::MAX as f64) =>
+            // Only a float beyond `i64` can be an integer that the parser has rounded.
+            Some(Field::Scalar(Scalar::F64(number))) if !is_text && number.abs() < i64::MAX as f64 => {}
+            Some(Field::Scalar(Scalar::F64(_)) | Field::Json(Value::Array(_) | Value::Object(_)))
+                if is_whole =>
             {
-                return self.as_written(input);
-            }
-            Some(Field::Json(Value::Array(_) | Value::Object(_))) if is_whole => {
                 return self.as_written(input);
             }
             Some(Field::Scalar(Scalar::F64(number))) => {

@@ -37,7 +37,7 @@ impl Input {
         Input::new(0, vec![Step::Member(name.to_owned())])
     }
 
-    #[cfg(test)]
+    #[cfg(all(test, feature = "postgres"))]
     pub(crate) fn parse(index: usize, path: &str) -> Self {
         let parsed = embergrid_core::expr::RecordExpr::parse(path).expect("an expression");
         Input::new(index, parsed.as_field().expect("a path").steps.clone())

@@ -111,6 +111,7 @@ impl Mapping {
     }
 
     /// The fields of the column of this name.
+    #[cfg(feature = "postgres")]
     pub(crate) fn column_inputs<'m>(&'m self, name: &str) -> impl Iterator<Item = &'m Input> + use<'m> {
         let origin = self.schema().and_then(|schema| self.columns.get(schema.column(name)?)?.as_ref());
         origin.into_iter().flat_map(|origin| self.inputs_of(origin))
