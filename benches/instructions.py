@@ -1,4 +1,4 @@
-"""Instruction counts of scored writes and of table models, by callgrind. Unlike times, they hardly vary between runs.
+"""Instruction counts of scored writes, of a source and of table models, by callgrind. Unlike times, they hardly vary between runs.
 
     python3 benches/instructions.py target/release/embergrid [BASELINE_BINARY ..] [--only REGEX] [--profiles DIRECTORY]
 
@@ -10,9 +10,11 @@ timers fire more often for each row, and scores are computed in smaller batches.
 
 import argparse
 import contextlib
+import json
 import re
 import subprocess
 import tempfile
+import time
 from pathlib import Path
 
 from nodes import ROOT, Cluster, executable
@@ -24,6 +26,16 @@ WRITES = {"scored": [], "rolling": ["rolling"], "context": ["rolling", "context"
 WARM_UP_ROWS = 12_800
 #: By the rows of a frame, the rows in all.
 FRAMES = {64: 12_800, 1: 1_000}
+SOURCE_ROWS = 50_000
+SOURCE = """
+format = 1
+connection.disk = {{ type = "files", directory = "{}", shared = true }}
+source.in = {{ connection = "disk", path = "*.jsonl", map = "orders" }}
+[map.orders]
+kind = "feature"
+key = {{ name = "id", type = "i64" }}
+columns = [{{ name = "card", type = "str" }}, {{ name = "amount", type = "f64" }}, {{ name = "time", type = "timestamp" }}]
+"""
 NODE_SETTINGS = ["EMBERGRID_NODE__WORKERS=1", "EMBERGRID_NODE__PARTITIONS=31", "EMBERGRID_SERVER__BUSY_POLL_US=0"]
 #: Under valgrind, the first scores miss the default deadline.
 DEADLINE_MS = 60_000
@@ -58,6 +70,24 @@ def writes(binary, name, profile):
             yield f"{name}, frames of {batch}", total(f"{profile}.{dump}") // rows
 
 
+def source(binary, profile):
+    """The node's instructions per line of JSON that a source without expressions writes to a map without a model."""
+    with contextlib.ExitStack() as stack:
+        files = Path(stack.enter_context(tempfile.TemporaryDirectory()))
+        settings = [*NODE_SETTINGS, f'EMBERGRID_CONNECTORS__ROOTS=["{files}"]']
+        cluster = Cluster(binary, 1, "off", stack, prefix=["env", *settings, *callgrind(profile, "--instr-atstart=no")])
+        (files / "source.toml").write_text(SOURCE.format(files))
+        cluster.run("apply", "--file", files / "source.toml")
+        rows = ({"id": at, "card": f"c-{at % 999}", "amount": at / 4, "time": 1_790_000_000_000 + at} for at in range(SOURCE_ROWS))
+        (files / "orders").write_text("".join(json.dumps(row) + "\n" for row in rows))
+        control(cluster, "--instr=on")
+        (files / "orders").rename(files / "orders.jsonl")
+        while json.loads(cluster.run("connector", "show", "in"))["status"]["records"] < SOURCE_ROWS:
+            time.sleep(1)
+        control(cluster, "--dump")
+        return total(f"{profile}.1") // SOURCE_ROWS
+
+
 def model(binary, name, profile):
     command = [*callgrind(profile, "--toggle-collect=*Model*::run_traced"), binary, "model", "verify", f"models/{name}/1"]
     subprocess.run(command, check=True, cwd=ROOT, stdout=subprocess.DEVNULL)
@@ -69,13 +99,15 @@ def measure(binary, is_wanted, directory):
     counts = {load: count for name in filter(is_wanted, WRITES) for load, count in writes(binary, name, directory / name)}
     if is_wanted("scored") and is_wanted("rules"):
         counts["added by twenty rules"] = counts["rules, frames of 64"] - counts["scored, frames of 64"]
+    if is_wanted("source"):
+        counts["source"] = source(binary, directory / "source")
     return counts | {f"model {name}": model(binary, name, directory / name) for name in MODELS if is_wanted(f"model {name}")}
 
 
 def main():
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("binaries", nargs="+", type=executable)
-    parser.add_argument("--only", default="", type=re.compile, metavar="REGEX", help=f"only some of: {', '.join(WRITES)}, model")
+    parser.add_argument("--only", default="", type=re.compile, metavar="REGEX", help=f"only some of: {', '.join(WRITES)}, source, model")
     parser.add_argument("--profiles", metavar="DIRECTORY", help="keep the profiles here, for `callgrind_annotate`")
     arguments = parser.parse_args()
     with tempfile.TemporaryDirectory() as scratch:
