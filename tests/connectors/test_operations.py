@@ -275,7 +275,7 @@ def test_connectors_over_http_need_the_grants_for_their_map_and_connection(grid,
         assert [each["name"] for each in call(token, "GET", "connectors")[1]["resources"]] == names
     assert [call(token, "GET", "connectors/in")[0] for token in (None, stranger, reader)] == [401, 403, 200]
     for name, refused in ("in", [stranger, reader, unconnected]), ("out", [stranger, reader, unconnected, blind]):
-        for action in "pause", "resume", "reset?to=latest":
+        for action in "pause", "resume", "retry", "reset?to=latest":
             assert {call(token, "POST", f"connectors/{name}/{action}")[0] for token in refused} == {403}
 
     # No connector leads to a map that its user may not read or write.
