@@ -75,6 +75,9 @@ def test_a_row_moves_between_partitions_and_one_without_a_partition_is_a_dead_le
     query = "select id, tableoid::regclass::text, amount, remark from monthly"
     until_rows(postgres, query, (1, "month2", 10, "seen"), (2, "month1", 2, "seen"))
     assert ["no partition" in letter["error"] for letter in node.rows("monthly-dead")] == [True, True]
+    sql(postgres, "create table rest partition of monthly default")
+    node.run("connector", "retry", "monthly")
+    until_rows(postgres, query, (1, "month2", 10, "seen"), (2, "rest", 20, "seen"), (4, "rest", 40, None))
 
 
 def test_a_table_keeps_one_row_for_each_key_of_its_own(node, postgres):
