@@ -51,7 +51,8 @@ impl<'a> FileTask<'a> {
             input: Input::new(&task.definition)?,
             registry: Registry::new(&task.source().finished).ok_or_else(|| foreign_position(task))?,
             feed: Feed::default(),
-            is_order_chosen: !task.definition.merges(),
+            // Files of changes are one log: in a merge, a removal could overtake its row in an earlier file.
+            is_order_chosen: !task.definition.merges() || task.definition.entry.spec.envelope.is_some(),
             first_events: FirstEvents::default(),
             warnings: Warnings::default(),
             listing: Arc::default(),
