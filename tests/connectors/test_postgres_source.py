@@ -379,17 +379,19 @@ def test_the_source_is_no_synchronous_standby_and_a_resync_keeps_a_commit_that_w
 @pytest.mark.long
 def test_a_reload_that_spills_to_disk_and_is_read_twice_is_no_event(grid, postgres):
     create(postgres, "reloaded")
-    insert(postgres, "reloaded", 0, 40_000)
+    insert(postgres, "reloaded", 0, 9000)
+    # With these keys, the deletes take more than the 2 MiB that stay in memory.
+    sql(postgres, "update reloaded set sensor = rpad(sensor, 240, '.')")
     text = readings() + connection(postgres.port) + source("reloaded")
     grid.apply(text)
-    grid.until_size("readings", 40_000)
+    grid.until_size("readings", 9000)
     grid.apply(text + "max_rate = 100")
-    sql(postgres, "create temp table kept as table reloaded; delete from reloaded; insert into reloaded select * from kept where id < 37000")
+    sql(postgres, "create temp table kept as table reloaded; delete from reloaded; insert into reloaded select * from kept where id < 7500")
     until_flowing(grid)
     grid.restart()
     grid.apply(text)
-    grid.until_size("readings", 37_000)
-    check_readings(grid.rows("readings"), 37_000)
+    grid.until_size("readings", 7500)
+    check_readings(grid.rows("readings"), 7500)
     delete_source(grid, postgres, "reloaded")
 
 
