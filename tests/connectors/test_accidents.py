@@ -222,4 +222,4 @@ def test_a_source_follows_the_removals_in_the_files_of_a_sink_and_names_a_foreig
     eventually(lambda: "delete" in [row["op"] for row in grid.rows("log")])
     assert "log of changes" in grid.command("map", "load", "copy", min(grid.files.glob("out/*.parquet"))).stderr
     duckdb.sql(f"copy (select 1 as other) to '{grid.files}/out/foreign.parquet'")
-    kafka_helpers.until_error(grid, "in", "retrying", "out/foreign.parquet: the file has no column `id`")
+    eventually(lambda: any("out/foreign.parquet" in text and "no column `id`" in text for text in grid.status("in").get("warnings", [])))
