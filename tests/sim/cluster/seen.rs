@@ -201,7 +201,7 @@ impl Seen {
     }
 
     /// All counts by name, without the trace.
-    pub(crate) fn each(&mut self) -> [(&'static str, &mut u64); 114] {
+    pub(crate) fn each(&mut self) -> [(&'static str, &mut u64); 115] {
         [
             ("steps", &mut self.steps),
             ("operations", &mut self.operations),

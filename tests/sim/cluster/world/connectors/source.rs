@@ -138,7 +138,7 @@ impl World {
         }
         self.open_splits(node, attempt);
         self.fetch(attempt);
-        self.pass_on(attempt);
+        self.drain_merge(attempt);
         if attempt.catch_up_us <= self.now_us {
             attempt.catch_up_us = self.now_us + self.dice.below(CATCH_UP_US);
             attempt.reader.catch_up(self.mono_us(node));
@@ -209,7 +209,7 @@ impl World {
     }
 
     /// Hands the records that leave the merge to the reader.
-    fn pass_on(&mut self, Attempt { reader, merge, splits, letters, .. }: &mut Attempt) {
+    fn drain_merge(&mut self, Attempt { reader, merge, splits, letters, .. }: &mut Attempt) {
         while reader.bytes() < BUFFER_BYTES
             && let Some((id, offset)) = merge.pop(self.now_us)
         {
