@@ -5,7 +5,8 @@ use std::collections::BTreeMap;
 
 use embergrid_base::types::{MapId, Position};
 use embergrid_core::feed::{Event, EventKind};
-use embergrid_core::store::Record;
+use embergrid_core::partition::Change;
+use embergrid_core::store::{Parts, Record};
 
 use super::{History, Timeline, Verdict, ensure};
 use crate::cluster::target::Item;
@@ -54,14 +55,19 @@ impl Mirror {
     /// In the end it has the rows of the map.
     pub(crate) fn check(&self, timeline: &Timeline, map: MapId) -> Verdict {
         let committed = timeline.rows.iter().filter(|((of, _), _)| *of == map).map(|(_, row)| row);
-        ensure(committed.eq(self.rows.values()), || "it has other rows than the map".into())
+        let unmarked = |row: &Record| Record::new(&Parts { source_mark: None, ..row.parts() });
+        ensure(committed.map(unmarked).eq(self.rows.values().map(unmarked)), || {
+            "it has other rows than the map".into()
+        })
     }
 }
 
-/// No entry changes more than one row of this map.
+/// No entry changes more than one row of this map. A new source mark is no change for a sink.
 fn next_change(timeline: &Timeline, after: Position, map: MapId) -> Option<Position> {
+    let is_sent = |change: &Change| {
+        !matches!(change, Change::Ttl { .. }) && change.row().is_some_and(|(of, ..)| of == map)
+    };
     let mut later = timeline.entries[timeline.upto(after.seq).len()..].iter();
-    let next =
-        later.find(|entry| entry.changes.iter().any(|change| change.row().is_some_and(|(of, ..)| of == map)));
+    let next = later.find(|entry| entry.changes.iter().any(is_sent));
     next.map(|entry| entry.position)
 }
