@@ -202,7 +202,9 @@ impl Compiler<'_> {
             (Callee::RegexExtract, _) => self.regex_extract(typed, wrong),
             (Callee::Epoch(unit), _) => time::epoch(unit, typed).ok_or_else(|| wrong("one number")),
             (Callee::Strptime { or_null }, _) => time::strptime(typed, or_null, wrong),
-            (Callee::Try, _) => try_call(typed).ok_or_else(|| wrong("one value without aggregates")),
+            (Callee::Try, _) => {
+                try_call(typed, self.paths.is_some()).ok_or_else(|| wrong("one value without aggregates"))
+            }
             (Callee::Math(function), _) => math_call(function, typed).map_err(wrong),
             (Callee::Text(function), _) => text_call(function, typed, position, wrong),
         }
@@ -247,11 +249,11 @@ fn text_call(
 }
 
 /// `TRY`; `None` unless it has one argument without aggregates, whose errors occur before it is evaluated.
-fn try_call(arguments: Vec<(Typed, &Expr)>) -> Option<Typed> {
+fn try_call(arguments: Vec<(Typed, &Expr)>, slots_are_fields: bool) -> Option<Typed> {
     let [((of, value_type), _)] = <[_; 1]>::try_from(arguments).ok()?;
-    let mut has_aggregate = false;
-    of.walk(&mut |node| has_aggregate |= matches!(node, Node::Slot(_)));
-    (!has_aggregate).then(|| (Node::Try(of.boxed()), value_type))
+    let mut has_slot = false;
+    of.walk(&mut |node| has_slot |= matches!(node, Node::Slot(_)));
+    (slots_are_fields || !has_slot).then(|| (Node::Try(of.boxed()), value_type))
 }
 
 /// Brings results to their common type. A text in quotes among times is a time.
