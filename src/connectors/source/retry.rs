@@ -20,8 +20,10 @@ use crate::{
 use embergrid_base::types::{Class, Error, Key, Result, SplitId, codec};
 use embergrid_core::{
     catalog::RunState,
-    ingest::{DeadLetter, Place, Retry, Ruling, holds, is_refusal},
-    partition::{BatchReply, KeyState, KeyVersion, RecordOp, SourceBatch, SourceRecord, redact_error},
+    ingest::{DeadLetter, Place, Retry, Ruling, holds},
+    partition::{
+        BatchReply, KeyState, KeyVersion, RecordOp, SourceBatch, SourceRecord, is_refusal, redact_error,
+    },
 };
 use embergrid_node::runtime::{Grid, RetryBudget};
 

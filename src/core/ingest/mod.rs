@@ -12,6 +12,6 @@ mod sink;
 
 pub use dead_letter::{DeadLetter, Envelope, Place};
 pub use merge::{Held, Merge, Tail};
-pub use reader::{Payload, Progress, RecordEvent, Refused, SourceReader, is_refusal};
+pub use reader::{Payload, Progress, RecordEvent, Refused, SourceReader};
 pub use retry::{Hold, Postmark, Retry, Ruling, holds};
 pub use sink::{Commit, CommitPolicy, Committed, ResumeError, SinkWriter};

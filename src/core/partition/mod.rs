@@ -61,7 +61,7 @@ pub use producers::{
     removals::{KeyState, KeyVersion},
     source_batch::{
         BatchReply, RecordCounts, RecordOp, Replacement, RetryGuard, SourceBatch, SourceRecord, SplitRange,
-        SplitView, Watermark,
+        SplitView, Watermark, is_refusal,
     },
     update_job::{JobPosition, UpdateJob, UpdatePlan},
 };

@@ -11,10 +11,10 @@ use bytes::Bytes;
 
 pub use self::rounds::RecordEvent;
 use self::rounds::Rounds;
-use crate::partition::{BatchReply, RecordOp, SourceBatch, SourceRecord, SplitRange};
+use crate::partition::{BatchReply, RecordOp, SourceBatch, SourceRecord, SplitRange, is_refusal};
 use embergrid_base::{
     mutant::Mutant,
-    types::{Backoff, Class, Error, Key, Offset, PartitionId, Result, SplitId},
+    types::{Backoff, Error, Key, Offset, PartitionId, Result, SplitId},
 };
 
 /// The most records of a batch, and the bytes at which it is full. A primary admits all of them in one step.
@@ -26,11 +26,6 @@ const RELEASE_DELAY_US: u64 = 30_000_000;
 const STALLED_AFTER: u32 = 12;
 /// The pauses before a batch is sent again.
 const RETRY: Backoff = Backoff::new(Duration::from_millis(5), Duration::from_millis(250));
-
-/// Whether a partition's error is about the first record of a batch, which then becomes a dead letter.
-pub fn is_refusal(error: &Error) -> bool {
-    matches!(error.class, Class::Invalid | Class::NotFound)
-}
 
 /// The form of a record from which its dead letter is made, if its partition refuses it.
 pub trait Payload: Default {

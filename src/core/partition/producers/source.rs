@@ -22,11 +22,11 @@ use super::{
     sweep::{Sweep, SweepAction, keep_row},
 };
 use crate::enrich::Incident;
-use crate::ingest::is_refusal;
 use crate::partition::{
     BatchReply, Change, Effect, KeyState, Origin, RecordCounts, RecordOp, Request, SourceBatch, SourceRecord,
     SourceRules, SplitRange, SplitView, View, WorkReply,
     delivery::turns::skip_turns,
+    is_refusal,
     primary::{
         log_writer::{LogWriter, NewEntry},
         pending::PendingReply,

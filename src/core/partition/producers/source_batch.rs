@@ -8,7 +8,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use embergrid_base::{
     row::Patch,
-    types::{ConnectorId, Key, MapId, Offset, SplitId, Turn},
+    types::{Class, ConnectorId, Error, Key, MapId, Offset, SplitId, Turn},
 };
 use serde::{Deserialize, Serialize};
 
@@ -21,7 +21,7 @@ use crate::{
 
 /// The records of one source for one partition.
 ///
-/// The reply is a [`BatchReply`]. An error that is [about a record](crate::ingest::is_refusal) always concerns the first one.
+/// The reply is a [`BatchReply`]. An error that is [about a record](is_refusal) always concerns the first one.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct SourceBatch {
     /// The [resource version](crate::catalog::Connector::resource_version) of the source that has decoded the records.
@@ -199,6 +199,11 @@ pub struct RecordCounts {
     pub overwrites: u32,
     /// The [markers](RecordOp::is_marker).
     pub markers: u32,
+}
+
+/// Whether a partition's error is about the first record of a batch, which then becomes a dead letter.
+pub fn is_refusal(error: &Error) -> bool {
+    matches!(error.class, Class::Invalid | Class::NotFound)
 }
 
 /// An open split, as partitions know it.
