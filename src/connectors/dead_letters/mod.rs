@@ -76,7 +76,9 @@ impl DeadLetters {
             return Ok(None);
         }
         let (rows, bytes) = calls::usage(&self.grid, self.connector.dead_letters).await?;
-        if has_room(rows, bytes) || (self.status.retries.is_under_way() && has_room(rows / 2, bytes / 2)) {
+        if has_capacity(rows, bytes)
+            || (self.status.retries.is_under_way() && has_capacity(rows / 2, bytes / 2))
+        {
             *self.allowance.lock() = Allowance::new(rows, bytes, self.grid.others().len() as u64 + 1);
             return Ok(None);
         }
@@ -118,7 +120,7 @@ impl DeadLetters {
     }
 }
 
-fn has_room(rows: u64, bytes: u64) -> bool {
+fn has_capacity(rows: u64, bytes: u64) -> bool {
     rows < DeadLetter::MAX_ROWS && bytes < DeadLetter::MAX_BYTES
 }
 
@@ -163,7 +165,7 @@ mod tests {
         loop {
             if allowance.is_spent() {
                 let bytes = rows * record_bytes as u64;
-                if !has_room(rows, bytes) {
+                if !has_capacity(rows, bytes) {
                     return (rows, measurements);
                 }
                 (allowance, measurements) = (Allowance::new(rows, bytes, 1), measurements + 1);

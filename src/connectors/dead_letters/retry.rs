@@ -11,7 +11,7 @@ use bytes::Bytes;
 use super::{
     DeadLetters,
     calls::{self, Edit, Listing, Remainder},
-    has_room, no_map,
+    has_capacity, no_map,
 };
 use crate::{
     definition::Definition,
@@ -132,7 +132,7 @@ impl DeadLetters {
             return Ok(());
         }
         let (rows, bytes) = calls::usage(&self.grid, self.connector.dead_letters).await?;
-        if has_room(rows, bytes) { self.resume(adopter).await } else { Ok(()) }
+        if has_capacity(rows, bytes) { self.resume(adopter).await } else { Ok(()) }
     }
 
     async fn resume(&self, adopter: Option<UserId>) -> Result<()> {

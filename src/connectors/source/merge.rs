@@ -115,10 +115,10 @@ impl MergeWriter {
         self.merge.wanted()
     }
 
-    /// See [`Merge::has_room`].
+    /// See [`Merge::has_capacity`].
     #[cfg(feature = "kafka")]
-    pub(crate) fn has_room(&self, id: SplitId) -> bool {
-        self.merge.has_room(id)
+    pub(crate) fn has_capacity(&self, id: SplitId) -> bool {
+        self.merge.has_capacity(id)
     }
 
     /// See [`Merge::chunk_bytes`].

@@ -130,7 +130,7 @@ impl DeadLetter {
         self.error.len() + self.record.len() + self.context.len()
     }
 
-    /// The part of an error that a letter has room for.
+    /// The part of an error that fits a letter.
     pub fn shortened(text: &str) -> &str {
         &text[..text.floor_char_boundary(TEXT_BYTES)]
     }

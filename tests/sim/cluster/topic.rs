@@ -126,9 +126,9 @@ impl Topic {
 
     /// Appends a burst of a table's changes to the last split, or begins another with a resync.
     pub(crate) fn change_table(&mut self, dice: &mut Dice, schema: &Arc<Schema>, now_us: u64) {
-        let has_room = self.logs.len() < MAX_SPLITS;
+        let has_capacity = self.logs.len() < MAX_SPLITS;
         let log = self.logs.last_mut().unwrap();
-        if has_room && log.records.len() > RESYNC_RECORDS && dice.percent(2) {
+        if has_capacity && log.records.len() > RESYNC_RECORDS && dice.percent(2) {
             let next = log.resync(dice, schema, now_us);
             return self.logs.push(next);
         }

@@ -78,11 +78,11 @@ impl<'a> MergedForwarder<'a> {
         }
     }
 
-    /// Reads a chunk of each split that has room, and passes on the records that are due. Returns whether any split has advanced.
+    /// Reads a chunk of each split that has capacity, and passes on the records that are due. Returns whether any split has advanced.
     async fn read(&mut self, splits: Vec<SplitId>, scanned_us: u64) -> Fallible<bool> {
         let mut has_read = false;
         for id in splits {
-            if self.merge.has_room(id) {
+            if self.merge.has_capacity(id) {
                 has_read |= self.read_chunk(id).await?;
             } else {
                 self.merge.set_tail(id, Tail::Behind);

@@ -27,7 +27,7 @@ pub(super) struct Member {
     pub(super) file: u32,
     /// A hash that changes when a column that the source reads is altered.
     pub(super) definition: i64,
-    /// A hash that changes when it is attached or published anew.
+    /// A hash that changes when it is attached or published again.
     pub(super) link: i64,
     /// The table under whose name its changes are published, if they are.
     pub(super) published_as: Option<u32>,

@@ -45,7 +45,7 @@ pub struct Held<K, T> {
 
 /// Merges records of type `T` by sort keys of type `K`, and keeps the order of each split.
 ///
-/// Its memory is bounded if the caller pushes a [chunk](Self::chunk_bytes) at a time, to splits that [have room](Self::has_room).
+/// Its memory is bounded if the caller pushes a [chunk](Self::chunk_bytes) at a time, to splits that [have capacity](Self::has_capacity).
 #[derive(Debug)]
 pub struct Merge<K, T> {
     idle_wait_us: u64,
@@ -177,7 +177,7 @@ impl<K: Ord + Clone, T> Merge<K, T> {
     }
 
     /// Whether a split may take another chunk. A wanted one always may, so the merge cannot deadlock.
-    pub fn has_room(&self, id: SplitId) -> bool {
+    pub fn has_capacity(&self, id: SplitId) -> bool {
         self.heads.unread.contains(&id) || self.held_bytes(id) < self.chunk_bytes()
     }
 

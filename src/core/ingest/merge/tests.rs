@@ -28,7 +28,7 @@ fn merged(logs: &[Vec<Option<i64>>], mut read: Vec<usize>, chunks: &[usize]) -> 
     let (mut merge, mut passed) = (open(logs.len()), Vec::new());
     for &chunk in chunks.iter().cycle() {
         let Some(id) = merge.wanted().next() else { break };
-        assert!(merge.has_room(id) && merge.held_bytes(id) <= LOOKAHEAD_BYTES);
+        assert!(merge.has_capacity(id) && merge.held_bytes(id) <= LOOKAHEAD_BYTES);
         let at = id.0 as usize;
         let end = logs[at].len().min(read[at] + chunk);
         let held = |index: usize| Held {

@@ -190,7 +190,7 @@ impl World {
                 return;
             }
             let Cursor::After(read) = cursor else { continue };
-            let most = if merge.has_room(id) { self.dice.one_of(&[3, 30, 300]) } else { 0 };
+            let most = if merge.has_capacity(id) { self.dice.one_of(&[3, 30, 300]) } else { 0 };
             let unread = self.connectors.topic.log(split).after(*read);
             is_held_back = is_held_back
                 && (!unread.is_empty() || merge.held_bytes(id) > 0 || reader.first_pending(id).is_some());
