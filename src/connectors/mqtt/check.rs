@@ -128,12 +128,12 @@ mod tests {
     }
 
     #[test]
-    fn the_key_must_come_from_the_message() {
+    fn a_message_has_no_key() {
         let check = |key: &str| {
             let source = SourceDefinition::from_toml("kind = 'plain'", &format!("columns.key = '{key}'"));
             check_parts(Decoder::new(&source).unwrap().mapping())
         };
-        assert!(check("@topic").is_ok());
-        assert!(check("@id").is_err() && check("md5(@id)").is_err());
+        assert!(check("@topic").is_ok() && check("@id").is_ok());
+        assert!(check("@key").is_err() && check("md5(@key)").is_err());
     }
 }
