@@ -267,7 +267,7 @@ def test_tables_are_refused_by_name(node, source):
     assert "Delta table" in node.until_state(source.name, "failed")["error"]
 
 
-def test_a_bucket_has_compressed_files_and_tables(node, source, s3):
+def test_an_s3_bucket_has_compressed_files_and_tables(node, source, s3):
     def put(name, content):
         client.put_object("faults", f"{source.map}/{name}", io.BytesIO(content), len(content))
 
