@@ -93,6 +93,8 @@ class Rig:
         return (
             f'[connection.kafka]\ntype = "kafka"\nbrokers = ["{self.kafka.address}"]\n'
             f'[source.payments-in]\nconnection = "kafka"\ntopic = "{topic}"\nmap = "payments"\n'
+            # The topic is keyed by card, so all nodes can read it.
+            'order = "split"\n'
         )
 
     @cached_property
