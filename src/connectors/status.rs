@@ -15,6 +15,8 @@ use embergrid_base::types::{Error, SplitId};
 const SAMPLED_ENTITIES: usize = 64;
 /// A `where` that has dropped so many records, and passed none, is probably wrong.
 const MANY_FILTERED: u64 = 100;
+/// Fewer late events are no pattern.
+const MIN_LATE: u64 = 3;
 
 /// The status that a task updates, and others read. It lasts as long as the connector, so that the counts of a task
 /// that has failed or moved still reach the metrics.
@@ -63,6 +65,11 @@ pub(crate) struct Observed {
     pub(crate) entities: BTreeMap<u64, SplitId>,
     /// Whether one of them has come in two splits, so that the order of its events is not defined.
     pub(crate) has_scattered_entity: bool,
+    /// The events of this assignment that came after a newer one of their entity.
+    pub(crate) late: u64,
+    /// The count of records when the task got its assignment.
+    records_before: u64,
+    late_share: RecentShare,
     /// Whether a record has come too late to get its rolling features.
     pub(crate) has_too_late_event: bool,
     /// Whether a record has had a time that suggests a wrong unit.
@@ -144,6 +151,8 @@ impl Observed {
             unmatched,
             overwrites,
             wal_bytes,
+            records_before: records,
+            late_share: RecentShare::after(0, records),
             filtered_before: filtered,
             unmatched_share: RecentShare::after(unmatched, removals),
             overwritten_share: RecentShare::after(overwrites, records),
@@ -169,6 +178,7 @@ impl Observed {
 
     /// Brings the shares that warnings depend on up to date with the counts.
     pub(crate) fn follow_counts(&mut self) {
+        self.late_share.follow(self.late, self.records);
         self.unmatched_share.follow(self.unmatched, self.removals);
         self.overwritten_share.follow(self.overwrites, self.records);
     }
@@ -191,6 +201,11 @@ impl Observed {
         Some(Warning::new(WarningKind::FieldMissing, text))
     }
 
+    /// Whether many events are late. The total counts too: the rows of an unsorted backlog stay wrong after it.
+    fn is_unordered(&self) -> bool {
+        self.late >= MIN_LATE.max((self.records - self.records_before) / 100) || self.late_share.exceeds(0.1)
+    }
+
     fn record_warnings(&self) -> impl Iterator<Item = Warning> {
         let conditions = [
             (
@@ -198,6 +213,13 @@ impl Observed {
                 WarningKind::LateEvents,
                 "events came too late, and were stored without rolling features: sort the input by time, or \
                  raise the map's `lateness`",
+            ),
+            (
+                self.is_unordered(),
+                WarningKind::UnorderedEvents,
+                "many events came after newer ones of their entity, whose rolling features lack them: sort \
+                 each file or topic partition by time, or load the history with `embergrid map load`, which \
+                 sorts it; if live splits lag behind each other, raise `idle_wait`",
             ),
             (
                 self.has_time_in_1970,
@@ -272,6 +294,22 @@ mod tests {
         observed.restart();
         observed.follow_counts();
         assert_eq!((observed.filtered, observed.unmatched, observed.all_warnings().len()), (1000, 11, 0));
+    }
+
+    #[test]
+    fn late_events_warn_by_their_total_or_their_recent_share() {
+        let mut observed = Observed::default();
+        for (late, records, warns) in [
+            (2, 10, false),
+            (500, 1_000, true),
+            (500, 40_000, true),
+            (500, 1_000_000, false),
+            (5_000, 1_010_000, true),
+        ] {
+            (observed.late, observed.records) = (late, records);
+            observed.follow_counts();
+            assert_eq!(observed.is_unordered(), warns, "{late} of {records}");
+        }
     }
 
     #[test]

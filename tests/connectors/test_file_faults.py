@@ -302,3 +302,10 @@ def test_many_files_are_merged_by_time_whatever_their_names(source, files):
     source.until(20 * files)
     check_readings(source.node.rows(source.map), 20 * files)
     assert len(source.descriptors()) <= 513
+
+
+@pytest.mark.long
+def test_an_unsorted_file_warns(source):
+    (source / "a").write_bytes(lines(reversed(range(100))))
+    source.apply("*", is_rolling=True)
+    source.until(100, "after newer ones")

@@ -42,6 +42,8 @@ pub enum WarningKind {
 
     /// Events came too late to get rolling features.
     LateEvents,
+    /// Many events came after newer ones of their entity, whose windows lack them.
+    UnorderedEvents,
     /// An entity arrives in several splits that are not merged by time.
     ScatteredEntity,
     /// The merge by time waits for a split.

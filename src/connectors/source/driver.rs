@@ -226,6 +226,7 @@ impl Driver {
             for (_, reply) in replies {
                 let Ok(BatchReply::Taken { too_late, counts, .. }) = reply else { continue };
                 observed.has_too_late_event |= too_late;
+                observed.late += u64::from(counts.late);
                 observed.removals += u64::from(counts.removals + counts.replacements);
                 observed.unmatched += u64::from(counts.unmatched);
                 observed.overwrites += u64::from(counts.overwrites);

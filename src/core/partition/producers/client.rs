@@ -212,7 +212,7 @@ impl WritePath<'_> {
         completion: Completion,
         effects: &mut Vec<Effect>,
     ) {
-        let Completion { mut answer, changes, delivery_wait_us } = completion;
+        let Completion { mut answer, changes, delivery_wait_us, .. } = completion;
         if let (Some(output), Ok(outcome)) = (op.output.take(), &mut answer) {
             outcome.value = output.value;
         }

@@ -394,7 +394,7 @@ impl WritePath<'_> {
         if self.table.ingestion.postpone_if_behind(op) {
             return;
         }
-        let Completion { answer, changes, .. } = completion;
+        let Completion { answer, changes, is_late, .. } = completion;
         self.table.ingestion.has_progressed = true;
         let run = self.table.ingestion.run_of(op);
         let successor = op.id.and_then(|id| run.leave(id));
@@ -423,6 +423,7 @@ impl WritePath<'_> {
                     map,
                 );
             }
+            run.counts.late += u32::from(is_late);
             return append_record(&mut self.log, record, changes, effects);
         };
         // The origin still has the row of a dead letter (rule 98).

@@ -189,6 +189,8 @@ pub enum BatchReply {
 /// Counts of the applied records of a batch, for the source's status.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RecordCounts {
+    /// The events that were older than their entity's newest, but within the lateness.
+    pub late: u32,
     /// The removals.
     pub removals: u32,
     /// The replacements under the same key, in a map with rolling features.

@@ -17,12 +17,14 @@ pub(crate) struct Completion {
     pub(crate) changes: SmallVec<[Change; 1]>,
     /// The longest wait of a client's reply for the delivery of those events, in microseconds.
     pub(crate) delivery_wait_us: u64,
+    /// Whether its event is older than its entity's newest, but within the lateness.
+    pub(crate) is_late: bool,
 }
 
 impl Completion {
     /// An answer that changes nothing.
     pub(super) fn answer(answer: Answer) -> Self {
-        Completion { answer, changes: SmallVec::new(), delivery_wait_us: 0 }
+        Completion { answer, changes: SmallVec::new(), delivery_wait_us: 0, is_late: false }
     }
 
     #[cold]
@@ -37,6 +39,7 @@ impl Completion {
             answer: Ok(applied_outcome(op, &change)),
             changes: SmallVec::from_buf([change]),
             delivery_wait_us: 0,
+            is_late: false,
         }
     }
 

@@ -179,7 +179,12 @@ impl Assembly<'_> {
         }
         let events = write.outgoing.events.iter().map(|event| (RowId::of(op.request.key.packed()), event));
         outbox_puts(log.next_position(), map, events).for_each(|put| changes.push(put));
-        Completion { answer: Ok(outcome), changes, delivery_wait_us: write.outgoing.wait_us }
+        Completion {
+            answer: Ok(outcome),
+            changes,
+            delivery_wait_us: write.outgoing.wait_us,
+            is_late: write.is_late,
+        }
     }
 
     /// Whether the replaced row came too late to get its rolling features.

@@ -166,6 +166,7 @@ impl<'a, 'b> Events<'a, 'b> {
             editor.set_known(plan.columns(), &features)
         })?;
         drop(features);
+        write.is_late = untimely == Some(Untimely::Late);
         write.is_too_late = untimely == Some(Untimely::TooLate);
         if op.policy.stores {
             let change = WindowChange::Event(event.clone());

@@ -137,6 +137,8 @@ pub(crate) struct Write {
     pub(super) old: Option<Record>,
     /// The event, if it creates a row in a map with rolling features.
     pub(crate) event: Option<AdmittedEvent>,
+    /// Whether its event is older than its entity's newest, but within the lateness.
+    pub(super) is_late: bool,
     /// Whether it creates a row that is too late to get rolling features, or is a dry run of one.
     pub(super) is_too_late: bool,
     /// Whether it has stopped waiting for its turn in its batch.
@@ -165,6 +167,7 @@ impl Write {
             map,
             old,
             event: None,
+            is_late: false,
             is_too_late: false,
             is_unordered: false,
             uncounted: None,
