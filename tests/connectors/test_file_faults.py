@@ -182,7 +182,7 @@ def test_bad_files_are_set_aside_until_they_are_mended(node):
     (text / "a-header").write_text("id,worth\n0,1\n")
     (text / "b-cut.gz").write_bytes(gzip.compress(table(1) + b"\n" * 100_000)[:-9])
     (text / "c-damaged.gz").write_bytes(gzip.compress(table(2) + b"\n" * 100_000)[:-8] + bytes(8))
-    (text / "d.csv.gz").write_bytes(gzip.compress(table(3)) + gzip.compress(b"\n4,1"))
+    (text / "d.csv.gz").write_bytes(gzip.compress(table(3)) + gzip.compress(b"\n4,1") + bytes(5_000))
     (other / "a").write_bytes(bz2.compress(other.take()))
     (other / "link").symlink_to(node.secrets / "password")
     for name in "one", "two":

@@ -5,7 +5,7 @@ use std::{
     sync::Arc,
 };
 
-use flate2::bufread::MultiGzDecoder;
+use flate2::bufread::GzDecoder;
 use tokio::runtime::Handle;
 use tokio_util::sync::CancellationToken;
 use xxhash_rust::xxh3::xxh3_64;
@@ -25,8 +25,9 @@ const GUARD_BYTES: u64 = 4 << 10;
 /// Decompression bombs: content may have so many times the size of its file, and so many bytes more.
 const MAX_RATIO: u64 = 500;
 const FREE_BYTES: u64 = 64 << 20;
-/// The longest hole in a compressed file. It does not count towards the ratio.
-const MAX_HOLE_BYTES: u64 = 1 << 40;
+/// The same for a leading hole. gzip compresses zeros about 1,030 times.
+const MAX_HOLE_RATIO: u64 = 1_100;
+const FREE_HOLE_BYTES: u64 = 4 << 30;
 /// zstd's window is at most 8 MiB, which allows for levels up to 19.
 const MAX_WINDOW_LOG: u32 = 23;
 
@@ -122,6 +123,24 @@ impl Read for Stored {
     }
 }
 
+/// Reads the members of a gzip file. Like gzip, and unlike `MultiGzDecoder`, it accepts padding with zeros.
+struct GzipMembers<R>(Option<GzDecoder<R>>);
+
+impl<R: BufRead> Read for GzipMembers<R> {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        while let Some(member) = &mut self.0 {
+            let length = member.read(buffer)?;
+            if length > 0 || buffer.is_empty() {
+                return Ok(length);
+            }
+            skip_zeros(member.get_mut(), u64::MAX)?;
+            let has_next = !member.get_mut().fill_buf()?.is_empty();
+            self.0 = self.0.take().filter(|_| has_next).map(|member| GzDecoder::new(member.into_inner()));
+        }
+        Ok(0)
+    }
+}
+
 enum Stream {
     Plain(Box<BufReader<Stored>>),
     Compressed(BufReader<Box<dyn Read + Send + Sync>>),
@@ -144,11 +163,11 @@ impl Content {
         let first = if file.is_plain() { &[] } else { stored.fill_buf().map_err(unreadable)? };
         check_format(&file.path, first)?;
         let stream = if first.starts_with(GZIP) {
-            after_hole(Box::new(MultiGzDecoder::new(stored)))?
+            after_hole(Box::new(GzipMembers(Some(GzDecoder::new(stored)))), file.size)?
         } else if first.starts_with(ZSTD) {
             let mut decoder = zstd::Decoder::with_buffer(stored).map_err(unreadable)?;
             decoder.window_log_max(MAX_WINDOW_LOG).map_err(unreadable)?;
-            after_hole(Box::new(decoder))?
+            after_hole(Box::new(decoder), file.size)?
         } else {
             Stream::Plain(Box::new(stored))
         };
@@ -213,17 +232,34 @@ impl Content {
     }
 }
 
-fn after_hole(decoder: Box<dyn Read + Send + Sync>) -> Result<Stream> {
-    let (mut reader, mut hole) = (BufReader::with_capacity(SMALL_BUFFER_BYTES, decoder), 0);
-    while hole <= MAX_HOLE_BYTES {
-        let zeros = reader.fill_buf().map_err(unreadable)?.iter().take_while(|byte| **byte == 0).count();
+fn after_hole(decoder: Box<dyn Read + Send + Sync>, file_size: u64) -> Result<Stream> {
+    let mut reader = BufReader::with_capacity(SMALL_BUFFER_BYTES, decoder);
+    let limit = file_size.saturating_mul(MAX_HOLE_RATIO).saturating_add(FREE_HOLE_BYTES);
+    if skip_zeros(&mut reader, limit).map_err(unreadable)? {
+        Ok(Stream::Compressed(reader))
+    } else {
+        Err(bomb())
+    }
+}
+
+/// Skips zero bytes. Returns false if there are more than `limit`.
+fn skip_zeros(reader: &mut impl BufRead, limit: u64) -> io::Result<bool> {
+    const PAGE: &[u8] = &[0; 4 << 10];
+    let mut skipped = 0;
+    while skipped <= limit {
+        let bytes = reader.fill_buf()?;
+        let zeros = if bytes.starts_with(PAGE) {
+            PAGE.len()
+        } else {
+            bytes.iter().take_while(|byte| **byte == 0).count()
+        };
         if zeros == 0 {
-            return Ok(Stream::Compressed(reader));
+            return Ok(true);
         }
         reader.consume(zeros);
-        hole += zeros as u64;
+        skipped += zeros as u64;
     }
-    Err(bomb())
+    Ok(false)
 }
 
 fn check_format(path: &str, first: &[u8]) -> Result<()> {
@@ -252,4 +288,14 @@ fn unreadable(error: io::Error) -> Error {
         Error::invalid(format!("failed to decompress it: {error}"))
             .hint("it is read once it is complete and intact")
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn endless_zeros_are_given_up() {
+        assert!(!skip_zeros(&mut BufReader::new(io::repeat(0)), 1 << 20).unwrap());
+    }
 }
