@@ -309,3 +309,12 @@ def test_an_unsorted_file_warns(source):
     (source / "a").write_bytes(lines(reversed(range(100))))
     source.apply("*", is_rolling=True)
     source.until(100, "after newer ones")
+
+
+@pytest.mark.long
+def test_a_file_that_gets_its_former_content_back_is_read_again(source):
+    source.apply("*")
+    for value in 1, 2, 1:
+        (source / ".new").write_text(json.dumps({"id": 1, "value": value}) + "\n")
+        (source / ".new").rename(source / "prices")
+        eventually(lambda: [row["value"] for row in source.node.rows(source.map)] == [value])

@@ -3,7 +3,7 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use super::{
-    listing::File,
+    listing::{File, Place},
     mark::{Extent, Mark},
     records::boundary,
 };
@@ -25,6 +25,8 @@ pub(super) struct Entry {
     pub(super) file: Option<Arc<File>>,
     /// The time of the first listing without one.
     pub(super) missing_us: Option<u64>,
+    /// Whether another file has had its path since it went. If its content returns there, that is a new version.
+    pub(super) is_superseded: bool,
     /// An offset shortly before the mark's, from which a long file is verified after an append.
     pub(super) anchor: Offset,
     pub(super) split: Option<OpenSplit>,
@@ -49,12 +51,19 @@ pub(super) struct OpenSplit {
 
 impl Entry {
     fn new(mark: Mark) -> Self {
-        Entry { mark, file: None, missing_us: None, anchor: Offset::ZERO, split: None }
+        Entry { mark, file: None, missing_us: None, is_superseded: false, anchor: Offset::ZERO, split: None }
     }
 
     /// The offset up to which any task has read.
     pub(super) fn position(&self) -> Offset {
         self.split.as_ref().map_or(self.mark.end, |split| split.furthest.max(self.mark.end))
+    }
+
+    /// Whether its file is missing, or only held open.
+    pub(super) fn has_gone(&self) -> bool {
+        self.mark.is_absent
+            || self.missing_us.is_some()
+            || self.file.as_ref().is_some_and(|file| file.place == Place::Deleted)
     }
 
     /// Its file, if that has unread records.

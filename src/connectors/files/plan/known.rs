@@ -1,6 +1,6 @@
 //! Finds the file of each entry.
 
-use std::{cmp::Reverse, sync::Arc};
+use std::{cmp::Reverse, collections::BTreeSet, sync::Arc};
 
 use super::{Losses, Planner};
 use crate::files::{
@@ -16,6 +16,8 @@ use embergrid_core::catalog::MAX_FINISHED_FILES;
 const SHORT_BYTES: u64 = 256 << 10;
 /// The most files that are tried as the successor of one.
 const MAX_CANDIDATES: usize = 64;
+/// The longest wait for a possible successor that cannot be read, as while it is compressed.
+pub(super) const DOUBT_US: u64 = 5_000_000;
 /// The time for which a file is remembered after it has gone.
 pub(super) const MEMORY_US: u64 = 60_000_000;
 
@@ -23,6 +25,7 @@ impl<'a> Planner<'a> {
     pub(super) fn locate_known(&mut self, registry: &mut Registry) {
         let mut entries: Vec<_> =
             registry.entries.values_mut().filter(|entry| entry.mark.extent != Extent::Copy).collect();
+        self.note_superseded(&mut entries);
         // A rewritten file has two entries with its inode, and belongs to the later one.
         entries.sort_by_key(|entry| {
             (entry.file.is_none(), entry.mark.is_absent, Reverse(entry.split.as_ref().map(|split| split.id)))
@@ -40,6 +43,18 @@ impl<'a> Planner<'a> {
                 self.miss(entry);
             }
             entry.missing_us.get_or_insert(self.now_us);
+        }
+    }
+
+    fn note_superseded(&mut self, entries: &mut [&mut Entry]) {
+        let taken: BTreeSet<_> =
+            entries.iter().filter(|entry| !entry.has_gone()).map(|entry| entry.mark.path).collect();
+        for entry in entries {
+            let Mark { head, path, extent, .. } = entry.mark;
+            entry.is_superseded = entry.has_gone()
+                && extent != Extent::Unread
+                && (entry.is_superseded || taken.contains(&path));
+            self.superseded.extend(entry.is_superseded.then_some((head, path)));
         }
     }
 
@@ -85,6 +100,9 @@ impl<'a> Planner<'a> {
     }
 
     fn continues(&mut self, entry: &Entry, file: &Arc<File>, from: Offset) -> Option<bool> {
+        if entry.is_superseded && file.place == Place::Listed && tag(&file.path) == entry.mark.path {
+            return Some(false);
+        }
         let position = entry.position();
         if file.is_lake() && position == Offset::ZERO || self.contents.length(file)? < position.major {
             return Some(false);
@@ -102,7 +120,9 @@ impl<'a> Planner<'a> {
         files
     }
 
+    /// Tries the other files with the entry's fingerprint. Returns whether the search is over for this listing.
     fn find_successor(&mut self, entry: &mut Entry) -> bool {
+        let mut is_unsure = self.listing.unreadable.contains(&entry.mark.inode);
         for file in self.candidates(entry) {
             match self.continues(entry, file, Offset::ZERO) {
                 Some(true) => {
@@ -116,10 +136,18 @@ impl<'a> Planner<'a> {
                     return true;
                 }
                 Some(false) => {}
-                None => self.claim(file),
+                None => {
+                    self.claim(file);
+                    is_unsure = true;
+                }
             }
         }
-        false
+        let waits = is_unsure
+            && !entry.mark.is_absent
+            && self.losses == Losses::Report
+            && self.now_us < *entry.missing_us.get_or_insert(self.now_us) + DOUBT_US;
+        self.undecided.extend(waits.then_some(entry.mark.head));
+        waits
     }
 
     /// Whether the entry's inode is still at its path, while `copy` is another file.

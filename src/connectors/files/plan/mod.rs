@@ -77,6 +77,8 @@ struct Planner<'a> {
     copies: BTreeSet<u64>,
     /// The fingerprints of the entries whose fate is open. A free file with one of them may yet continue that entry.
     undecided: BTreeSet<u64>,
+    /// Fingerprint and path of the superseded entries.
+    superseded: BTreeSet<(u64, u32)>,
     plan: Plan,
 }
 
@@ -97,6 +99,7 @@ pub(super) fn plan(
         free: listing.files.iter().map(|file| (slot(file), file)).collect(),
         copies: marks.filter(|mark| mark.extent == Extent::Copy).map(|mark| mark.version).collect(),
         undecided: BTreeSet::new(),
+        superseded: BTreeSet::new(),
         plan: Plan::default(),
     };
     planner.locate_known(registry);

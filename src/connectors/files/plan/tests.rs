@@ -1,6 +1,9 @@
 use xxhash_rust::xxh3::xxh3_64;
 
-use super::{known::MEMORY_US, *};
+use super::{
+    known::{DOUBT_US, MEMORY_US},
+    *,
+};
 use crate::files::{
     Object,
     content::LogBytes,
@@ -13,12 +16,12 @@ use embergrid_core::catalog::Split;
 /// Path, inode and content, in which each letter is a record. Inode 0 makes it a lake file.
 type Stored = (&'static str, u32, &'static str);
 
-/// Contents by version.
+/// Contents by version. One that ends with `?` cannot be read.
 impl Contents for BTreeMap<u64, &'static str> {
     fn offset(&mut self, file: &Arc<File>, from: Offset, upto: u64) -> Option<Offset> {
         let (text, mut checksum) = (self[&file.version].as_bytes(), Checksum::at(from));
         checksum.update(&text[from.major as usize..text.len().min(upto as usize)]);
-        Some(checksum.offset())
+        (!text.ends_with(b"?")).then(|| checksum.offset())
     }
 }
 
@@ -109,19 +112,20 @@ impl World {
 fn check(steps: &[&[Stored]], records: &str, findings: &[Finding]) {
     for (releases, restarts) in [(false, false), (true, false), (true, true), (false, true)] {
         let mut world = World { releases, ..World::default() };
+        let (is_loss, mut had_loss) = (|finding: &Finding| matches!(finding, Finding::Lost(_)), false);
         for files in steps {
             if restarts {
+                had_loss |= world.findings.iter().any(is_loss);
                 world.restart();
             }
             world.see(files, Losses::Report);
         }
-        // A new task cannot know that an open split was read to its end.
-        world.findings.retain(|finding| releases || !restarts || !matches!(finding, Finding::Lost(_)));
-        assert_eq!(
-            (&*world.read, &*Vec::from_iter(world.findings)),
-            (records, findings),
-            "{releases} {restarts}"
-        );
+        assert_eq!(world.read, records, "{releases} {restarts}");
+        // A new task cannot know that an open split was read to its end, nor since when its file is lost.
+        world.findings.retain(|finding| releases || !restarts || !is_loss(finding));
+        if releases || !had_loss {
+            assert_eq!(Vec::from_iter(world.findings), findings, "{releases} {restarts}");
+        }
     }
 }
 
@@ -212,4 +216,26 @@ fn a_lake_file_may_grow_or_return_but_not_change() {
         world.see(files, Losses::Report);
     }
     assert_eq!(world.read, "aby");
+}
+
+#[test]
+fn content_that_returns_to_its_path_is_a_new_version() {
+    for (other, inodes) in [("ax", [1, 1]), ("ax", [2, 3]), ("x", [2, 1])] {
+        let mut world = World::default();
+        for file in [("a", 1, "ab"), ("a", inodes[0], other), ("a", inodes[1], "abc")] {
+            world.see(&[file], Losses::Report);
+        }
+        assert_eq!(world.read, format!("ab{other}abc"));
+    }
+}
+
+#[test]
+fn an_unreadable_successor_is_awaited_briefly() {
+    let mut world = World::default();
+    world.see(FIRST, Losses::Report);
+    for (now_us, findings) in [(0, 0), (DOUBT_US - 1, 0), (DOUBT_US, 1)] {
+        world.now_us = now_us;
+        world.see(&[("a.1.gz", 2, "a?"), ("a", 3, "d")], Losses::Report);
+        assert_eq!((&*world.read, world.findings.len()), ("abcd", findings));
+    }
 }

@@ -35,7 +35,8 @@ impl<'a> Planner<'a> {
         let mut origins = BTreeMap::new();
         for file in self.wanted(originals.values().flatten()) {
             let alike = originals.get(&file.head).filter(|_| !file.is_lake());
-            match self.is_copy(file, alike.map_or(&[], Vec::as_slice)) {
+            let has_returned = self.superseded.contains(&(file.head, tag(&file.path)));
+            match self.is_copy(file, alike.filter(|_| !has_returned).map_or(&[], Vec::as_slice)) {
                 Some(true) => _ = registry.add(file, Offset::ZERO, Extent::Copy),
                 Some(false) if !self.undecided.contains(&file.head) => {
                     origins.insert(file.id, if alike.is_some() { Origin::Alike } else { Origin::New });
