@@ -318,3 +318,24 @@ def test_a_file_that_gets_its_former_content_back_is_read_again(source):
         (source / ".new").write_text(json.dumps({"id": 1, "value": value}) + "\n")
         (source / ".new").rename(source / "prices")
         eventually(lambda: [row["value"] for row in source.node.rows(source.map)] == [value])
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("first", [0, 10])
+@pytest.mark.parametrize("rotation", ["app.log-2027013{}", "app-2027-01-31.{}.log", "app_2027-01-31T10-00-0{}.000.log"])
+def test_unmatched_rotations_of_a_pause_are_read_and_no_other_files(node, source, rotation, first):
+    log = source / "app.log"
+    (source / rotation.format(0)).write_bytes(lines([1_000]))
+    log.write_bytes(source.take(first))
+    source.apply("app.log")
+    source.until(first)
+    node.run("connector", "pause", source.name)
+    time.sleep(0.5)
+    for number in 1, 2:
+        append(log, source.take())
+        log.rename(source / rotation.format(number))
+    (source / "app-2.log").write_bytes(lines([1_001]))
+    log.write_bytes(source.take())
+    node.run("connector", "resume", source.name)
+    source.until(source.count)
+    assert sorted(row["id"] for row in node.rows(source.map)) == list(range(source.count))

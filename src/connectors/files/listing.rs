@@ -30,6 +30,27 @@ pub(super) struct Listing {
     pub(super) is_partial: bool,
 }
 
+impl Listing {
+    /// The path of the matching log that a file is, or by its name may be a rotation of; and the [infix](infixes), if it has one.
+    pub(super) fn log_of<'a>(&'a self, file: &'a File) -> Option<(&'a str, Option<&'a str>)> {
+        let matching = |path: &str| self.paths.get(&tag(path)).map(|(path, _)| path.as_str());
+        let own = matching(&file.path);
+        infixes(&file.path)
+            .filter(|(_, infix)| own.is_none() || is_dated(infix))
+            .filter_map(|(log, infix)| Some((matching(&log)?, Some(infix))))
+            .last()
+            .or_else(|| Some((matching(stem(&file.path)).or(own)?, None)))
+    }
+
+    /// The place of a log file in the reading order. The numbers in infixes rise or fall with age, so the last write decides.
+    pub(super) fn rank<'a>(&'a self, file: &'a File) -> impl Ord + use<'a> {
+        match self.log_of(file) {
+            Some((log, Some(infix))) => ((log, false, Reverse(0), ""), Some((file.modified, infix))),
+            _ => (log_order(&file.path), None),
+        }
+    }
+}
+
 /// One version of a listed file.
 #[derive(Clone)]
 pub(super) struct File {
@@ -113,8 +134,8 @@ pub(super) fn tag(bytes: impl AsRef<[u8]>) -> u32 {
 }
 
 /// The reading order of log files: by name, but `a.log.2.gz`, `a.log.1` and `a.log-20270131` come before `a.log`.
-pub(super) fn log_order(path: &str) -> (&str, bool, Reverse<u16>, &str) {
-    let path = path.strip_suffix(".gz").or_else(|| path.strip_suffix(".zst")).unwrap_or(path);
+fn log_order(path: &str) -> (&str, bool, Reverse<u16>, &str) {
+    let path = uncompressed(path);
     let stem = path.trim_end_matches(|c: char| c.is_ascii_digit() || matches!(c, '.' | '-' | '_'));
     let suffix = &path[stem.len()..];
     let number = suffix
@@ -122,6 +143,24 @@ pub(super) fn log_order(path: &str) -> (&str, bool, Reverse<u16>, &str) {
         .filter(|digits| digits.len() <= 3 && !digits.starts_with('0'))
         .and_then(|digits| digits.parse().ok());
     (stem, suffix.is_empty(), Reverse(number.unwrap_or(0)), suffix)
+}
+
+fn uncompressed(path: &str) -> &str {
+    path.strip_suffix(".gz").or_else(|| path.strip_suffix(".zst")).unwrap_or(path)
+}
+
+/// Splits `a-2027-01-31.1.log.gz`, as log4j, logback and lumberjack name a rotation, into `a.log` and the infix. There are several
+/// ways if the name of the log ends with a number.
+fn infixes(path: &str) -> impl Iterator<Item = (String, &str)> {
+    let (name, extension) = uncompressed(path).rsplit_once('.').unwrap_or_default();
+    let least = name.trim_end_matches(|c: char| c.is_ascii_digit() || ".-_T".contains(c)).len();
+    let starts = (least..name.len()).filter(move |at| name[*at..].starts_with(['.', '-', '_']));
+    starts.map(move |at| (format!("{}.{extension}", &name[..at]), &name[at..]))
+}
+
+/// Whether an infix has a date. With a mere number, `worker-2.log` may be another log than `worker.log`.
+pub(super) fn is_dated(infix: &str) -> bool {
+    infix.bytes().filter(u8::is_ascii_digit).count() >= "20270131".len()
 }
 
 /// The path that a log had before its rotation.

@@ -15,7 +15,7 @@ use super::{
     directory::{Directory, OpenFile, file_id, version},
     framing::{Framer, Layout},
     is_outdated,
-    listing::{Body, File, Listing, Place, log_order, stem, tag},
+    listing::{Body, File, Listing, Place, stem, tag},
     walk::Found,
 };
 use embergrid_base::types::{Class, Offset, Result};
@@ -88,9 +88,9 @@ impl Logs {
         for log in logs.values_mut() {
             self.describe(log, &mut listing, now_us);
         }
-        listing.files.sort_by(|a, b| {
-            (log_order(&a.path), a.place, a.modified).cmp(&(log_order(&b.path), b.place, b.modified))
-        });
+        let mut files = Vec::from_iter(&listing.files);
+        files.sort_by_cached_key(|&file| (listing.rank(file), file.place, file.modified));
+        listing.files = files.into_iter().cloned().collect();
         (self.logs, self.listed_us) = (logs, now_us);
         Ok(listing)
     }

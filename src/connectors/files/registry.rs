@@ -10,10 +10,15 @@ use super::{
 use embergrid_base::types::{Offset, SplitId};
 use embergrid_core::catalog::{Split, SplitChange};
 
+/// The key among the catalog's finished files that holds [`Registry::started_ms`].
+const START_KEY: u64 = 0;
+
 /// The known files, by a key that stays the same through renames, copies and compression.
 #[derive(Default)]
 pub(super) struct Registry {
     pub(super) entries: BTreeMap<u64, Entry>,
+    /// The time of day at which the source was created or reset.
+    pub(super) started_ms: Option<i64>,
     /// The finished files of the catalog.
     stored: BTreeMap<u64, Mark>,
 }
@@ -96,10 +101,12 @@ impl Extent {
 impl Registry {
     /// None if a mark is malformed.
     pub(super) fn new(finished: &BTreeMap<u64, Arc<str>>) -> Option<Self> {
+        let marks = finished.iter().filter(|(key, _)| **key != START_KEY);
         let stored: BTreeMap<_, _> =
-            finished.iter().map(|(key, mark)| Some((*key, Mark::decode(mark)?))).collect::<Option<_>>()?;
+            marks.map(|(key, mark)| Some((*key, Mark::decode(mark)?))).collect::<Option<_>>()?;
         Some(Registry {
             entries: stored.iter().map(|(key, mark)| (*key, Entry::new(*mark))).collect(),
+            started_ms: finished.get(&START_KEY).and_then(|text| text.parse().ok()),
             stored,
         })
     }
@@ -107,7 +114,7 @@ impl Registry {
     /// Adds a file, and returns its key.
     pub(super) fn add(&mut self, file: &Arc<File>, end: Offset, extent: Extent) -> u64 {
         let mut key = file.head ^ u64::from(file.inode);
-        while self.entries.contains_key(&key) {
+        while key == START_KEY || self.entries.contains_key(&key) {
             key = key.wrapping_add(1);
         }
         self.entries
@@ -155,6 +162,14 @@ impl Registry {
             is_released: false,
         });
         Some(key)
+    }
+
+    /// The first checkpoint of a new or reset source.
+    pub(super) fn start(&mut self, now_ms: i64) -> SplitChange {
+        self.started_ms = Some(now_ms);
+        let mut change = self.checkpoint();
+        change.finish.push((START_KEY, now_ms.to_string().into()));
+        change
     }
 
     /// Closes the splits that are done, and returns the change that brings the catalog up to date.

@@ -107,7 +107,7 @@ impl<'a> FileTask<'a> {
                 return Err(Fault::Fatal(Error::invalid("a file source cannot start at a time").hint(hint)));
             }
         }
-        self.task.change_splits(self.registry.checkpoint()).await?;
+        self.task.change_splits(self.registry.start(self.task.now().0)).await?;
         Ok(())
     }
 

@@ -4,6 +4,7 @@
 //! covers appends, renames, `copytruncate`, compression and rsync. The inode only says which file to try first.
 
 mod known;
+mod rotations;
 #[cfg(test)]
 mod tests;
 mod unknown;

@@ -1,14 +1,10 @@
 //! Tells new files from copies. While a log is copied or compressed, both forms are listed.
 
-use std::{
-    cmp::Reverse,
-    collections::{BTreeMap, BTreeSet},
-    sync::Arc,
-};
+use std::{cmp::Reverse, collections::BTreeMap, sync::Arc};
 
-use super::{Origin, Planner};
+use super::{Origin, Planner, rotations::Rotations};
 use crate::files::{
-    listing::{File, Place, log_order, stem, tag},
+    listing::{File, Place, tag},
     mark::Extent,
     registry::Registry,
     warnings::Finding,
@@ -33,7 +29,7 @@ impl<'a> Planner<'a> {
         self.undecided.extend(deleted.map(|file| file.head));
         self.keep_copies(registry);
         let mut origins = BTreeMap::new();
-        for file in self.wanted(originals.values().flatten()) {
+        for file in self.wanted(originals.values().flatten(), registry.started_ms) {
             let alike = originals.get(&file.head).filter(|_| !file.is_lake());
             let has_returned = self.superseded.contains(&(file.head, tag(&file.path)));
             match self.is_copy(file, alike.filter(|_| !has_returned).map_or(&[], Vec::as_slice)) {
@@ -70,24 +66,18 @@ impl<'a> Planner<'a> {
     }
 
     /// The free files that are to be read, each before its possible copies.
-    ///
-    /// These include rotated logs that `path` does not match, if they follow a known one: they came and went between two listings.
-    fn wanted<'b>(&self, known: impl Iterator<Item = &'b Arc<File>>) -> Vec<&'a Arc<File>> {
-        let unmatched = self.free.values().filter(|file| !file.is_wanted).map(|file| stem(&file.path));
-        let stems: BTreeSet<_> =
-            unmatched.filter(|stem| self.listing.paths.contains_key(&tag(stem))).collect();
-        let mut known: Vec<_> = known.filter(|file| stems.contains(stem(&file.path))).collect();
-        known.sort_by_key(|file| Reverse(log_order(&file.path)));
-        let mut oldest = BTreeMap::new();
-        oldest.extend(known.into_iter().map(|file| (stem(&file.path), file)));
-        let follows = |file: &File| {
-            let oldest = oldest.get(stem(&file.path));
-            oldest.is_some_and(|oldest| {
-                oldest.modified <= file.modified && log_order(&oldest.path) < log_order(&file.path)
-            })
-        };
-        let mut files: Vec<_> =
-            self.free.values().copied().filter(|file| file.is_wanted || follows(file)).collect();
+    fn wanted<'b>(
+        &self,
+        known: impl Iterator<Item = &'b Arc<File>>,
+        started_ms: Option<i64>,
+    ) -> Vec<&'a Arc<File>> {
+        let (mut files, mut others): (Vec<_>, Vec<_>) =
+            self.free.values().copied().partition(|file| file.is_wanted);
+        others.retain(|file| self.listing.log_of(file).is_some());
+        if !others.is_empty() {
+            let rotations = Rotations::new(self.listing, known.map(|file| &**file), started_ms);
+            files.extend(others.into_iter().filter(|file| rotations.was_missed(file)));
+        }
         files.sort_by_key(|file| (!file.is_plain(), Reverse(file.size), file.modified, &file.path));
         files
     }
