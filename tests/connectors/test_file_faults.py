@@ -339,3 +339,19 @@ def test_unmatched_rotations_of_a_pause_are_read_and_no_other_files(node, source
     node.run("connector", "resume", source.name)
     source.until(source.count)
     assert sorted(row["id"] for row in node.rows(source.map)) == list(range(source.count))
+
+
+@pytest.mark.long
+def test_rotations_keep_their_order_in_a_merge(source):
+    def version(note):
+        return json.dumps({**reading(0), "note": note}).encode() + b"\n"
+
+    (source / "a.log.2.gz").write_bytes(gzip.compress(lines(range(0, 90, 3))))
+    (source / "a.log.1").write_bytes(lines(range(90, 180, 3)) + version("authorized"))
+    (source / "a.log").write_bytes(version("settled") + lines(range(180, 270, 3)))
+    (source / "b.log").write_bytes(lines(number for number in range(270) if number % 3))
+    source.apply("*", is_rolling=True)
+    source.until(272)
+    rows = source.node.rows(source.map)
+    check_readings(rows, 270)
+    assert [row["note"] for row in rows if row["id"] == 0] == ["settled"]

@@ -8,7 +8,7 @@ use std::{
 use super::{
     input::Input,
     is_outdated,
-    listing::File,
+    listing::{File, Listing},
     mark::Extent,
     reader::{CHUNK_BYTES, Reader, SAMPLE_BYTES},
     registry::{Entry, Registry},
@@ -40,8 +40,10 @@ struct Cursor {
     /// Its key in the registry.
     key: u64,
     writer: Arc<SplitWriter>,
-    /// The version of the file that is being read, and the time of its listing.
-    goal: Option<(Arc<File>, u64)>,
+    /// The version of the file that is being read.
+    goal: Option<Arc<File>>,
+    /// The time of the listing that gave the last goal.
+    seen_us: u64,
     reader: Option<Reader>,
     /// Whether the merge has got a sample.
     has_begun: bool,
@@ -61,6 +63,7 @@ pub(super) struct Round<'a> {
     pub(super) task: &'a SourceTask,
     pub(super) input: &'a Input,
     pub(super) registry: &'a mut Registry,
+    pub(super) listing: &'a Listing,
     pub(super) listed_us: u64,
     pub(super) until_us: u64,
 }
@@ -79,7 +82,10 @@ impl Feed {
     pub(super) fn open(&mut self, key: u64, writer: SplitWriter) {
         let writer = Arc::new(writer);
         self.merge.iter_mut().for_each(|merge| merge.open(writer.clone()));
-        self.cursors.insert(writer.id(), Cursor { key, writer, goal: None, reader: None, has_begun: false });
+        self.cursors.insert(
+            writer.id(),
+            Cursor { key, writer, goal: None, seen_us: 0, reader: None, has_begun: false },
+        );
     }
 
     pub(super) fn close(&mut self, id: SplitId) {
@@ -92,7 +98,7 @@ impl Feed {
         for (id, cursor) in &mut self.cursors {
             let Some(entry) = registry.entries.get_mut(&cursor.key) else { continue };
             let both = entry.unread().zip(cursor.goal.as_ref());
-            if !both.is_some_and(|(file, (goal, _))| file.version == goal.version || file.extends(goal)) {
+            if !both.is_some_and(|(file, goal)| file.version == goal.version || file.extends(goal)) {
                 (cursor.goal, cursor.reader) = (None, None);
             }
             if let Some(split) = &mut entry.split {
@@ -180,7 +186,8 @@ impl Feed {
 
     async fn read_merged(&mut self, round: &mut Round<'_>) -> Result<bool> {
         let Feed { merge: Some(merge), cursors, .. } = self else { return Ok(false) };
-        cursors.iter_mut().for_each(|(id, cursor)| merge.set_tail(*id, cursor.aim(round)));
+        let logs = by_log(cursors, round);
+        logs.iter().for_each(|log| set_tails(log, cursors, merge, round));
         let (mut has_read, is_crowded) = (false, cursors.len() > FEW_FILES);
         loop {
             merge.flush(round.listed_us).await;
@@ -207,15 +214,13 @@ impl Feed {
                     }
                     cursor.has_begun = true;
                     has_read |= !items.is_empty();
-                    merge.push(
-                        id,
-                        items,
-                        end,
-                        cursor.goal.as_ref().map_or(round.listed_us, |(_, seen_us)| *seen_us),
-                    );
+                    merge.push(id, items, end, cursor.seen_us);
                     round.registry.entries.entry(cursor.key).and_modify(|entry| entry.advance(end));
                 }
-                Step::End => merge.set_tail(id, cursor.aim(round)),
+                Step::End => logs
+                    .iter()
+                    .filter(|log| log.contains(&id))
+                    .for_each(|log| set_tails(log, cursors, merge, round)),
                 Step::Outdated => return Ok(has_read),
             }
         }
@@ -226,8 +231,10 @@ impl Cursor {
     /// Makes the listed version its goal, unless it has one. Returns the state of its split.
     fn aim(&mut self, round: &Round<'_>) -> Tail {
         let Some(entry) = round.registry.entries.get(&self.key) else { return Tail::Finished };
-        if self.goal.is_none() {
-            self.goal = readable(entry, round.input).map(|file| (file.clone(), round.listed_us));
+        if self.goal.is_none()
+            && let Some(file) = readable(entry, round.input)
+        {
+            (self.goal, self.seen_us) = (Some(file.clone()), round.listed_us);
         }
         match &entry.file {
             _ if self.goal.is_some() => Tail::Behind,
@@ -238,8 +245,7 @@ impl Cursor {
 
     async fn step(&mut self, round: &mut Round<'_>, chunk_bytes: usize) -> Result<Step> {
         self.aim(round);
-        let (Some((file, _)), Some(entry)) = (self.goal.clone(), round.registry.entries.get_mut(&self.key))
-        else {
+        let (Some(file), Some(entry)) = (self.goal.clone(), round.registry.entries.get_mut(&self.key)) else {
             return Ok(Step::End);
         };
         let step = match self.next(&file, entry, round.input, chunk_bytes).await {
@@ -276,6 +282,44 @@ impl Cursor {
             }
         };
         Ok(reader.next().await?.map(|items| (items, reader.end())))
+    }
+}
+
+/// Groups the splits that are rotations of one log, oldest first.
+fn by_log(cursors: &BTreeMap<SplitId, Cursor>, round: &Round<'_>) -> Vec<Vec<SplitId>> {
+    let place = |cursor: &Cursor| {
+        let file = round.registry.entries.get(&cursor.key)?.file.as_ref()?;
+        Some((round.listing.log_of(file)?.0, round.listing.rank(file), file.place))
+    };
+    let mut splits = Vec::from_iter(cursors.iter().map(|(id, cursor)| (place(cursor), *id)));
+    splits.sort();
+    let logs = splits.chunk_by(|(a, _), (b, _)| matches!((a, b), (Some((a, ..)), Some((b, ..))) if a == b));
+    logs.map(|log| log.iter().map(|(_, id)| *id).collect()).collect()
+}
+
+/// Lets the rotations of a log enter the merge one after another, so that a row's last version wins. A file does not wait for
+/// writes that were seen after its own: a process that never reopens the log would starve it.
+fn set_tails(
+    log: &[SplitId],
+    cursors: &mut BTreeMap<SplitId, Cursor>,
+    merge: &mut MergeWriter,
+    round: &Round<'_>,
+) {
+    let mut pending: Option<(SplitId, Tail, u64)> = None;
+    for &id in log {
+        let Some(cursor) = cursors.get_mut(&id) else { continue };
+        let mut tail = cursor.aim(round);
+        match pending {
+            Some((earlier, earlier_tail, seen_us)) if tail == Tail::Behind && seen_us <= cursor.seen_us => {
+                tail = Tail::Finished;
+                if earlier_tail != Tail::Behind {
+                    merge.set_tail(earlier, Tail::Continued);
+                }
+            }
+            _ if tail == Tail::Behind || merge.holds(id) => pending = Some((id, tail, cursor.seen_us)),
+            _ => {}
+        }
+        merge.set_tail(id, tail);
     }
 }
 

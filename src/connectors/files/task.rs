@@ -253,7 +253,14 @@ impl<'a> FileTask<'a> {
     async fn read(&mut self) -> Result<()> {
         self.publish_lag();
         let (task, listed_us, until_us) = (self.task, self.listed_us, self.task.mono_us() + self.interval_us);
-        let mut round = Round { task, input: &self.input, registry: &mut self.registry, listed_us, until_us };
+        let mut round = Round {
+            task,
+            input: &self.input,
+            registry: &mut self.registry,
+            listing: &self.listing,
+            listed_us,
+            until_us,
+        };
         let has_read = self.feed.read(&mut round).await?;
         self.publish_lag();
         if !has_read {

@@ -28,6 +28,8 @@ pub enum Tail {
     AtEnd,
     /// It gets no further records.
     Finished,
+    /// Another split continues it. It is [wanted](Merge::wanted) once its records have passed, so that the caller can turn to that one.
+    Continued,
 }
 
 /// A record in a [`Merge`].

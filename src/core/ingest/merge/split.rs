@@ -57,7 +57,7 @@ impl<K: Ord + Clone, T> SplitQueue<K, T> {
             (Some(&Held { key: Some(ref own), seen_us, .. }), _) => self
                 .merge_key(own)
                 .map_or(Head::Unread, |key| Head::Ready { key: Some(key.clone()), seen_us }),
-            (None, Tail::Behind) => Head::Unread,
+            (None, Tail::Behind | Tail::Continued) => Head::Unread,
             (None, Tail::AtEnd) => Head::Idle { since_wait: self.last_wait },
             (None, Tail::Finished) => Head::Finished,
         }
