@@ -355,3 +355,12 @@ def test_rotations_keep_their_order_in_a_merge(source):
     rows = source.node.rows(source.map)
     check_readings(rows, 270)
     assert [row["note"] for row in rows if row["id"] == 0] == ["settled"]
+
+
+@pytest.mark.long
+def test_many_overlapping_zstd_files_warn(source):
+    for at in range(260):
+        (source / f"{at}.json").write_bytes(lines(range(at, 260 * 150, 260)))
+    subprocess.run(["/usr/bin/zstd", "--quiet", "--rm", *source.directory.iterdir()], check=True)
+    source.apply("*", "max_rate = 2000", is_rolling=True)
+    eventually(lambda: "zstd files overlap" in str(source.node.status(source.name)["warnings"]))

@@ -151,6 +151,7 @@ enum Stream {
 /// Its calls fail with `conflict` or `not_found` if the file is no longer as listed, and with `invalid` if it is damaged.
 pub(super) struct Content {
     stream: Stream,
+    pub(super) is_zstd: bool,
     position: u64,
     limit: u64,
 }
@@ -162,9 +163,10 @@ impl Content {
         let mut stored = BufReader::with_capacity(file.size.min(buffer_bytes as u64) as usize, stored);
         let first = if file.is_plain() { &[] } else { stored.fill_buf().map_err(unreadable)? };
         check_format(&file.path, first)?;
+        let is_zstd = first.starts_with(ZSTD);
         let stream = if first.starts_with(GZIP) {
             after_hole(Box::new(GzipMembers(Some(GzDecoder::new(stored)))), file.size)?
-        } else if first.starts_with(ZSTD) {
+        } else if is_zstd {
             let mut decoder = zstd::Decoder::with_buffer(stored).map_err(unreadable)?;
             decoder.window_log_max(MAX_WINDOW_LOG).map_err(unreadable)?;
             after_hole(Box::new(decoder), file.size)?
@@ -173,6 +175,7 @@ impl Content {
         };
         Ok(Content {
             stream,
+            is_zstd,
             position: 0,
             limit: file.size.saturating_mul(MAX_RATIO).saturating_add(FREE_BYTES),
         })

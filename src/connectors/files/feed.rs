@@ -23,6 +23,8 @@ use embergrid_core::ingest::Tail;
 /// In a merge of more files, a reader is opened only when a sample of its records has passed. With more readers, those of Parquet keep
 /// no pages between their turns.
 const FEW_FILES: usize = 16;
+/// So many readers are a burden if each has a temporary file, or the window of a zstd decoder.
+pub(super) const MANY_READERS: usize = 256;
 
 /// The open splits.
 #[derive(Default)]
@@ -131,6 +133,12 @@ impl Feed {
         self.merge.as_ref().is_some_and(|merge| self.cursors.keys().any(|id| merge.holds(*id)))
     }
 
+    /// Whether the windows of zstd decoders may take much memory.
+    pub(super) fn has_many_decoders(&self) -> bool {
+        self.cursors.values().filter(|cursor| cursor.reader.as_ref().is_some_and(Reader::is_zstd)).count()
+            > MANY_READERS
+    }
+
     /// The stored bytes that are yet to be read.
     pub(super) fn lag(&self, registry: &Registry, input: &Input) -> u64 {
         let unread = |cursor: &Cursor| {
@@ -206,11 +214,15 @@ impl Feed {
                         items.truncate(second + 1);
                         end = items[second].offset;
                     }
-                    cursor.reader.take_if(|_| is_sample);
-                    if let Some(Reader::Parquet(parquet)) =
-                        cursor.reader.as_mut().filter(|_| readers > FEW_FILES)
-                    {
-                        parquet.release();
+                    match &mut cursor.reader {
+                        Some(Reader::Parquet(parquet))
+                            if is_sample && readers < MANY_READERS && parquet.is_worth_keeping() =>
+                        {
+                            parquet.rewind(end)
+                        }
+                        reader if is_sample => *reader = None,
+                        Some(Reader::Parquet(parquet)) if readers > FEW_FILES => parquet.release(),
+                        _ => {}
                     }
                     cursor.has_begun = true;
                     has_read |= !items.is_empty();

@@ -86,6 +86,10 @@ impl Reader {
         matches!(self, Reader::Text(text) if text.content.lock().is_compressed())
     }
 
+    pub(super) fn is_zstd(&self) -> bool {
+        matches!(self, Reader::Text(text) if text.content.lock().is_zstd)
+    }
+
     /// Fails if the header of a CSV file does not fit the map. It may consume records.
     pub(super) async fn check_header(&mut self) -> Result<()> {
         if let Reader::Text(text) = self {

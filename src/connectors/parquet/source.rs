@@ -27,6 +27,9 @@ const STEP_RECORDS: usize = 512;
 /// The bytes of the rows that a released file reads ahead.
 const READ_AHEAD_BYTES: u64 = 16 << 20;
 
+/// Sorted rows that are not needed yet are kept only while the disk can sort so many further bytes.
+const SPARE_BYTES: u64 = 4 << 30;
+
 /// The rows of one Parquet file, as records of a source.
 ///
 /// The offset of a row is its number, from 1. If the file had to be sorted, it is the row's rank, with a digest of the order as its
@@ -127,6 +130,17 @@ impl ParquetFile {
             Offset { minor: 0, .. } => {}
             Offset { minor: digest, .. } => *self.shared.rows.lock() = Rows::ToSort(digest),
         }
+    }
+
+    /// Whether it holds sorted rows for which the disk has ample space. Opening it anew would sort them again.
+    pub(crate) fn is_worth_keeping(&self) -> bool {
+        self.offset.minor != 0
+            && spill::capacity(&self.shared.directory).is_ok_and(|bytes| bytes >= SPARE_BYTES)
+    }
+
+    /// Goes back to the offset of a row that it has returned.
+    pub(crate) fn rewind(&mut self, offset: Offset) {
+        self.offset = offset;
     }
 
     /// Frees its pages for good, in a merge of many files. Further rows are read ahead into a temporary file.
