@@ -330,7 +330,7 @@ class AsyncGrid:
 
     async def retry_connector(self, name: str, *, force: bool = False) -> dict[str, int]:
         """See `Grid.retry_connector`."""
-        counts, after = dict.fromkeys(("sent", "filtered", "failed", "held"), 0), None
+        counts, after = dict.fromkeys(("sent", "late", "filtered", "failed", "held"), 0), None
         while True:
             part = await self.call("RetryConnector", connector=name, force=force, after=after)
             counts, after = {outcome: count + part[outcome] for outcome, count in counts.items()}, part["next"]

@@ -458,10 +458,11 @@ class Grid:
 
         Returns:
             The numbers of letters that are removed (``sent``, ``filtered``) and that stay (``failed``, ``held``).
+            ``late`` counts the sent events that came after later ones, whose features lack them until a recompute.
 
         Raises:
             NotFoundError: There is no such connector.
-            ConflictError: The sink is not running.
+            ConflictError: The sink is not running, or another retry has taken over.
         """
         return complete(self._grid.retry_connector(name, force=force))
 

@@ -247,3 +247,27 @@ def test_restored_letters_need_force(grid, tmp_path):
         new.run("restore", tmp_path / "backup")
         assert [retry(new, "readings"), retry(new, "readings", "--force")] == [{"held": 1}, {"sent": 1}]
         check_readings(new.rows("readings"), 1)
+
+
+@pytest.mark.long
+def test_the_letters_of_several_splits_go_by_time_and_late_ones_name_the_repair(node):
+    count, source = 6_000, connector("source", "spread", "files").replace('path = "spread"', 'path = "spread-*"')
+    for split in range(7):
+        append(node, f"spread-{split}", map(misspelt, range(split, count, 7)))
+    append(node, "spread-last", [{**reading(0), "id": -1, "value": None, "other": 1}])
+    node.apply(readings("spread") + source)
+    mend(node, "spread", count + 1, source + 'columns.value = "val"')
+    assert retry(node, "spread") == {"sent": count, "failed": 1}
+    check_readings(node.rows("spread"), count)
+    node.apply(source + 'columns.value = "other"')
+    assert "--recompute" in node.run("connector", "retry", "spread")
+
+
+@pytest.mark.long
+def test_letters_are_not_held_if_their_row_shows_the_last_one(node):
+    append(node, "versions", ({"id": 1, "val": value} for value in range(50)))
+    source = connector("source", "versions", "files")
+    node.apply(table("versions", "id i64, value i64") + source)
+    mend(node, "versions", 50, source + 'columns.value = "val"')
+    put(node, "versions", {1: 49})
+    assert (retry(node, "versions"), values(node, "versions", "value")) == ({"sent": 50}, {1: 49})

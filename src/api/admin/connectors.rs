@@ -74,12 +74,14 @@ pub struct RetryConnector {
 pub struct Retried {
     /// Letters that were delivered, now or before. They are removed.
     pub sent: u64,
+    /// Those of them that came after later events of their entity, whose stored features lack them until a recompute.
+    pub late: u64,
     /// Letters that the connector's present spec leaves out. They are removed.
     pub filtered: u64,
     /// Letters that failed again. They stay, with the new error.
     pub failed: u64,
     /// Letters that may be outdated, and need `force`. They stay, with the reason as their error.
     pub held: u64,
-    /// The place at which to go on; null if all letters were tried.
+    /// The token with which to go on; null if all letters were tried.
     pub next: Option<String>,
 }

@@ -31,7 +31,7 @@ pub struct ConnectorStatus {
     pub repeats: u64,
     /// Records that a source's `where` has dropped.
     pub filtered: u64,
-    /// Tombstones and other removals that matched no row.
+    /// Tombstones, deletes and updates that matched no row.
     pub unmatched: u64,
     /// The number of times that a sink fell behind the retained log.
     pub overruns: u64,

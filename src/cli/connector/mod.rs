@@ -106,6 +106,7 @@ async fn retry(client: &embergrid_client::Client, name: &str, force: bool) -> ty
             .await?;
         total = admin::Retried {
             sent: total.sent + part.sent,
+            late: total.late + part.late,
             filtered: total.filtered + part.filtered,
             failed: total.failed + part.failed,
             held: total.held + part.held,

@@ -73,6 +73,13 @@ pub(super) fn retried(name: &str, retried: &Retried) -> String {
     let mut lines = vec![format!(
         "dead letters of {name}: {sent} sent, {filtered} filtered, {failed} failed again, {held} held"
     )];
+    if retried.late > 0 {
+        lines.push(format!(
+            "{} came after later events, whose stored features lack them: unless rows expire, \
+             `embergrid job backfill MAP --recompute` repairs those",
+            count(retried.late)
+        ));
+    }
     if retried.failed + retried.held > 0 {
         lines.push(format!("`embergrid map query {name}-dead --where true --columns error` shows why"));
     }

@@ -142,14 +142,14 @@ impl PartitionRequest for Usage {
 }
 
 /// The letters that a retry has yet to try.
-#[derive(Clone, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize)]
 pub(super) struct Remainder {
     pub(super) after: Option<(Place, Key)>,
     /// The start of the retry. It leaves out later letters, so that it ends.
     pub(super) until: Timestamp,
 }
 
-/// The size of each letter, in the order of retries.
+/// The size of each letter, in the order of their places.
 pub(super) type Listing = BTreeMap<(Place, Key), usize>;
 
 /// The first [`MAX_LISTED`] letters of a remainder.

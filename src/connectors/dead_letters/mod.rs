@@ -1,6 +1,7 @@
 //! Stores dead letters, within the limits of their map.
 
 pub(crate) mod calls;
+pub(crate) mod order;
 pub(crate) mod retry;
 
 use std::sync::Arc;
@@ -15,7 +16,7 @@ use crate::{
 };
 use embergrid_base::{
     row::Schema,
-    types::{Error, Result},
+    types::{Class, Error, Result},
 };
 use embergrid_core::{
     catalog::{Connector, RunState},
@@ -89,18 +90,16 @@ impl DeadLetters {
              and `embergrid connector resume {name}`"
         );
         Ok(Some(
-            Error::conflict(format!("{}, with {rows} dead letters of {mib} MiB", self.is_full_text()))
-                .hint(hint),
+            Error::overloaded(format!(
+                "the map `{name}-dead` is full, with {rows} dead letters of {mib} MiB"
+            ))
+            .hint(hint),
         ))
     }
 
-    /// Whether the connector had failed by a [`refusal`](Self::refusal).
+    /// Whether the connector had failed by a [`refusal`](Self::refusal). No other overload is fatal.
     fn has_failed_full(&self) -> bool {
-        matches!(&self.connector.state, RunState::Failed(error) if error.message.starts_with(&self.is_full_text()))
-    }
-
-    fn is_full_text(&self) -> String {
-        format!("the map `{}-dead` is full", self.connector.name)
+        matches!(&self.connector.state, RunState::Failed(error) if error.class == Class::Overloaded)
     }
 
     fn schema(&self) -> Result<Arc<Schema>> {

@@ -1,17 +1,20 @@
-//! Sends the dead letters of a connector again, page by page in the order of their places.
+//! Sends the dead letters of a connector again, page by page. Those of a source are all decoded first, to find their [`order`].
 //!
-//! A letter is removed only after its delivery is committed, and a call keeps no state that the next one needs. So a retry may be
-//! killed or repeated at any moment. The delivery itself is in [`source::retry`] and [`sink::retry`].
+//! A letter is removed only after its delivery is committed, so a retry may be killed or repeated at any moment. The delivery
+//! itself is in [`source::retry`] and [`sink::retry`].
 
-use std::sync::Arc;
+use std::{
+    collections::{BTreeSet, VecDeque},
+    sync::Arc,
+};
 
-use base64::{Engine, engine::general_purpose::URL_SAFE_NO_PAD};
 use bytes::Bytes;
 
 use super::{
     DeadLetters,
-    calls::{self, Edit, Listing, Remainder},
+    calls::{self, Edit, Remainder},
     has_capacity, no_map,
+    order::{self, Due, RowEffect},
 };
 use crate::{
     definition::Definition,
@@ -22,7 +25,7 @@ use crate::{
 use embergrid_api::admin::{Retried, RetryConnector};
 use embergrid_base::{
     row::{Builder, Patcher, Scalar},
-    types::{Error, Key, Result, codec},
+    types::{Error, Key, Result},
 };
 use embergrid_core::{
     catalog::{Command, ConnectorCommand, RunState, UserId},
@@ -41,8 +44,8 @@ const PAGE_BYTES: usize = 4 << 20;
 /// The state that the retries of one connector share on its node.
 #[derive(Debug, Default)]
 pub(crate) struct Retries {
-    /// Lets one call run at a time, which spares conflicts. Safety does not depend on it.
-    turn: tokio::sync::Mutex<()>,
+    /// The retry that awaits its next call. The lock lets one call run at a time, which spares conflicts.
+    turn: tokio::sync::Mutex<Option<Agenda>>,
     pub(crate) own_writes: source::retry::OwnWrites,
     pub(crate) mailbox: sink::retry::Mailbox,
 }
@@ -50,6 +53,24 @@ pub(crate) struct Retries {
 impl Retries {
     pub(super) fn is_under_way(&self) -> bool {
         self.turn.try_lock().is_err()
+    }
+}
+
+/// The work that is left of one retry. A letter moves through the fields in their order.
+#[derive(Debug, Default)]
+struct Agenda {
+    /// The `next` of its replies.
+    token: String,
+    unlisted: Option<Remainder>,
+    listed: VecDeque<Due>,
+    surveyed: Vec<(Due, Vec<RowEffect>)>,
+    arranged: VecDeque<Due>,
+}
+
+impl Agenda {
+    fn new(grid: &Grid) -> Self {
+        let unlisted = Some(Remainder { after: None, until: grid.time_of_day() });
+        Agenda { token: format!("{:016x}", fastrand::u64(..)), unlisted, ..Agenda::default() }
     }
 }
 
@@ -65,6 +86,8 @@ pub(crate) struct Letter {
 #[derive(Clone, Debug)]
 pub(crate) enum Outcome {
     Sent,
+    /// It was sent as an event, after later ones of its entity.
+    Late,
     Filtered,
     Failed(Error),
     Held(Error),
@@ -87,21 +110,23 @@ pub(crate) async fn run(
     adopter: Option<UserId>,
 ) -> Result<Retried> {
     let RetryConnector { connector: name, force, after } = request;
-    let remainder =
-        after.as_deref().map_or(Ok(Remainder { after: None, until: grid.time_of_day() }), parse_cursor)?;
     let id = grid.catalog().connector(&name)?.id;
     let status = shared.tasks.lock().entry(id).or_default().clone();
-    let _turn = status.retries.turn.lock().await;
+    let mut turn = status.retries.turn.lock().await;
+    let agenda = match after {
+        None => Agenda::new(&grid),
+        Some(token) => turn.take_if(|agenda| agenda.token == token).ok_or_else(interrupted)?,
+    };
     let catalog = grid.catalog();
     let letters = DeadLetters::new(&grid, catalog.connector(&name)?, &status);
     let Some(source) = catalog.sources().get(&name) else {
         letters.start_sink(adopter).await?;
-        return letters.retry(&Route::Sink { force }, remainder).await;
+        return letters.retry(&Route::Sink { force }, agenda, &mut turn).await;
     };
     let map = grid.view().maps.get(&source.connector.map).cloned().ok_or_else(no_map)?;
     let source = Definition::of_source(source, map, &catalog, &shared.options)?;
     let route = Route::Source(SourceRetry::new(&grid, &source, &letters, &status, force).await?);
-    let retried = letters.retry(&route, remainder).await?;
+    let retried = letters.retry(&route, agenda, &mut turn).await?;
     if retried.next.is_none() {
         status.retries.own_writes.clear();
         letters.start_source(adopter).await?;
@@ -109,11 +134,9 @@ pub(crate) async fn run(
     Ok(retried)
 }
 
-fn parse_cursor(text: &str) -> Result<Remainder> {
-    let remainder = URL_SAFE_NO_PAD.decode(text).ok().and_then(|bytes| codec::decode(&bytes).ok());
-    remainder.ok_or_else(|| {
-        Error::invalid("`after` is not the `next` of a retry").hint("leave it out to begin again")
-    })
+fn interrupted() -> Error {
+    Error::conflict("the retry was interrupted by another one, or by a change of the connector's node")
+        .hint("run it again, without `after`")
 }
 
 impl DeadLetters {
@@ -140,29 +163,65 @@ impl DeadLetters {
         self.grid.propose(Command::Connector(command)).await.map(drop)
     }
 
-    async fn retry(&self, route: &Route<'_>, mut remainder: Remainder) -> Result<Retried> {
+    /// Works on an agenda for the time of one call, and leaves the `rest` of it.
+    async fn retry(
+        &self,
+        route: &Route<'_>,
+        mut agenda: Agenda,
+        rest: &mut Option<Agenda>,
+    ) -> Result<Retried> {
+        *rest = None;
         let end_us = self.grid.mono_us() + CALL_US;
-        let mut listing = calls::list(&self.grid, self.connector.dead_letters, remainder.clone()).await?;
-        let is_partial = listing.len() == calls::MAX_LISTED;
         let (mut retried, mut most) = (Retried::default(), FIRST_PAGE_LETTERS);
-        while !listing.is_empty()
-            && let began_us = self.grid.mono_us()
+        while let began_us = self.grid.mono_us()
             && began_us < end_us
         {
-            let outcomes = self.send(route, take_page(&mut listing, most, &mut remainder)).await?;
-            self.settle(outcomes, &mut retried).await?;
+            if !agenda.listed.is_empty() {
+                agenda.surveyed.extend(self.survey(route, take_page(&mut agenda.listed, most)).await?);
+            } else if !agenda.surveyed.is_empty() {
+                (agenda.arranged, most) =
+                    (order::arrange(std::mem::take(&mut agenda.surveyed)), FIRST_PAGE_LETTERS);
+                continue;
+            } else if !agenda.arranged.is_empty() {
+                let outcomes = self.send(route, &take_page(&mut agenda.arranged, most)).await?;
+                self.settle(outcomes, &mut retried).await?;
+            } else if let Some(remainder) = agenda.unlisted.take() {
+                (agenda.listed, agenda.unlisted) = self.list(remainder).await?;
+                continue;
+            } else {
+                return Ok(retried);
+            }
             if self.grid.mono_us() < began_us + QUICK_PAGE_US {
                 most = MAX_PAGE_LETTERS.min(4 * most);
             }
         }
-        if is_partial || !listing.is_empty() {
-            retried.next = Some(URL_SAFE_NO_PAD.encode(codec::encode(&remainder)?));
-        }
-        Ok(retried)
+        Ok(Retried { next: Some(rest.insert(agenda).token.clone()), ..retried })
     }
 
-    /// Sends the letters of these ids, as far as they are still there.
-    async fn send(&self, route: &Route<'_>, ids: Vec<Key>) -> Result<Outcomes> {
+    /// The first letters of a remainder, and the remainder after them.
+    async fn list(&self, remainder: Remainder) -> Result<(VecDeque<Due>, Option<Remainder>)> {
+        let listing = calls::list(&self.grid, self.connector.dead_letters, remainder.clone()).await?;
+        let after = listing.keys().next_back().cloned();
+        let rest = (listing.len() == calls::MAX_LISTED).then_some(Remainder { after, ..remainder });
+        Ok((
+            listing.into_iter().map(|((_, id), bytes)| Due { id, bytes, is_superseded: false }).collect(),
+            rest,
+        ))
+    }
+
+    /// Finds the effects of each letter of a source. A sink orders its rows itself.
+    async fn survey(&self, route: &Route<'_>, page: Vec<Due>) -> Result<Vec<(Due, Vec<RowEffect>)>> {
+        let mut found = match route {
+            Route::Source(source) => source.survey(self.open(&page).await?.0).await?,
+            Route::Sink { .. } => Default::default(),
+        };
+        let effects = Vec::from_iter(page.iter().map(|due| found.remove(&due.id).unwrap_or_default()));
+        Ok(page.into_iter().zip(effects).collect())
+    }
+
+    /// The letters of a page that are still there, and the outcomes of those whose seal is broken.
+    async fn open(&self, page: &[Due]) -> Result<(Vec<Letter>, Outcomes)> {
+        let ids = Vec::from_iter(page.iter().map(|due| due.id.clone()));
         let (schema, mut letters, mut outcomes) = (self.schema()?, Vec::new(), Outcomes::new());
         let states = calls::read(&self.grid, self.connector.dead_letters, &ids).await?;
         for (id, state) in ids.into_iter().zip(states) {
@@ -172,12 +231,24 @@ impl DeadLetters {
                 None => {}
             }
         }
+        Ok((letters, outcomes))
+    }
+
+    async fn send(&self, route: &Route<'_>, page: &[Due]) -> Result<Outcomes> {
+        let (letters, mut outcomes) = self.open(page).await?;
         outcomes.extend(match route {
             Route::Source(source) => source.send(letters).await?,
             Route::Sink { force } => {
                 self.status.retries.mailbox.send(&self.connector.name, letters, *force).await?
             }
         });
+        // If such a letter stayed, `force` would later undo the one that has superseded it.
+        let superseded = BTreeSet::from_iter(page.iter().filter(|due| due.is_superseded).map(|due| &due.id));
+        for (id, outcome) in &mut outcomes {
+            if matches!(outcome, Outcome::Held(_)) && superseded.contains(&*id) {
+                *outcome = Outcome::Sent;
+            }
+        }
         Ok(outcomes)
     }
 
@@ -185,8 +256,9 @@ impl DeadLetters {
     async fn settle(&self, outcomes: Outcomes, retried: &mut Retried) -> Result<()> {
         let (patcher, mut edits) = (Patcher::new(self.schema()?)?, Vec::new());
         for (id, outcome) in outcomes {
+            retried.late += u64::from(matches!(outcome, Outcome::Late));
             let (count, edit) = match outcome {
-                Outcome::Sent => (&mut retried.sent, Edit::Remove),
+                Outcome::Sent | Outcome::Late => (&mut retried.sent, Edit::Remove),
                 Outcome::Filtered => (&mut retried.filtered, Edit::Remove),
                 Outcome::Failed(error) => (&mut retried.failed, explain(&patcher, &id, &error)?),
                 Outcome::Held(error) => (&mut retried.held, explain(&patcher, &id, &error)?),
@@ -198,17 +270,16 @@ impl DeadLetters {
     }
 }
 
-/// Takes the ids of the first letters out of a listing and its remainder.
-fn take_page(listing: &mut Listing, most: usize, remainder: &mut Remainder) -> Vec<Key> {
-    let (mut ids, mut bytes) = (Vec::new(), 0);
-    while ids.len() < most
+fn take_page(letters: &mut VecDeque<Due>, most: usize) -> Vec<Due> {
+    let (mut page, mut bytes) = (Vec::new(), 0);
+    while page.len() < most
         && bytes < PAGE_BYTES
-        && let Some((letter, size)) = listing.pop_first()
+        && let Some(due) = letters.pop_front()
     {
-        ids.push(letter.1.clone());
-        (bytes, remainder.after) = (bytes + size, Some(letter));
+        bytes += due.bytes;
+        page.push(due);
     }
-    ids
+    page
 }
 
 fn explain(patcher: &Patcher, id: &Key, error: &Error) -> Result<Edit> {

@@ -25,6 +25,7 @@ pub(super) fn dead_letter(map: &Map, Rejected { change, error }: &Rejected) -> D
         error: error.to_string(),
         record: row_as_json(map, row).into(),
         place: Place { split: partition.0.into(), offset: Offset::new(version.0) },
+        is_reread: false,
         context: codec::encode(&Refused::of(change)).unwrap_or_default(),
     }
 }

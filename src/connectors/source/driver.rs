@@ -92,6 +92,7 @@ impl State {
         offset: Offset,
         error: &Error,
         Original { record, context }: &Original,
+        is_reread: bool,
     ) {
         let letter = DeadLetter {
             id,
@@ -100,6 +101,7 @@ impl State {
             error: error.to_string(),
             record: record.clone(),
             place: Place { split: split.0, offset },
+            is_reread,
             context: codec::encode(context).unwrap_or_default(),
         };
         self.letter_bytes += letter_size(&letter);
@@ -252,7 +254,7 @@ impl Driver {
                     let error = redact_error(refused.error.clone());
                     let original =
                         Original { record: self.shown(&refused), context: refused.payload.context };
-                    state.add_letter(id, split, offset, &error, &original);
+                    state.add_letter(id, split, offset, &error, &original, false);
                 }
                 Progress::Gap => return false,
             }

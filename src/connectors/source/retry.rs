@@ -11,13 +11,17 @@ use crate::{
     adapter,
     dead_letters::{
         self, DeadLetters,
+        order::RowEffect,
         retry::{Letter, Outcome, Outcomes},
     },
     decode::Writes,
     definition::SourceDefinition,
     status::TaskStatus,
 };
-use embergrid_base::types::{Class, Error, Key, Result, SplitId, codec};
+use embergrid_base::{
+    row::{RowRef, SortKey},
+    types::{Class, Error, Key, Result, SplitId, Timestamp, codec},
+};
 use embergrid_core::{
     catalog::RunState,
     ingest::{DeadLetter, Place, Retry, Ruling, holds},
@@ -84,21 +88,54 @@ impl<'a> SourceRetry<'a> {
         })
     }
 
-    /// Sends a page of letters.
-    pub(crate) async fn send(&self, letters: Vec<Letter>) -> Result<Outcomes> {
-        let (mut outcomes, mut decoded) = (Outcomes::new(), Vec::new());
+    /// The effects of the letters that can be decoded, by their ids.
+    pub(crate) async fn survey(&self, letters: Vec<Letter>) -> Result<BTreeMap<Key, Vec<RowEffect>>> {
+        let mut effects = BTreeMap::<_, Vec<_>>::new();
         for letter in letters {
+            for record in self.decode(&letter).await?.unwrap_or_default() {
+                let state = self.read(&record.key).await?;
+                effects.entry(letter.id.clone()).or_default().push(self.effect(&letter, record, &state));
+            }
+        }
+        Ok(effects)
+    }
+
+    fn effect(&self, letter: &Letter, Decoded { key, op, .. }: Decoded, state: &KeyState) -> RowEffect {
+        let map = &self.source.map;
+        let time = (map.rolling.as_ref().zip(op.row()))
+            .and_then(|(plan, row)| RowRef::trusted(&plan.schema, row).ok()?.i64(plan.time));
+        let columns = match (&op, map.map.schema()) {
+            (RecordOp::Update(patch), Some(schema)) => {
+                (0..schema.data_columns()).filter(|at| patch.assigns(schema, *at)).collect()
+            }
+            _ => Vec::new(),
+        };
+        let is_present = match &state.row {
+            Some(row) => holds(map, &op, row),
+            None => op == RecordOp::Remove && state.removed_at >= Some(letter.envelope.postmark.time),
+        };
+        let event = time.map(|ms| SortKey { time: Timestamp(ms), key: key.clone() });
+        RowEffect { key, event, columns, is_present }
+    }
+
+    /// Sends a page of letters, in order for each row and entity.
+    pub(crate) async fn send(&self, letters: Vec<Letter>) -> Result<Outcomes> {
+        let (mut outcomes, mut decoded) = (Outcomes::new(), BTreeMap::new());
+        // A Parquet file is read fastest from front to back.
+        let mut letters = Vec::from_iter(letters.into_iter().enumerate());
+        letters.sort_by_key(|(_, letter)| letter.envelope.place);
+        for (turn, letter) in letters {
             match self.decode(&letter).await? {
                 Ok(records) if records.is_empty() => outcomes.push((letter.id, Outcome::Filtered)),
-                Ok(records) => decoded.push((letter, records)),
+                Ok(records) => drop(decoded.insert(turn, (letter, records))),
                 Err(error) => outcomes.push((letter.id, Outcome::Failed(error))),
             }
         }
         // The windows of other entities, and a change of a key, span partitions.
         let is_serial = self.source.map.map.enrichment.windows().next().is_some()
-            || decoded.iter().any(|(_, records)| records.len() > 1);
+            || decoded.values().any(|(_, records)| records.len() > 1);
         let mut lanes = BTreeMap::<_, Vec<_>>::new();
-        for (letter, records) in decoded {
+        for (letter, records) in decoded.into_values() {
             let lane = if is_serial { 0 } else { self.grid.partition_of(&records[0].key).0 % LANES };
             lanes.entry(lane).or_default().push((letter, records));
         }
@@ -164,22 +201,23 @@ impl<'a> SourceRetry<'a> {
             stored: letter.envelope.postmark,
             now: self.letters.postmark()?,
             is_current: self.is_current,
+            is_reread: letter.envelope.is_reread,
         };
         if !self.force
             && let Ruling::Hold(hold) = retry.judge(map, &record.op, &before)
         {
             return Ok(Outcome::Held(hold.error(&self.source.entry.connector.name)));
         }
-        match self.write(place, record.clone(), state.version()).await {
+        let outcome = match self.write(place, record.clone(), state.version()).await {
             // The readers of dead letters need no grant on the source's map.
             Err(error) if is_refusal(&error) => return Ok(Outcome::Failed(redact_error(error))),
             written => written?,
-        }
+        };
         let after = self.read(&record.key).await?;
         if after.row.as_ref().map_or(record.op == RecordOp::Remove, |row| holds(map, &record.op, row)) {
             own.note(record.key, OwnWrite { place, before, after: after.version() });
         }
-        Ok(Outcome::Sent)
+        Ok(outcome)
     }
 
     async fn read(&self, key: &Key) -> Result<KeyState> {
@@ -195,7 +233,7 @@ impl<'a> SourceRetry<'a> {
         place: Place,
         Decoded { key, op, absent, .. }: Decoded,
         expected: KeyVersion,
-    ) -> Result<()> {
+    ) -> Result<Outcome> {
         let (partition, absent) =
             (self.grid.partition_of(&key), absent.iter().map(|(column, _)| *column).collect());
         let record =
@@ -207,16 +245,18 @@ impl<'a> SourceRetry<'a> {
             .get(&known.connector.name)
             .filter(|latest| latest.connector.id == known.connector.id && latest.spec == known.spec);
         let batch = SourceBatch::retry(latest.unwrap_or(known), record, expected);
+        let mut is_late = false;
         for (_, reply) in
             calls::ingest(self.grid.clone(), self.grid.primary_of(partition), vec![(partition, batch)]).await
         {
-            let is_too_late = matches!(reply?, BatchReply::Taken { too_late: true, .. });
+            let BatchReply::Taken { too_late, counts, .. } = reply? else { continue };
+            is_late |= too_late || counts.late > 0;
             self.status.update(|observed| {
                 observed.records += 1;
-                observed.has_too_late_event |= is_too_late;
+                observed.has_too_late_event |= too_late;
             });
         }
-        Ok(())
+        Ok(if is_late { Outcome::Late } else { Outcome::Sent })
     }
 }
 

@@ -34,11 +34,13 @@ pub struct DeadLetter {
     pub record: Bytes,
     /// Its place among the letters of its connector.
     pub place: Place,
+    /// Whether an earlier reader, perhaps with another spec, may have applied the record.
+    pub is_reread: bool,
     /// The data besides `record` that a retry needs, in the connector's encoding.
     pub context: Vec<u8>,
 }
 
-/// The order in which letters are retried.
+/// The order in which the letters of a row are retried.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Place {
     /// The id of the split; for a sink, the partition.
@@ -52,6 +54,8 @@ pub struct Place {
 pub struct Envelope {
     /// See [`DeadLetter::place`].
     pub place: Place,
+    /// See [`DeadLetter::is_reread`].
+    pub is_reread: bool,
     /// The circumstances in which the letter was stored.
     pub postmark: Postmark,
     /// Whether the letter has only the beginning of its record.
@@ -144,7 +148,13 @@ impl DeadLetter {
         let room = CONTENT_BYTES - context.len();
         let is_cut = self.record.len() > room;
         let record = if is_cut { &self.record[..room.min(Self::RECORD_BYTES)] } else { &self.record[..] };
-        let envelope = codec::encode(&Envelope { place: self.place, postmark, is_cut, context })?;
+        let envelope = codec::encode(&Envelope {
+            place: self.place,
+            is_reread: self.is_reread,
+            postmark,
+            is_cut,
+            context,
+        })?;
         let mac = key.mac(&[self.key()?.packed(), record, &envelope]);
         let sealed = [mac.as_bytes().as_slice(), &envelope].concat();
         let mut row = Builder::new(schema);

@@ -55,6 +55,8 @@ pub struct Retry {
     pub now: Postmark,
     /// Whether the record was read from its origin just now, so that no row is newer.
     pub is_current: bool,
+    /// See [`DeadLetter::is_reread`](super::DeadLetter::is_reread).
+    pub is_reread: bool,
 }
 
 /// The decision about a record.
@@ -79,6 +81,8 @@ pub enum Hold {
     Expired,
     /// It comes from a backup, which has no removal times.
     Restored,
+    /// Its record may have been applied before it became a letter, so its postmark is too recent.
+    Reread,
 }
 
 impl Retry {
@@ -102,6 +106,8 @@ impl Retry {
             Some(Hold::Erased)
         } else if stored.cluster != now.cluster {
             Some(Hold::Restored)
+        } else if self.is_reread {
+            Some(Hold::Reread)
         } else if removed_at >= Some(since) {
             Some(Hold::Removed)
         } else {
@@ -118,6 +124,7 @@ impl Hold {
             Hold::Removed => "its row may have been deleted or changed since",
             Hold::Erased => "the map has had an erasure since, which may concern this record",
             Hold::Expired => "it is older than the map's rows get, so its row may have come and gone since",
+            Hold::Reread => "its record had been read before, so its row may have come and gone",
             Hold::Restored => {
                 "it was restored from a backup, which does not tell whether its row was deleted"
             }
@@ -176,7 +183,12 @@ mod tests {
             (Postmark { lifetime_ms: Some(70_000), ..later }, None, None),
             (Postmark { lifetime_ms: Some(62_000), ..later }, None, Some(Hold::Expired)),
         ] {
-            assert_eq!(Retry { stored, now, is_current: false }.doubt(removed_ms.map(Timestamp)), hold);
+            assert_eq!(
+                Retry { stored, now, is_current: false, is_reread: false }.doubt(removed_ms.map(Timestamp)),
+                hold
+            );
         }
+        let reread = Retry { stored, now: later, is_current: false, is_reread: true };
+        assert_eq!(reread.doubt(Some(Timestamp(94_000))), Some(Hold::Reread));
     }
 }

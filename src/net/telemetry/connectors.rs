@@ -22,7 +22,7 @@ pub struct ConnectorSample<'a> {
     pub repeats: u64,
     /// Records that a source's `where` has dropped.
     pub filtered: u64,
-    /// Removals that matched no row.
+    /// Removals and updates that matched no row.
     pub unmatched: u64,
     /// Dead letters written.
     pub dead_letters: u64,
@@ -84,7 +84,10 @@ impl ConnectorMetrics {
                 ),
                 counter("embergrid_connector_repeats_total", "Records that were read again and skipped."),
                 counter("embergrid_connector_filtered_total", "Records that a source's `where` has dropped."),
-                counter("embergrid_connector_unmatched_total", "Removals of a source that matched no row."),
+                counter(
+                    "embergrid_connector_unmatched_total",
+                    "Removals and updates of a source that matched no row.",
+                ),
                 counter("embergrid_connector_dead_letters_total", "Records that became dead letters."),
                 counter(
                     "embergrid_connector_overruns_total",

@@ -155,7 +155,9 @@ impl Service {
             ConnectorState::Paused
         };
         let mut status = ConnectorStatus::new(state, None, String::new());
-        status.dead_letters = self.grid.size(connector.dead_letters).ok();
+        // An estimate from this node's share of the letters.
+        let nodes = self.grid.others().len() as u64 + 1;
+        status.dead_letters = self.grid.size(connector.dead_letters).ok().map(|here| here * nodes);
         merge(&mut status, &connector.name, report.map(|report| ("", report)).as_slice());
         add_placement(&mut status, catalog, &connector.name);
         status.warning_kinds.iter().map(WarningKind::to_string).collect()
@@ -207,9 +209,9 @@ fn merge(status: &mut ConnectorStatus, name: &str, reports: &[(&str, &TaskReport
         let warning = "an entity arrives in several splits, so its events have no defined order: remove `order = \"split\"`, or key the topic by the entity";
         status.warn(Warning::new(WarningKind::ScatteredEntity, warning));
     }
-    // The counts begin with a node's process, so the warning also ends when the letters are removed.
+    // The counts begin with a node's process. Letters that were sent again or removed no longer count.
     let letters = reports.iter().map(|(_, report)| report.dead_letters).sum::<u64>();
-    if letters > status.records.max(FEW_DEAD_LETTERS) && status.dead_letters != Some(0) {
+    if letters.min(status.dead_letters.unwrap_or(letters)) > status.records.max(FEW_DEAD_LETTERS) {
         let warning = format!(
             "most records become dead letters: `embergrid --json map query {} --where true` shows why, and \
              `embergrid connector retry {name}` sends them again",
@@ -295,6 +297,17 @@ mod tests {
     fn an_entity_in_the_splits_of_two_nodes_is_a_warning() {
         let status = merged(ConnectorState::Running, &[("a", &task(1, 0.0)), ("b", &task(2, 0.0))]);
         assert!(status.warnings[0].contains("several splits"));
+    }
+
+    #[test]
+    fn only_the_letters_that_are_left_warn() {
+        let report = TaskReport { records: 111, dead_letters: 112, ..task(1, 0.0) };
+        for (left, warnings) in [(112, 1), (1, 0)] {
+            let mut status =
+                ConnectorStatus { dead_letters: Some(left), ..merged(ConnectorState::Paused, &[]) };
+            merge(&mut status, "in", &[("a", &report)]);
+            assert_eq!(status.warnings.len(), warnings);
+        }
     }
 
     #[test]

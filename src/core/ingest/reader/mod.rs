@@ -260,6 +260,11 @@ impl<P: Payload> SourceReader<P> {
         is_new
     }
 
+    /// Whether an earlier reader had come as far as an offset.
+    pub fn is_reread(&self, split: SplitId, offset: Offset) -> bool {
+        self.splits.get(&split).is_some_and(|state| offset <= state.furthest)
+    }
+
     /// Notes that a split has no further records up to an offset.
     pub fn advance(&mut self, split: SplitId, to: Offset) {
         self.splits.entry(split).and_modify(|split| split.read = split.read.max(to));

@@ -37,7 +37,12 @@ impl World {
         };
         let Ok(state) = KeyState::read(map.map.id, &key, read) else { return };
         let op = RecordOp::Put(reading.pack(map.map.schema().unwrap()).into());
-        let retry = Retry { stored: self.postmark(0), now: self.postmark(self.now_us), is_current: false };
+        let retry = Retry {
+            stored: self.postmark(0),
+            now: self.postmark(self.now_us),
+            is_current: false,
+            is_reread: false,
+        };
         if retry.judge(map, &op, &state) == Ruling::Write {
             let record = SourceRecord::new(SplitId(0), Offset::ZERO, key, op);
             let batch = SourceBatch::retry(&source, record, state.version());

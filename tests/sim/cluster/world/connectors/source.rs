@@ -65,7 +65,7 @@ enum Cursor {
 
 enum Call {
     Batch(PartitionId),
-    Letter(Letter),
+    Letter(Box<Letter>),
 }
 
 struct Letter {
@@ -263,7 +263,7 @@ impl World {
         }
         for letter in std::mem::take(&mut attempt.letters) {
             let (tag, due_us) = self.send_letter(node, &letter.letter);
-            attempt.calls.insert(tag, (Call::Letter(letter), due_us));
+            attempt.calls.insert(tag, (Call::Letter(Box::new(letter)), due_us));
         }
     }
 
@@ -337,7 +337,7 @@ impl World {
             Call::Letter(letter) if answer.is_ok() => {
                 attempt.reader.letter_stored(letter.split, letter.offset)
             }
-            Call::Letter(letter) => attempt.letters.push(letter),
+            Call::Letter(letter) => attempt.letters.push(*letter),
             Call::Batch(partition) => {
                 let (reply, now_us) = (answer.and_then(WorkReply::into_source), self.mono_us(node));
                 let progress = attempt.reader.handle_reply(partition, reply, now_us, self.dice.roll());

@@ -48,7 +48,7 @@ export function ConnectorTable({ connectors, actions }) {
 }
 
 function recordCounts({ records: committed, filtered, unmatched }) {
-  const others = [filtered > 0 && `${count(filtered)} filtered`, unmatched > 0 && plural(unmatched, "unmatched removal")].filter(Boolean);
+  const others = [filtered > 0 && `${count(filtered)} filtered`, unmatched > 0 && plural(unmatched, "unmatched change")].filter(Boolean);
   return count(committed) + (others.length ? ` (${others.join(", ")})` : "");
 }
 
@@ -74,14 +74,16 @@ function actions({ kind, name, spec, status: { state } }) {
 }
 
 async function retry(name) {
-  const total = { sent: 0, filtered: 0, failed: 0, held: 0 };
+  const total = { sent: 0, filtered: 0, failed: 0, held: 0, late: 0 };
   let after;
   do {
     const part = await post(path`connectors/${name}/retry`, undefined, after ? { after } : {});
     for (const outcome in total) total[outcome] += part[outcome];
     after = part.next;
   } while (after);
-  return html`<p>${Object.entries(total).map(([outcome, number]) => `${count(number)} ${outcome}`).join(", ")}.</p>`;
+  const { late, ...outcomes } = total;
+  const repair = late > 0 && html` ${count(late)} came after later events, whose stored features lack them: unless rows expire, <code>embergrid job backfill MAP --recompute</code> repairs those.`;
+  return html`<p>${Object.entries(outcomes).map(([outcome, number]) => `${count(number)} ${outcome}`).join(", ")}.${repair}</p>`;
 }
 
 function DeadLetters({ connector: { name, kind, spec, status: { dead_letter_map: map, dead_letters: total } } }) {
