@@ -179,3 +179,41 @@ def test_a_topic_that_becomes_compacted_warns_until_keys_identify_rows(node, kaf
     put(node, "published", (1, "a", 1, 1), (2, "a", 1, 2))
     keys = lambda: [json.loads(record.key()) for record in consume(kafka, "later-compacted")]
     eventually(lambda: keys() == [{"id": 1, "card": "a"}, {"id": 2, "card": "a"}])
+
+
+@pytest.mark.long
+def test_a_retry_does_not_overwrite_a_later_row_of_the_same_table_key(node, postgres):
+    sql(postgres, "create table timeless (card text primary key, id bigint, amount numeric(3, 1))")
+    node.apply(payments("rivals") + sink("timeless", "rivals"))
+    put(node, "rivals", (1, "a", 1, 500))
+    node.until_size("timeless-dead", 1)
+    assert "precision 3, scale 1" in node.rows("timeless-dead")[0]["error"]
+    sql(postgres, "alter table timeless alter amount type float8")
+    put(node, "rivals", (2, "a", 2, 2))
+    until_rows(postgres, "select id from timeless", (2,))
+    assert "1 held" in node.run("connector", "retry", "timeless")
+    node.run("connector", "retry", "timeless", "--force")
+    until_rows(postgres, "select id from timeless", (1,))
+
+
+@pytest.mark.long
+def test_a_table_warns_if_its_key_may_miss_a_row(node, postgres):
+    sql(postgres, f"""create table origin ({COLUMNS}, primary key (id, card));
+        create table parent ({COLUMNS}, primary key (id)); create table child () inherits (parent);
+        create function divert() returns trigger language plpgsql as 'begin insert into child values (new.*); return null; end';
+        create trigger divert before insert on parent for each row execute function divert()""")
+    assert "PARTITION BY" in node.apply(payments("missed") + sink("parent", "missed"))
+    node.apply(sink("origin", "missed").replace("[sink", "[source"))
+    eventually(lambda: kinds(node, "parent") == ["moved_rows", "diverted_rows"])
+    node.apply(sink("parent", "missed", 'key = ["id"]'))
+    eventually(lambda: kinds(node, "parent") == ["diverted_rows"])
+    node.run("delete", "source", "origin", "--yes")
+
+
+@pytest.mark.long
+def test_the_valid_rows_among_many_refused_ones_arrive(node, postgres):
+    sql(postgres, f"create table picky ({COLUMNS}, primary key (id), check (id % 100 = 0))")
+    node.apply(payments("refused") + sink("picky", "refused"))
+    put(node, "refused", *((id, f"c{id}", 1, 1) for id in range(9_000)))
+    until_rows(postgres, "select count(*) from picky", (90,))
+    node.until_size("picky-dead", 8_910)

@@ -73,6 +73,10 @@ pub enum WarningKind {
     OmittedColumn,
     /// A column of a sink's table rounds its values.
     RoundedColumn,
+    /// The key of a sink's table lacks the affinity, which a source may change.
+    MovedRows,
+    /// A trigger may divert the rows of a sink's table to its children.
+    DivertedRows,
     /// Compaction of a sink's topic will drop rows.
     CompactedTopic,
 

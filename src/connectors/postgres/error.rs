@@ -26,8 +26,11 @@ pub(super) fn failed(error: tokio_postgres::Error) -> Error {
 /// The reason for a dead letter, if the server has refused a row. It may quote values.
 pub(super) fn rejection(error: &tokio_postgres::Error) -> Option<Error> {
     let error = error.as_db_error().filter(|error| is_in(&ROW_CLASSES, error.code().code()))?;
-    let reason =
-        Error::invalid(format!("PostgreSQL: {} (SQLSTATE {})", error.message(), error.code().code()));
+    let code = error.code().code();
+    // The server names no column for a numeric overflow, but its detail gives the precision and the scale.
+    let detail =
+        error.detail().filter(|_| code == "22003").map(|text| format!(": {text}")).unwrap_or_default();
+    let reason = Error::invalid(format!("PostgreSQL: {}{detail} (SQLSTATE {code})", error.message()));
     Some(match error.routine() {
         Some("ExecFindPartition") => {
             reason.hint("create the partition, or a default one, and retry the dead letters")

@@ -27,7 +27,7 @@ use std::sync::Arc;
 
 use tokio::sync::watch;
 
-pub(crate) use self::target::{Change, Item, Op, Policy, Rejected, Target};
+pub(crate) use self::target::{Change, Item, Op, Policy, Rejected, Rivals, Target};
 use self::task::Task;
 use crate::{
     adapter,

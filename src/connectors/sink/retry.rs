@@ -8,7 +8,7 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use parking_lot::Mutex;
 use tokio::sync::{Notify, oneshot};
 
-use super::{Change, Item, Op, Rejected, batch::Batch, letter::Refused};
+use super::{Change, Item, Op, Rejected, Rivals, batch::Batch, letter::Refused};
 use crate::{
     dead_letters::{
         calls,
@@ -87,6 +87,7 @@ impl Resend {
     pub(super) async fn begin(
         grid: &Grid,
         sink: &SinkDefinition,
+        rivals: Option<Rivals>,
         Page { letters, force, reply }: Page,
     ) -> Result<Self> {
         let mut resend = Resend {
@@ -111,6 +112,9 @@ impl Resend {
                 RowRef::trusted(schema, row.value())?;
             }
             match choose(sink, &filter, state.row, former, force) {
+                Ok((Op::Snapshot, _)) if rivals == Some(Rivals::Distinct) && !force => {
+                    resend.unsent.insert(key.packed().to_vec(), held_for_rival(&sink.entry.connector.name));
+                }
                 Ok((op, row)) => {
                     let change = Change {
                         op,
@@ -181,6 +185,16 @@ impl Resend {
             .map(|(id, row)| (id, self.unsent.get(&row).cloned().unwrap_or(Outcome::Sent)));
         drop(self.reply.send(outcomes.collect()));
     }
+}
+
+fn held_for_rival(name: &str) -> Outcome {
+    let hint = format!("`embergrid connector retry {name} --force` overwrites it");
+    Outcome::Held(
+        Error::conflict(
+            "held: the table may have a later row under the same key, and has no event time to tell",
+        )
+        .hint(hint),
+    )
 }
 
 /// The change that brings the target up to date, given the row in the map and in its letter; or the outcome if there is none.

@@ -17,6 +17,11 @@ pub(crate) trait Target: Send {
     /// When to commit.
     fn policy(&self) -> Policy;
 
+    /// The rows of the map that overwrite each other in the target, in the order in which they happen to be written.
+    fn rivals(&self) -> Option<Rivals> {
+        None
+    }
+
     /// Prevents every earlier task from committing. A target whose commit is a compare-and-set has nothing to do.
     fn fence(&mut self) -> BoxFuture<'_, Fallible<()>> {
         Box::pin(async { Ok(()) })
@@ -41,6 +46,15 @@ pub(crate) trait Target: Send {
         expected: Option<&'a Checkpoint>,
         next: &'a Checkpoint,
     ) -> BoxFuture<'a, Fallible<()>>;
+}
+
+/// Rows of a map that share one key of a target.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Rivals {
+    /// A row before and after a change of its affinity. They are in different partitions, whose changes have no order.
+    Moved,
+    /// Rows with different keys.
+    Distinct,
 }
 
 /// The times at which a sink commits, and the place of its checkpoint.

@@ -5,13 +5,14 @@ use std::ops::ControlFlow;
 use futures_util::FutureExt;
 use tokio::sync::watch;
 
-use super::{Item, Rejected, Target, batch::Batch, letter::dead_letter, retry::Resend};
+use super::{Item, Rejected, Rivals, Target, batch::Batch, letter::dead_letter, retry::Resend};
 use crate::{
     dead_letters::DeadLetters,
     definition::SinkDefinition,
     fault::{Fallible, Fault},
     status::TaskStatus,
 };
+use embergrid_api::resource::warning::WarningKind;
 use embergrid_base::{
     row::RowRef,
     types::{Error, PartitionId},
@@ -154,7 +155,7 @@ impl Task<'_> {
             None if self.subscription.in_snapshot().next().is_none()
                 && let Some(page) = self.status.retries.mailbox.take() =>
             {
-                Resend::begin(self.grid, self.definition, page).await?
+                Resend::begin(self.grid, self.definition, self.target.rivals(), page).await?
             }
             None => return Ok(None),
         };
@@ -195,10 +196,24 @@ impl Task<'_> {
                 .update(|observed| (observed.records, observed.stall) = (observed.records + rows, None));
             self.status.connected();
         }
+        if self.target.rivals() == Some(Rivals::Moved) {
+            self.warn_of_moves();
+        }
         if report.is_some() {
             self.reports.send_replace(report);
         }
         Ok(())
+    }
+
+    /// Warns while the map has a source of changes, which moves a row whose affinity is updated.
+    fn warn_of_moves(&self) {
+        let (catalog, map) = (self.grid.catalog(), self.definition.map.map.id);
+        let mut sources = catalog.sources().values().filter(|source| source.connector.map == map);
+        let may_move = sources.any(|source| source.spec.table.is_some() || source.spec.envelope.is_some());
+        let text = "the table's key lacks the map's affinity, so a row whose affinity a source changes may end up outdated or \
+             missing there: add the affinity to that key, with `removals = \"delete\"`; if it never changes, name the \
+             table's key in the sink's `key`";
+        self.status.warn(WarningKind::MovedRows, may_move.then(|| text.to_owned()));
     }
 
     /// Fails if another node may have taken over.

@@ -11,6 +11,9 @@ use crate::postgres::{
 };
 use embergrid_base::types::{Error, Result};
 
+/// After so many refused rows in succession, rows are tried singly. Bisection would take two statements for each.
+const LONG_STREAK: usize = 3;
+
 /// Keeps the last `count` items of each key, in order.
 pub(super) fn last_of_each_key<T>(items: Vec<T>, count: usize, key: impl Fn(&T) -> &[u8]) -> Vec<T> {
     let mut seen = HashMap::with_capacity(items.len());
@@ -37,21 +40,36 @@ pub(super) async fn execute(
             None => sent.push(at),
         }
     }
-    let mut parts = Vec::from_iter((!sent.is_empty()).then_some(&sent[..]));
+    if sent.is_empty() {
+        return Ok(refused);
+    }
+    session.run("SAVEPOINT batch").await?;
+    let (mut parts, mut streak) = (vec![&sent[..]], 0);
     while let Some(part) = parts.pop() {
+        if streak >= LONG_STREAK && part.len() > 1 {
+            parts.extend([&part[1..], &part[..1]]);
+            continue;
+        }
         let column = |at: usize| part.iter().map(|row| rows[*row][at]).collect::<Vec<_>>();
         let arrays: Vec<_> = (0..statement.parameters.len()).map(column).collect();
-        session.run("SAVEPOINT batch").await?;
         let Err(error) = run(session, "", statement, &arrays).await else {
-            session.run("RELEASE batch").await?;
+            session
+                .run(if parts.is_empty() { "RELEASE batch" } else { "RELEASE batch; SAVEPOINT batch" })
+                .await?;
+            streak = 0;
             continue;
         };
         let reason = rejection(&error).ok_or_else(|| failed(error))?;
-        session.run("ROLLBACK TO batch; RELEASE batch").await?;
         match part.split_at(part.len() / 2) {
-            ([], [only]) => refused.push((*only, reason)),
+            ([], [only]) => {
+                refused.push((*only, reason));
+                streak += 1;
+            }
             (first, second) => parts.extend([second, first]),
         }
+        session
+            .run(if parts.is_empty() { "ROLLBACK TO batch; RELEASE batch" } else { "ROLLBACK TO batch" })
+            .await?;
     }
     refused.sort_by_key(|(at, _)| *at);
     Ok(refused)

@@ -1,7 +1,5 @@
 //! Queries of the server's catalog about the table of a sink.
 
-use tokio_postgres::types::FromSqlOwned;
-
 use crate::postgres::{
     error::failed,
     session::Session,
@@ -19,7 +17,7 @@ pub(super) fn signature_sql() -> String {
 
 /// The present value of [`signature_sql`].
 pub(super) async fn signature(session: &Session, table: &Table) -> Result<Vec<String>> {
-    values(session, &format!("SELECT unnest({})", signature_sql()), table).await
+    session.values(&format!("SELECT unnest({})", signature_sql()), &[&table.name]).await
 }
 
 /// The columns of each unique index that `ON CONFLICT` can use, without those of `INCLUDE`.
@@ -28,7 +26,7 @@ pub(super) async fn unique_indexes(session: &Session, table: &Table) -> Result<V
            AND attnum = ANY ((indkey::int2[])[0:indnkeyatts - 1]) ORDER BY attnum) \
          FROM pg_index WHERE indrelid = to_regclass($1) AND indisunique AND indisvalid AND indimmediate \
            AND indpred IS NULL AND indexprs IS NULL ORDER BY 1";
-    values(session, INDEXES, table).await
+    session.values(INDEXES, &[&table.name]).await
 }
 
 /// The columns by which the table is partitioned, at any level.
@@ -36,7 +34,7 @@ pub(super) async fn partitioning(session: &Session, table: &Table) -> Result<Vec
     const COLUMNS: &str = "SELECT DISTINCT attname::text FROM pg_partition_tree(to_regclass($1)) \
          JOIN pg_partitioned_table ON partrelid = relid \
          JOIN pg_attribute ON attrelid = relid AND attnum = ANY (partattrs::int2[]) ORDER BY 1";
-    values(session, COLUMNS, table).await
+    session.values(COLUMNS, &[&table.name]).await
 }
 
 /// The name and the type of each column, such as `numeric(10,2)`. A domain is replaced by its base type.
@@ -60,6 +58,10 @@ pub(super) async fn own_rows(session: &Session, table: &Table) -> Result<String>
     Ok(if has_parts { table.name.clone() } else { format!("ONLY {}", table.name) })
 }
 
-async fn values<T: FromSqlOwned>(session: &Session, query: &str, table: &Table) -> Result<Vec<T>> {
-    session.rows(query, &[&table.name]).await?.iter().map(|row| row.try_get(0).map_err(failed)).collect()
+/// Whether the table has children and a trigger before each inserted row, as in partitioning by inheritance.
+pub(super) async fn may_divert_rows(session: &Session, table: &Table) -> Result<bool> {
+    // The bits of `tgtype` are ROW, BEFORE and INSERT. TimescaleDB's own trigger diverts nothing.
+    const TRIGGER: &str = "SELECT 1 FROM pg_trigger JOIN pg_inherits ON inhparent = tgrelid WHERE tgrelid = to_regclass($1) \
+         AND tgtype & 7 = 7 AND tgenabled IN ('O', 'A') AND tgname <> 'ts_insert_blocker' LIMIT 1";
+    Ok(!table.is_partitioned && session.exists(TRIGGER, &[&table.name]).await?)
 }

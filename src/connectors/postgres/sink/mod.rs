@@ -26,7 +26,7 @@ use super::{
 use crate::{
     definition::SinkDefinition,
     fault::{Fallible, Fault},
-    sink::{Change, Item, Op, Policy, Rejected, Target},
+    sink::{Change, Item, Op, Policy, Rejected, Rivals, Target},
     status::TaskStatus,
 };
 use embergrid_api::resource::{connection::PostgresConnection, warning::WarningKind};
@@ -54,7 +54,7 @@ const TRANSACTION: &str = concat!(
     "SELECT set_config('synchronous_commit', 'local', true) WHERE current_setting('synchronous_commit') = 'off'"
 );
 
-/// Checks that the tables exist or can be created, and that they can be written. Returns a warning of omitted or rounded columns.
+/// Checks that the tables exist or can be created, and that they can be written. Returns the warnings about the target.
 pub(crate) async fn check_sink(
     sink: &SinkDefinition,
     connection: &PostgresConnection,
@@ -66,7 +66,12 @@ pub(crate) async fn check_sink(
         require_no_other_cluster(&session, sink, &tables).await?;
     }
     session.run("ROLLBACK").await?;
-    Ok(tables.omitted.into_iter().chain(tables.rounded).reduce(|a, b| format!("{a}; {b}")))
+    Ok(tables
+        .omitted
+        .into_iter()
+        .chain(tables.rounded)
+        .chain(tables.diverted)
+        .reduce(|a, b| format!("{a}; {b}")))
 }
 
 /// Refuses a mirror whose table another cluster writes to. Even an idle sink commits every 10 s.
@@ -100,6 +105,7 @@ pub(crate) async fn open_target(
     session.run("COMMIT").await?;
     status.warn(WarningKind::OmittedColumn, tables.omitted.clone());
     status.warn(WarningKind::RoundedColumn, tables.rounded.clone());
+    status.warn(WarningKind::DivertedRows, tables.diverted.clone());
     let id = sink.external_name();
     let mirror = |marks| Mirror::new(id.clone(), marks, Statement::delete(&tables.layout, &tables.own_rows));
     let mirror = tables.marks.clone().map(mirror);
@@ -143,6 +149,10 @@ struct TableTarget {
 impl Target for TableTarget {
     fn policy(&self) -> Policy {
         POLICY
+    }
+
+    fn rivals(&self) -> Option<Rivals> {
+        self.tables.rivals
     }
 
     fn read_checkpoint<'a>(

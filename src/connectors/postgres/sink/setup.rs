@@ -14,6 +14,7 @@ use crate::{
         session::Session,
         table::{Table, qualified, quote},
     },
+    sink::Rivals,
 };
 use embergrid_api::resource::sink::{Removals, SinkSpec};
 use embergrid_base::types::{Error, Result};
@@ -40,6 +41,9 @@ pub(super) struct Tables {
     pub(super) omitted: Option<String>,
     /// A warning of those that lose precision.
     pub(super) rounded: Option<String>,
+    /// A warning of a trigger that may write the rows to other tables.
+    pub(super) diverted: Option<String>,
+    pub(super) rivals: Option<Rivals>,
     pub(super) checkpoints: String,
     /// Only a mirror has it.
     pub(super) marks: Option<String>,
@@ -77,6 +81,8 @@ pub(super) async fn prepare(session: &Session, sink: &SinkDefinition) -> Result<
     let tables = Tables {
         target_columns: describe::signature(session, &table).await?,
         omitted,
+        diverted: describe::may_divert_rows(session, &table).await?.then(|| diversion(&table.name)),
+        rivals: rivals(spec, &key, &candidates),
         rounded: rounding::warning(&table.name, &layout, &declared),
         upsert: Upsert { layout: &layout, key: &key, map_key: &map_key, time }
             .statement(&table.name, &own_rows),
@@ -90,6 +96,21 @@ pub(super) async fn prepare(session: &Session, sink: &SinkDefinition) -> Result<
     };
     try_tables(session, &tables).await?;
     Ok(tables)
+}
+
+fn diversion(table: &str) -> String {
+    format!(
+        "the table {table} has children and a trigger before inserts: if that diverts rows to them, each update adds a \
+         duplicate and removals miss them; use `PARTITION BY` instead"
+    )
+}
+
+/// A user who names a `key` without the affinity vouches that rows keep theirs.
+fn rivals(spec: &SinkSpec, key: &TableKey, candidates: &Candidates<'_>) -> Option<Rivals> {
+    match candidates.map_key.iter().position(|name| !key.columns.contains(name))? {
+        0 => candidates.time.is_none().then_some(Rivals::Distinct),
+        _ => spec.key.is_none().then_some(Rivals::Moved),
+    }
 }
 
 fn event_time(sink: &SinkDefinition) -> Option<&str> {
