@@ -146,6 +146,12 @@ impl Kind for SourceSpec {
         })
     }
 
+    fn leftovers(_: &Catalog, Source { spec, .. }: &Source) -> Vec<String> {
+        let text =
+            "its rows stay: only a source with the same name and table removes those that the table loses";
+        Vec::from_iter(sweeps(spec).then(|| text.to_owned()))
+    }
+
     fn changes(before: Option<&Source>, after: &Source) -> Vec<String> {
         let Source { connector: this, spec, .. } = after;
         let before = before.filter(|before| before.connector.id == this.id);
@@ -153,24 +159,55 @@ impl Kind for SourceSpec {
             None => Some(format!("it reads `{}` into `{}`, from {}", spec.location(), spec.map, spec.start)),
             Some(before) => (before.spec.start != spec.start).then(|| {
                 format!(
-                    "`start` positions only a new source: `embergrid connector reset {}` moves this one",
-                    this.name
+                    "`start` positions only a new source: `embergrid connector reset {} --to {}` moves this one", this.name, spec.start
                 )
             }),
         };
-        let keeps_rows = before.filter(|before| (&before.spec.filter, &before.spec.columns) != (&spec.filter, &spec.columns)).map(|_| {
-format!("earlier records are not read again, and their rows stay as they are: `embergrid connector reset {}` reads them with the new `where` and `columns`", this.name)
-});
+        let rows = before.map_or_else(
+            || effects_of_creation(spec),
+            |before| effects_of_change(&this.name, &before.spec, spec),
+        );
         let overwrites = (spec.write == WriteMode::Update && spec.set.is_none()).then(|| {
             "it overwrites every column whose field a record has: `set` limits it to some".to_owned()
         });
         start
             .into_iter()
-            .chain(keeps_rows)
+            .chain(rows)
             .chain(overwrites)
             .chain([connector::consequence(before.map(|before| &before.connector), this)])
             .collect()
     }
+}
+
+/// Whether a source removes the rows that a resync does not find.
+fn sweeps(spec: &SourceSpec) -> bool {
+    spec.table.is_some() && spec.write == WriteMode::Put
+}
+
+fn effects_of_creation(spec: &SourceSpec) -> Vec<String> {
+    const PUBLISHES: &str = "it publishes the table, so PostgreSQL refuses updates and deletes without a replica identity: \
+         set `REPLICA IDENTITY FULL` before a migration drops the primary key";
+    Vec::from_iter((spec.table.is_some() && spec.publication.is_none()).then(|| PUBLISHES.to_owned()))
+}
+
+/// The effects of a new `where` or `columns` on the records that were read.
+fn effects_of_change(name: &str, old: &SourceSpec, new: &SourceSpec) -> Vec<String> {
+    if (&old.filter, &old.columns) == (&new.filter, &new.columns) {
+        return Vec::new();
+    }
+    let rows = if new.table.is_none() {
+        format!(
+            "earlier records are not read again, except those of the last 10 s, and their rows stay as they are: \
+             `embergrid connector reset {name} --to earliest` reads those that the origin still has"
+        )
+    } else if sweeps(new) && old.filter != new.filter {
+        "it reads the table again, and removes its rows that fail the new `where`, with their labels; \
+         its status warns if it cannot do so, or cannot add those that now pass"
+            .to_owned()
+    } else {
+        "it reads the table again, and rewrites its rows; its status warns if it cannot".to_owned()
+    };
+    vec![rows, format!("`embergrid connector retry {name}` sends its dead letters again")]
 }
 
 /// Checks a source against its connection, its map and the sinks.
