@@ -1,8 +1,8 @@
 //! The mark by which a resync finds the rows that its source has put (protocol rule 98).
 
-use embergrid_base::types::{ConnectorId, SplitId};
+use embergrid_base::types::SplitId;
 
-/// The source that has put a row, and the split of that record. It holds the low 32 bits of each id.
+/// The source that has put a row, and the split of that record. It holds the low 32 bits of each.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SourceMark {
     source: u32,
@@ -12,8 +12,8 @@ pub struct SourceMark {
 impl SourceMark {
     pub(super) const BYTES: usize = 8;
 
-    pub(crate) fn new(source: ConnectorId, split: SplitId) -> Self {
-        SourceMark { source: source.0 as u32, split: split.0 as u32 }
+    pub(crate) fn new(source: u64, split: SplitId) -> Self {
+        SourceMark { source: source as u32, split: split.0 as u32 }
     }
 
     /// Whether both are of one source, and this split was opened first. Splits are compared as serial numbers (RFC 1982).

@@ -4,6 +4,7 @@ use std::{collections::BTreeSet, sync::Arc};
 
 use embergrid_api::resource::{connection::ConnectionSpec, source::WriteMode};
 use embergrid_base::types::{ConnectorId, SplitId};
+use xxhash_rust::xxh3::xxh3_64;
 
 use crate::{
     catalog::{Catalog, Connector, RunState, Source},
@@ -14,8 +15,9 @@ use crate::{
 /// The treatment of the rows that a source puts.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(crate) struct SourceRules {
-    /// The source's id, if it can resync, and so marks its rows (protocol rule 98).
-    pub(crate) marks_as: Option<ConnectorId>,
+    /// A hash of the source's name and table, if it can resync, and so marks its rows (protocol rule 98). Unlike its id, that
+    /// is the same after it is deleted and applied again.
+    pub(crate) marks_as: Option<u64>,
     /// The columns in the `set` of the map's other sources. As with a label, a null leaves the stored value (rule 97).
     pub(crate) set_by_others: BTreeSet<String>,
     /// Whether another source updates the map without `set`. It may set any column, so every absent field leaves the stored value.
@@ -33,7 +35,8 @@ impl SourceRules {
         let can_resync =
             catalog.connection(&spec.connection).is_ok_and(|to| matches!(**to, ConnectionSpec::Postgres(_)));
         SourceRules {
-            marks_as: can_resync.then_some(connector.id),
+            marks_as: can_resync
+                .then(|| xxh3_64(format!("{} {}", connector.name, spec.location()).as_bytes())),
             set_by_others: sets.clone().flatten().flatten().cloned().collect(),
             keeps_absent: sets.any(Option::is_none),
         }

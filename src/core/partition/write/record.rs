@@ -26,6 +26,7 @@ pub(super) fn row_to_write<'a>(
     map: &MapView,
 ) -> Result<Option<Cow<'a, Bytes>>> {
     let merged = match (map.map.schema(), stored, &record.op) {
+        (_, _, RecordOp::Put(_)) if rules.set_by_others.is_empty() && !rules.keeps_absent => None,
         (Some(schema), Some(stored), _) => {
             let (new, old) = (RowRef::trusted(schema, row)?, RowRef::trusted(schema, stored.value())?);
             merge(record, new, old, rules, map)?

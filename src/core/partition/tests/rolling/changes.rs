@@ -1,6 +1,6 @@
 //! Rules 97 and 98: replacements, and the sweep of a resync.
 
-use embergrid_base::types::{CatalogVersion, Class, ConnectorId, Offset, SplitId};
+use embergrid_base::types::{CatalogVersion, Class, Offset, SplitId};
 
 use super::{sources::replies, *};
 use crate::partition::{
@@ -16,7 +16,7 @@ fn open(mut map: Payments) -> Payments {
     map.bench.catalog.version = CatalogVersion(map.bench.catalog.version.0 + 1);
     let mut view = View::compile(&map.bench.catalog).unwrap();
     for (split, source) in [(OTHER, 1), (OLD, 2), (NEW, 2)] {
-        let rules = Arc::new(SourceRules { marks_as: Some(ConnectorId(source)), ..SourceRules::default() });
+        let rules = Arc::new(SourceRules { marks_as: Some(source), ..SourceRules::default() });
         view.splits.insert(
             split,
             SplitView { map: PAYMENTS, start: Offset::ZERO, resource_version: Some(1), rules },
