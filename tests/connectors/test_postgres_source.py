@@ -1,5 +1,6 @@
 """A map follows its PostgreSQL table, whose own rows are the oracle, and the application does not notice the source."""
 
+import base64
 import itertools
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
@@ -140,6 +141,83 @@ def test_a_reset_after_a_lost_slot_removes_only_the_rows_that_the_source_has_put
     pipe.control("reset", "--to", "earliest")
     # The row that has become a dead letter keeps its earlier value.
     pipe.until_equal("select id, v from t where id > 1 union values (1, 1), (100, 1)")
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(
+    ("table", "change"),
+    [
+        (f"(id int, v int, primary key (id, v)) partition by range (v); {PARTITIONS}", "insert into t values (1, 20), (2, 5); delete from t where v < 3"),
+        ("(id int primary key deferrable, v int); alter table t replica identity full", "update t set id = id + 1"),
+    ],
+    ids=["copied", "deferred"],
+)
+def test_a_key_stays_with_the_row_that_has_taken_it(pipe, table, change):
+    pipe.sql(f"create table t {table}; insert into t values (1, 1), (2, 2), (3, 3)")
+    pipe.apply()
+    pipe.until_equal()
+    pipe.sql(f"{change}; insert into t values (9, 8); update t set v = 9 where id = 9; delete from t where id = 9")
+    pipe.sql("insert into t values (10, 10)")
+    pipe.until_equal()
+
+
+@pytest.mark.long
+def test_an_event_has_the_values_that_its_transaction_commits(pipe):
+    pipe.sql(f"{EVENTS}; alter table t add primary key (id, sensor); insert into t values (1)")
+    pipe.apply_events()
+    pipe.until_counts({1: 0})
+    pipe.sql("insert into t values (2, 's', null), (3, 's', '2001-01-01'); update t set time = clock_timestamp() where id > 1; insert into t values (4)")
+    pipe.until_counts({1: 0, 2: 1, 3: 2, 4: 3})
+    assert pipe.grid.size(f"{pipe.name}-dead") == 0
+
+
+@pytest.mark.long
+def test_a_resync_repeats_no_letter_and_restores_no_erased_row_in_silence(pipe):
+    pipe.sql(f"{EVENTS}; alter table t replica identity full; insert into t values (1, 'ida'), (2, 'tom'), (3, null)")
+    text = readings(pipe.name) + pipe.source()
+    assert "before a migration" in pipe.grid.apply(text)
+    pipe.until_counts({1: 0, 2: 0})
+    pipe.grid.run("map", "erase", pipe.name, "ida", "--yes")
+    pipe.sql("alter table t alter value type real using value * 2")
+    pipe.until_equal("select id, value from t where id = 2")
+    pipe.sql("insert into t values (4, 'tom')")
+    pipe.until_counts({2: 0, 4: 1})
+    assert pipe.grid.size(f"{pipe.name}-dead") == 1
+    assert "removes its rows that fail" in pipe.grid.apply(text + 'where = "id < 3"')
+    eventually(lambda: "may include erased ones" in pipe.warnings())
+
+
+@pytest.mark.long
+def test_a_retry_finds_a_row_whose_affinity_or_document_was_corrected(pipe):
+    pipe.sql(f"""{EVENTS}; alter table t add doc jsonb default '{{"id": 1}}', replica identity full; insert into t values (1, null)""")
+    pipe.grid.apply(readings(pipe.name) + pipe.source('columns.id = "doc.id"'))
+    pipe.grid.until_size(f"{pipe.name}-dead", 1)
+    pipe.control("pause")
+    pipe.sql("""update t set sensor = 's', doc = '{"id": 1, "edited": true}'""")
+    pipe.control("retry")
+    pipe.until_counts({1: 0})
+
+
+@pytest.mark.long
+def test_a_letter_has_no_column_that_the_source_does_not_read(pipe):
+    pipe.sql("create table t (id int primary key, v text, ssn text)")
+    pipe.grid.apply(pipe.map(change="str") + pipe.source('start = "latest"\ncolumns.change = "@id"'))
+    pipe.grid.until_state(pipe.name, "running")
+    pipe.sql("insert into t values (1, 'wrong', 'secret')")
+    pipe.grid.until_size(f"{pipe.name}-dead", 1)
+    envelope = base64.b64decode(pipe.grid.rows(f"{pipe.name}-dead")[0]["envelope"])
+    assert b"wrong" in envelope and b"secret" not in envelope
+
+
+@pytest.mark.long
+def test_a_source_that_is_applied_again_removes_the_rows_that_were_deleted_meanwhile(pipe):
+    pipe.sql(TABLE)
+    pipe.apply()
+    pipe.until_equal()
+    pipe.grid.run("delete", "source", pipe.name, "--yes")
+    pipe.sql("delete from t where id > 15")
+    pipe.apply()
+    pipe.until_equal()
 
 
 def test_partitions_come_and_go(pipe):

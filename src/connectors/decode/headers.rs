@@ -19,10 +19,13 @@ impl Headers {
         if self.0.is_empty() {
             self.0.reserve(128);
         }
-        for part in [Some(name), value] {
-            self.0.extend(part.map_or(NULL, |part| part.len() as u32).to_le_bytes());
-            self.0.extend_from_slice(part.unwrap_or_default());
-        }
+        self.push_part(Some(name));
+        self.push_part(value);
+    }
+
+    fn push_part(&mut self, part: Option<&[u8]>) {
+        self.0.extend_from_slice(&part.map_or(NULL, |part| part.len() as u32).to_le_bytes());
+        self.0.extend_from_slice(part.unwrap_or_default());
     }
 
     /// The value of the last header of a name, which is the one that counts in Kafka's clients. The inner `None` is a null.

@@ -20,10 +20,12 @@ pub(super) fn parse_bytes(text: &str) -> Option<Vec<u8>> {
 /// Parses a `timestamptz`, or a `timestamp` or `date` as UTC. The infinities are the latest and the earliest time. None for years
 /// outside 1 to 9999.
 pub(super) fn parse_time(text: &str) -> Option<Timestamp> {
+    if text.ends_with("+00") {
+        return Timestamp::from_rfc3339(text);
+    }
     infinite_time(text).or_else(|| {
-        let text = text.strip_suffix("+00").unwrap_or(text);
         let (date, time) = text.split_once(' ').unwrap_or((text, "00:00:00"));
-        Timestamp::from_rfc3339(&format!("{date}T{time}Z"))
+        Timestamp::from_rfc3339(&[date, "T", time, "Z"].concat())
     })
 }
 

@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
+use xxhash_rust::xxh3::xxh3_64;
 
 use crate::{decode::Headers, files::Object};
 use embergrid_base::types::{Offset, Timestamp};
@@ -41,7 +42,8 @@ pub(crate) enum Context {
         operation: Operation,
         columns: Headers,
         time: Option<Timestamp>,
-        offset: Offset,
+        /// None for the row of a snapshot.
+        offset: Option<Offset>,
     },
 }
 
@@ -94,6 +96,14 @@ impl Context {
 pub(super) struct Original {
     pub(super) record: Bytes,
     pub(super) context: Context,
+}
+
+impl Original {
+    /// The id for the letter of a snapshot's row. It depends on the row alone, so that each resync does not store it again.
+    pub(super) fn snapshot_id(&self) -> Option<String> {
+        let Context::Postgres { columns, offset: None, .. } = &self.context else { return None };
+        Some(format!("{:016x}{:016x}", xxh3_64(&columns.0), xxh3_64(&self.record)))
+    }
 }
 
 impl Payload for Original {

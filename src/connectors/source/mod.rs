@@ -167,4 +167,10 @@ impl SourceTask {
     pub(crate) fn mono_us(&self) -> u64 {
         self.grid.mono_us()
     }
+
+    /// Whether the map has had an erasure.
+    #[cfg(feature = "postgres")]
+    pub(crate) fn has_erasures(&self) -> bool {
+        self.grid.catalog().map_by_id(self.definition.map.map.id).is_some_and(|map| map.erasures > 0)
+    }
 }

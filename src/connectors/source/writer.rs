@@ -151,7 +151,9 @@ impl Driver {
                     }
                     Ok(None) => observed.filtered += u64::from(state.reader.skip(split, offset)),
                     Err(error) if state.reader.reject(split, offset) => {
-                        let id = DeadLetter::id_of_rejected(split, offset);
+                        let id = original
+                            .snapshot_id()
+                            .unwrap_or_else(|| DeadLetter::id_of_rejected(split, offset));
                         let is_reread = state.reader.is_reread(split, offset);
                         state.add_letter(id, split, offset, &error, &original, is_reread);
                     }

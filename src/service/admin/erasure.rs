@@ -161,7 +161,7 @@ impl Places<'_> {
                 UnreachedKind::Source,
                 Some(name),
                 format!(
-                    "the upstream of the source `{name}` keeps its records, and a reset reads them again"
+                    "the upstream of the source `{name}` keeps its records, and a reset or a resync can read them again"
                 ),
             );
         }

@@ -64,7 +64,7 @@ impl Mapping {
     }
 
     /// The fields of the key, without those of the affinity.
-    pub(super) fn id_inputs(&self) -> impl Iterator<Item = &Input> {
+    pub(crate) fn id_inputs(&self) -> impl Iterator<Item = &Input> {
         self.inputs_of(&self.key)
     }
 
@@ -108,6 +108,13 @@ impl Mapping {
     pub(crate) fn sort_inputs(&self, time: usize) -> impl Iterator<Item = &Input> {
         let time = self.columns.get(time).into_iter().flatten();
         self.key_inputs().chain(time.flat_map(|origin| self.inputs_of(origin)))
+    }
+
+    /// The fields that decide which rows the map has: those of key, affinity and `where`.
+    #[cfg(feature = "postgres")]
+    pub(crate) fn selecting_inputs(&self) -> impl Iterator<Item = &Input> {
+        let operands = self.filter.iter().flat_map(|filter| &filter.operands);
+        self.key_inputs().chain(operands.filter_map(|operand| Some(&self.inputs[operand.input()?])))
     }
 
     /// The fields of the column of this name.

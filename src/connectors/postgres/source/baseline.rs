@@ -20,6 +20,8 @@ pub(super) struct Baseline {
     pub(super) has_history: bool,
     /// Whether the stream has passed a change that only a resync can apply, such as `TRUNCATE`.
     pub(super) is_stale: bool,
+    /// Whether one such change may have given its row a new key.
+    pub(super) has_missed_rows: bool,
     /// A difference between table and map that no resync could remove safely.
     pub(super) divergence: Option<Divergence>,
 }
@@ -31,12 +33,12 @@ pub(super) struct Fingerprint {
     publication_version: u32,
     /// Whether the stream has every `TRUNCATE`.
     streams_truncates: bool,
-    /// The hash of `where`.
+    /// The hash of `where`, and of the numbers of the columns that it and the key read.
     filter: u64,
-    /// A hash of each column that is read, and of each entry of `columns`.
+    /// A hash of each column that is read, and one of `columns`.
     values: BTreeSet<u64>,
-    /// The `link`, `file` and `definition` of each [`Member`].
-    members: BTreeMap<u32, (i64, u32, i64)>,
+    /// The `link`, `file`, `definition` and `selection` of each [`Member`].
+    members: BTreeMap<u32, (i64, u32, i64, i64)>,
 }
 
 /// The kinds of lasting difference between table and map.
@@ -46,12 +48,14 @@ pub(super) enum Divergence {
     MissingRows,
     /// The table was not read again.
     NoResync,
+    /// A resync has inserted rows into a map that has had an erasure.
+    ErasedRows,
 }
 
 /// The ways in which a source may read its table again.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Policy {
-    /// The map should have every row of the table.
+    /// The rows that the stream may have missed are inserted.
     Copy,
     /// A row that the map lacks may have expired, or be older than the source: only the others are written.
     Refresh,
@@ -66,6 +70,8 @@ pub(super) struct Drift {
     has_outdated_rows: bool,
     /// The table may have rows that did not come in the stream, and that cannot be told from those that did.
     has_missed_rows: bool,
+    /// The members of which the same holds.
+    gaps: BTreeSet<u32>,
     /// The members with rows that are all new to the map.
     unread: BTreeSet<u32>,
 }
@@ -77,17 +83,18 @@ impl Fingerprint {
             let is_stored = reading.mapping.column_inputs(&column.name).next().is_some();
             format!("{}:{}:{}:{is_stored}", column.number, column.type_id, column.name)
         });
-        let expressions = spec.columns.iter().map(|(column, expression)| format!("{column}={expression}"));
+        let selecting = Vec::from_iter(reading.selecting_columns().map(|column| column.number));
+        let expressions = [serde_json::json!(spec.columns).to_string()];
         Fingerprint {
             publication: publication.id,
             publication_version: publication.version,
             streams_truncates: !publication.is_via_root && !publication.omits("truncate"),
-            filter: xxh3_64(spec.filter.as_deref().unwrap_or_default().as_bytes()),
+            filter: xxh3_64(serde_json::json!([spec.filter, selecting]).to_string().as_bytes()),
             values: columns.chain(expressions).map(|text| xxh3_64(text.as_bytes())).collect(),
             members: reading
                 .members
                 .iter()
-                .map(|one| (one.id, (one.link, one.file, one.definition)))
+                .map(|one| (one.id, (one.link, one.file, one.definition, one.selection)))
                 .collect(),
         }
     }
@@ -128,16 +135,17 @@ impl Baseline {
     /// Compares it with the table. `occupied` are the members with a [gap](Self::has_gap) that have rows.
     pub(super) fn drift(&self, now: &Fingerprint, occupied: &[&Member], owns_rows: bool) -> Drift {
         let before = &self.fingerprint;
-        let is_refiltered = before.filter != now.filter;
+        let mut is_refiltered = before.filter != now.filter;
         // A column that is no longer read may have been renamed, and a resync would erase its values.
         let mut has_new_values = is_refiltered || !now.values.is_subset(&before.values);
         let mut has_lost_rows = self.is_stale;
-        for (id, (link, file, definition)) in &before.members {
+        for (id, (link, file, definition, selection)) in &before.members {
             match now.members.get(id).filter(|(new_link, ..)| new_link == link) {
                 None => has_lost_rows = true,
                 // With the same columns, a new file comes from `TRUNCATE`, or from a harmless `VACUUM FULL`.
-                Some((_, new_file, new_definition)) if new_file != file => {
+                Some((_, new_file, new_definition, new_selection)) if new_file != file => {
                     has_new_values |= new_definition != definition;
+                    is_refiltered |= new_selection != selection;
                     has_lost_rows |= !now.streams_truncates;
                 }
                 Some(_) => {}
@@ -147,20 +155,27 @@ impl Baseline {
             has_outdated_rows: has_new_values || (has_lost_rows && owns_rows),
             has_missed_rows: (is_refiltered && self.has_history)
                 || before.publication_version != now.publication_version
-                || occupied.iter().any(|member| !self.is_unread(member)),
+                || self.has_missed_rows,
+            gaps: occupied.iter().filter(|member| !self.is_unread(member)).map(|member| member.id).collect(),
             unread: occupied.iter().filter(|member| self.is_unread(member)).map(|member| member.id).collect(),
         }
     }
 }
 
 impl Drift {
-    /// The snapshot that is due, and the difference that will remain.
-    pub(super) fn remedy(self, policy: Policy) -> (Option<Inserts>, Option<Divergence>) {
+    /// The snapshot that is due, and the difference that will remain. It inserts no more than it must, since the map may lack a
+    /// row because that was removed or erased.
+    pub(super) fn remedy(self, policy: Policy, has_erasures: bool) -> (Option<Inserts>, Option<Divergence>) {
+        let is_incomplete = self.has_missed_rows || !self.gaps.is_empty();
         match policy {
-            _ if !self.has_outdated_rows && !self.has_missed_rows && self.unread.is_empty() => (None, None),
-            Policy::Copy => (Some(Inserts::All), None),
+            _ if !self.has_outdated_rows && !is_incomplete && self.unread.is_empty() => (None, None),
+            Policy::Copy => {
+                let inserts =
+                    if self.has_missed_rows { Inserts::All } else { Inserts::Of(&self.unread | &self.gaps) };
+                (Some(inserts), (is_incomplete && has_erasures).then_some(Divergence::ErasedRows))
+            }
             Policy::Refresh => {
-                (Some(Inserts::Of(self.unread)), self.has_missed_rows.then_some(Divergence::MissingRows))
+                (Some(Inserts::Of(self.unread)), is_incomplete.then_some(Divergence::MissingRows))
             }
             Policy::Never => (None, Some(Divergence::NoResync)),
         }
@@ -171,8 +186,14 @@ impl Divergence {
     /// The warning of the source `name`.
     pub(super) fn warning(self, name: &str) -> String {
         let problem = match self {
+            Divergence::ErasedRows => {
+                return format!(
+                    "a resync has inserted rows that the map lacked, which may include erased ones: delete those in the table, and erase \
+                     them again; `embergrid connector resume {name} --skip` ends this warning"
+                );
+            }
             Divergence::MissingRows => {
-                "the map may lack rows that never came as changes: a partition or child was attached, or the publication or `where` \
+                "the map may lack rows that never came as changes: a partition or child was attached, or the publication, a key or `where` \
                  has changed. They cannot be told from rows that have expired or are older than the source"
             }
             Divergence::NoResync => {
@@ -192,7 +213,9 @@ mod tests {
     use super::*;
 
     fn fingerprint(members: &[(u32, (i64, u32, i64))], values: &[u64]) -> Fingerprint {
-        let (members, values) = (members.iter().copied().collect(), values.iter().copied().collect());
+        let members =
+            members.iter().map(|&(id, (link, file, definition))| (id, (link, file, definition, 0))).collect();
+        let values = values.iter().copied().collect();
         Fingerprint { members, values, streams_truncates: true, ..Fingerprint::default() }
     }
 
@@ -209,8 +232,23 @@ mod tests {
             ("detach", fingerprint(&[], &[7]), true, false),
             ("detach, empty and attach", fingerprint(&[(1, (1, 0, 0))], &[7]), true, false),
         ] {
-            let resyncs = |owns_rows| baseline.drift(&now, &[], owns_rows).remedy(Policy::Copy).0.is_some();
-            assert_eq!([true, false].map(resyncs), [of_puts, of_updates], "{change}");
+            let remedy = |owns_rows| baseline.drift(&now, &[], owns_rows).remedy(Policy::Copy, true);
+            let refresh = |is_due: bool| (is_due.then(|| Inserts::Of([].into())), None);
+            assert_eq!([true, false].map(remedy), [of_puts, of_updates].map(refresh), "{change}");
+        }
+    }
+
+    #[test]
+    fn a_resync_that_must_insert_after_an_erasure_says_so() {
+        let before = fingerprint(&[(1, (0, 0, 0))], &[]);
+        let baseline = Baseline { fingerprint: before.clone(), has_history: true, ..Baseline::default() };
+        let attached = Member { id: 2, is_leaf: true, ..Member::default() };
+        let rekeyed = Fingerprint { members: [(1, (0, 1, 1, 1))].into(), ..before.clone() };
+        for (drift, inserts) in [
+            (baseline.drift(&before, &[&attached], true), Inserts::Of([2].into())),
+            (baseline.drift(&rekeyed, &[], true), Inserts::All),
+        ] {
+            assert_eq!(drift.remedy(Policy::Copy, true), (Some(inserts), Some(Divergence::ErasedRows)));
         }
     }
 
@@ -218,7 +256,7 @@ mod tests {
     fn a_refresh_inserts_the_rows_of_a_new_child_and_reports_those_of_an_attached_one() {
         let remedy = |is_native| {
             let child = Member { id: 2, is_leaf: true, is_native, ..Member::default() };
-            Baseline::default().drift(&Fingerprint::default(), &[&child], true).remedy(Policy::Refresh)
+            Baseline::default().drift(&Fingerprint::default(), &[&child], true).remedy(Policy::Refresh, false)
         };
         assert_eq!(remedy(true), (Some(Inserts::Of([2].into())), None));
         assert_eq!(remedy(false), (Some(Inserts::Of([].into())), Some(Divergence::MissingRows)));

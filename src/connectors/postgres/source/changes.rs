@@ -7,18 +7,20 @@ use pg_walstream::protocol::{LogicalReplicationMessage as Message, LogicalReplic
 
 use super::{
     deletes::Deletes,
+    events::HeldEvents,
     position::{self, Step},
     reading::Reading,
     relations::{Relation, Relations, Role, Scope},
     replication::Event,
+    rows::Row,
     snapshot,
 };
 use crate::{
-    decode::{Change, Metadata, Old, Writes, too_long},
+    decode::{Change, Metadata, Old, Part, Writes, too_long},
     postgres::error::unexpected,
     source::{Context, Decoded, Item, context::Operation},
 };
-use embergrid_base::types::{Error, Offset, Result, Timestamp};
+use embergrid_base::types::{Error, Key, Offset, Result, Timestamp};
 use embergrid_core::partition::RecordOp;
 
 /// PostgreSQL counts microseconds from the year 2000.
@@ -33,18 +35,25 @@ pub(super) struct Changes<'a> {
     pub(super) relations: Relations<'a>,
     transaction: Option<Transaction>,
     deletes: Deletes,
+    events: HeldEvents,
+    /// Whether inserts are events that an update can amend.
+    holds_events: bool,
     /// The tables that the transaction has truncated, if refilling them is an [`Obstacle::Reload`].
     truncated: Vec<u32>,
     /// The records that were decoded and not yet taken.
     pub(super) items: Vec<Item>,
     /// The ids of the transactions that have begun and were not yet taken.
     pub(super) begun: Vec<u32>,
+    /// The records up to here were read before.
+    start: Offset,
     /// The stream has no further records up to here.
-    pub(super) reached: Offset,
+    reached: Offset,
     /// The commit time of the latest transaction.
     pub(super) time: Option<Timestamp>,
     /// Whether a change was passed that only a resync can apply. That must be recorded before any watermark passes it.
     pub(super) is_stale: bool,
+    /// Whether one such change may have given its row a new key.
+    pub(super) has_missed_rows: bool,
     /// While it is set, no event may follow.
     pub(super) obstacle: Option<Obstacle>,
 }
@@ -99,12 +108,18 @@ impl<'a> Changes<'a> {
             relations: Relations::new(reading, scope),
             transaction: None,
             deletes: Deletes::default(),
+            events: HeldEvents::default(),
+            holds_events: reading.owns_rows()
+                && reading.source.map.map.rolling.is_some()
+                && reading.mapping.reader_of(Part::Id).is_none(),
             truncated: Vec::new(),
             items: Vec::new(),
             begun: Vec::new(),
+            start,
             reached: start,
             time: None,
             is_stale: false,
+            has_missed_rows: false,
             obstacle: None,
         }
     }
@@ -119,11 +134,22 @@ impl<'a> Changes<'a> {
         self.transaction.is_some_and(|transaction| transaction.end_lsn.is_some())
     }
 
+    /// Takes the records that are final, and the offset up to which there are no others.
+    pub(super) fn take(&mut self) -> (Vec<Item>, Offset) {
+        let goes_on = matches!(self.obstacle, None | Some(Obstacle::UnknownTable(_)));
+        let Some(first) = self.events.first().filter(|_| goes_on) else {
+            return (std::mem::take(&mut self.items), self.reached);
+        };
+        let held = self.items.split_off(self.items.partition_point(|item| item.offset < first));
+        (std::mem::replace(&mut self.items, held), self.start.max(Offset { minor: first.minor - 1, ..first }))
+    }
+
     pub(super) fn handle(&mut self, event: Event) -> Result<()> {
         match event {
             Event::Keepalive(lsn) if self.transaction.is_none() => self.reach(Offset::new(lsn)),
             Event::Keepalive(_) => {}
             Event::Oversized(payload) => {
+                self.events.release();
                 let (at, table) = (self.next_change()?, payload.get(1..5).map_or(0, |mut id| id.get_u32()));
                 if self.role(table, at).is_applied() {
                     self.push(Item {
@@ -135,6 +161,10 @@ impl<'a> Changes<'a> {
                 }
             }
             Event::Data(data) => {
+                // Only changes count, since descriptions of tables differ from one connection to the next.
+                if matches!(data.first(), Some(b'I' | b'U' | b'D')) {
+                    self.events.count(data.len());
+                }
                 // The parser's own error might quote a row.
                 let parsed = self.parser.parse_wal_message_bytes(data);
                 self.handle_message(parsed.map_err(|_| unexpected("a malformed change"))?.message)?;
@@ -153,6 +183,7 @@ impl<'a> Changes<'a> {
                 self.truncated.clear();
             }
             Message::Commit { end_lsn, .. } => {
+                self.events.release();
                 self.transaction = Some(Transaction { end_lsn: Some(end_lsn), ..self.next_change()? });
                 self.release_deletes()?;
             }
@@ -221,25 +252,70 @@ impl<'a> Changes<'a> {
             matches!(role, Role::Unread | Role::Dropped) && at.offset(Step::Write) > self.reached;
         let relation = self.relations.get(table)?;
         let [mut removal, mut write] = self.decode(relation, at, tuples);
-        match (tuples, written(removal.as_ref()), written(write.as_ref())) {
-            (Tuples::Delete(_), Some(Decoded { key, .. }), _) if role.is_applied() => {
-                return self.deletes.hold(key, table, at.change).map_err(spill_failed);
+        let has_removal = removal.is_some();
+        let (old, new) = match tuples {
+            Tuples::Insert(new) => (None, new),
+            Tuples::Update { old, new } => (old, new),
+            Tuples::Delete(old) => (None, old),
+        };
+        if let Some(Decoded { key, .. }) = written(removal.as_ref()).filter(|_| role.is_applied()) {
+            let row = relation.row_id(table, old.unwrap_or(new), None);
+            self.events.forget(key);
+            if matches!(tuples, Tuples::Delete(_)) {
+                return self.deletes.hold(key, row, at.change).map_err(spill_failed);
+            } else if self.deletes.is_superseded(key, row).map_err(spill_failed)? {
+                removal = None;
             }
-            // An insert that a snapshot applies cancels a delete too, which would remove the snapshot's row.
-            (Tuples::Insert(new), _, Some(Decoded { key, .. })) => {
-                if self.deletes.cancel(key, table).map_err(spill_failed)? {
-                    [removal, write] = self.decode(relation, at, Tuples::Update { old: None, new });
-                } else if self.reading.has_children() {
-                    self.deletes.note_insert(key, table, at.change).map_err(spill_failed)?;
-                }
-            }
-            (Tuples::Update { .. }, _, Some(Decoded { key, .. })) => {
-                self.deletes.cancel(key, table).map_err(spill_failed)?;
-            }
-            _ => {}
         }
-        removal.into_iter().chain(write).filter(|_| role.is_applied()).for_each(|item| self.push(item));
+        let key = match write.as_ref().map(|item| &item.decoded) {
+            Some(Ok(Some(decoded))) => Some(decoded.key.clone()),
+            Some(Err(_)) => self.key_of(&relation.layout.tuple(new, old)),
+            _ => None,
+        };
+        if let Some(key) = key {
+            let is_insert = matches!(tuples, Tuples::Insert(_));
+            let change = (self.relations.shares_keys && (is_insert || has_removal)).then_some(at.change);
+            // An insert that a snapshot applies cancels a delete too, which would remove the snapshot's row.
+            let was_deleted =
+                self.deletes.cancel(&key, relation.row_id(table, new, old), change).map_err(spill_failed)?;
+            if !is_insert {
+                self.amend_event(&key, table, new, old)?;
+            } else if was_deleted {
+                [removal, write] = self.decode(relation, at, Tuples::Update { old: None, new });
+            } else if self.holds_events {
+                self.events.hold(key, at.offset(Step::Write));
+            }
+        }
+        if role.is_applied() {
+            if let Some(removal) = removal {
+                self.push(removal);
+            }
+            if let Some(write) = write {
+                self.push(write);
+            }
+        }
         Ok(())
+    }
+
+    /// The key of a row that is a dead letter, if that much is valid.
+    fn key_of(&self, row: &Row<'_>) -> Option<Key> {
+        self.reading.mapping.remove(&self.metadata(), row).ok().map(|removal| removal.key)
+    }
+
+    /// Gives the values of an update to the held insert of its key, if they make a whole row.
+    fn amend_event(&mut self, key: &Key, table: u32, new: &TupleData, old: Option<&TupleData>) -> Result<()> {
+        let position = |offset| self.items.binary_search_by_key(&offset, |item| item.offset).ok();
+        let Some(at) = self.events.find(key).and_then(position) else { return Ok(()) };
+        let relation = self.relations.get(table)?;
+        let amended = self.reading.mapping.write(&self.metadata(), &relation.layout.tuple(new, old));
+        if relation.renamed.is_none() && matches!(amended, Ok(Some(Decoded { op: RecordOp::Put(_), .. }))) {
+            self.items[at].decoded = amended;
+        }
+        Ok(())
+    }
+
+    fn metadata(&self) -> Metadata<'a> {
+        Metadata { time: self.time, ..Metadata::of(self.reading.location()) }
     }
 
     /// Whether a change can be applied. If not, it is an obstacle, or is left to a resync.
@@ -254,6 +330,7 @@ impl<'a> Changes<'a> {
             Tuples::Update { .. } | Tuples::Delete(_) if !self.relations.get(table)?.has_old_key => {
                 if at.offset(Step::Write) > self.reached {
                     self.is_stale = true;
+                    self.has_missed_rows |= matches!(tuples, Tuples::Update { .. });
                     self.obstacle = (!self.relations.identifies_rows).then_some(Obstacle::NoIdentity);
                 }
                 Ok(false)

@@ -3,7 +3,7 @@
 //! The keys form a hash trie in a [`SpillBuffer`]. It is never rehashed, its upper levels are the part in memory, and its entries
 //! lie in the order of their changes.
 
-use std::io;
+use std::{io, num::NonZeroU64};
 
 use bytes::{Buf, BufMut};
 use xxhash_rust::xxh3::xxh3_64;
@@ -12,11 +12,12 @@ use super::spill::SpillBuffer;
 use embergrid_base::types::Key;
 
 const FANOUT: usize = 4;
-/// The position of [`Entry::table`] in an entry.
-const TABLE_AT: usize = 8 * FANOUT;
-const HEADER_BYTES: usize = TABLE_AT + 24;
-/// No table has this OID.
-const DELETED: u32 = 0;
+/// The position of [`Entry::row`] in an entry.
+const ROW_AT: usize = 8 * FANOUT;
+const HEADER_BYTES: usize = ROW_AT + 28;
+
+/// A hash that tells apart the table's rows that have one key of the map, as while a row is copied and then deleted.
+pub(super) type RowId = NonZeroU64;
 
 /// The keys that one transaction has deleted.
 #[derive(Default)]
@@ -30,8 +31,8 @@ pub(super) struct Deletes {
 struct Entry {
     /// Positions, or 0 for none: the root is no child.
     children: [u64; FANOUT],
-    /// The table that has the key's row, or [`DELETED`].
-    table: u32,
+    /// The row that was last written with the key; none if it is deleted.
+    row: Option<RowId>,
     /// The number of the change that added the entry.
     change: u64,
     hash: u64,
@@ -41,7 +42,7 @@ struct Entry {
 enum Lookup {
     Found {
         at: u64,
-        table: u32,
+        row: Option<RowId>,
     },
     /// `link` is the position of the child pointer for the key; none in an empty trie.
     Vacant {
@@ -50,26 +51,28 @@ enum Lookup {
 }
 
 impl Deletes {
-    /// Holds back a delete, unless the transaction has already written the key to another table.
-    pub(super) fn hold(&mut self, key: &Key, from: u32, change: u64) -> io::Result<()> {
+    /// Holds back the delete of a row, unless that is [superseded](Self::is_superseded).
+    pub(super) fn hold(&mut self, key: &Key, old: RowId, change: u64) -> io::Result<()> {
         match self.find(key)? {
-            Lookup::Found { at, table } if table == from => self.set_table(at, DELETED),
+            Lookup::Found { at, row } if row == Some(old) => self.set_row(at, None),
             Lookup::Found { .. } => Ok(()),
-            Lookup::Vacant { link } => self.add(link, key, DELETED, change),
+            Lookup::Vacant { link } => self.add(link, key, None, change),
         }
     }
 
-    /// Cancels the delete of a key that is written to a table. Returns whether there was one.
-    pub(super) fn cancel(&mut self, key: &Key, to: u32) -> io::Result<bool> {
-        let Lookup::Found { at, table } = self.find(key)? else { return Ok(false) };
-        self.set_table(at, to)?;
-        Ok(table == DELETED)
+    /// Whether the transaction has given the key of a row to another one.
+    pub(super) fn is_superseded(&self, key: &Key, old: RowId) -> io::Result<bool> {
+        Ok(matches!(self.find(key)?, Lookup::Found { row: Some(row), .. } if row != old))
     }
 
-    /// Remembers an insert, for a move between tables that deletes the old row afterwards.
-    pub(super) fn note_insert(&mut self, key: &Key, to: u32, change: u64) -> io::Result<()> {
-        let Lookup::Vacant { link } = self.find(key)? else { return Ok(()) };
-        self.add(link, key, to, change)
+    /// Cancels the delete of a key that is written, and returns whether there was one. With the number of its `change`, the write
+    /// is also remembered for a later delete of the key's former row.
+    pub(super) fn cancel(&mut self, key: &Key, new: RowId, change: Option<u64>) -> io::Result<bool> {
+        match (self.find(key)?, change) {
+            (Lookup::Found { at, row }, _) => self.set_row(at, Some(new)).map(|()| row.is_none()),
+            (Lookup::Vacant { link }, Some(change)) => self.add(link, key, Some(new), change).map(|()| false),
+            (Lookup::Vacant { .. }, None) => Ok(false),
+        }
     }
 
     /// Whether all entries were popped.
@@ -81,7 +84,7 @@ impl Deletes {
     pub(super) fn pop(&mut self) -> io::Result<Option<(u64, Key)>> {
         let (at, entry) = (self.popped, self.entry(self.popped)?);
         self.popped += HEADER_BYTES as u64 + u64::from(entry.key_bytes);
-        (entry.table == DELETED).then(|| Ok((entry.change, self.key(at, &entry)?))).transpose()
+        entry.row.is_none().then(|| Ok((entry.change, self.key(at, &entry)?))).transpose()
     }
 
     fn find(&self, key: &Key) -> io::Result<Lookup> {
@@ -93,7 +96,7 @@ impl Deletes {
         loop {
             let (entry, branch) = (self.entry(at)?, path % FANOUT);
             if entry.hash == hash && self.key(at, &entry)? == *key {
-                return Ok(Lookup::Found { at, table: entry.table });
+                return Ok(Lookup::Found { at, row: entry.row });
             }
             match entry.children[branch] {
                 0 => return Ok(Lookup::Vacant { link: Some(at + 8 * branch as u64) }),
@@ -102,11 +105,11 @@ impl Deletes {
         }
     }
 
-    fn add(&mut self, link: Option<u64>, key: &Key, table: u32, change: u64) -> io::Result<()> {
+    fn add(&mut self, link: Option<u64>, key: &Key, row: Option<RowId>, change: u64) -> io::Result<()> {
         let (at, key) = (self.entries.end(), key.packed());
         let mut entry = Vec::with_capacity(HEADER_BYTES + key.len());
-        entry.put_bytes(0, TABLE_AT);
-        entry.put_u32(table);
+        entry.put_bytes(0, ROW_AT);
+        entry.put_u64(row.map_or(0, RowId::get));
         entry.put_u64(change);
         entry.put_u64(xxh3_64(key));
         entry.put_u32(key.len() as u32);
@@ -115,8 +118,8 @@ impl Deletes {
         link.map_or(Ok(()), |link| self.entries.overwrite(link, &at.to_be_bytes()))
     }
 
-    fn set_table(&mut self, at: u64, table: u32) -> io::Result<()> {
-        self.entries.overwrite(at + TABLE_AT as u64, &table.to_be_bytes())
+    fn set_row(&mut self, at: u64, row: Option<RowId>) -> io::Result<()> {
+        self.entries.overwrite(at + ROW_AT as u64, &row.map_or(0, RowId::get).to_be_bytes())
     }
 
     fn entry(&self, at: u64) -> io::Result<Entry> {
@@ -125,7 +128,7 @@ impl Deletes {
         let mut header = &header[..];
         Ok(Entry {
             children: std::array::from_fn(|_| header.get_u64()),
-            table: header.get_u32(),
+            row: RowId::new(header.get_u64()),
             change: header.get_u64(),
             hash: header.get_u64(),
             key_bytes: header.get_u32(),
@@ -151,23 +154,28 @@ mod tests {
     fn deletes_that_are_not_cancelled_come_in_order_from_memory_and_disk() {
         let (mut deletes, numbers) = (Deletes::default(), 0..50_000_i64);
         for number in numbers.clone() {
-            deletes.hold(&Key::from(number), 1, number as u64).unwrap();
+            deletes.hold(&Key::from(number), RowId::MIN, number as u64).unwrap();
         }
         for number in (0..51_000_i64).step_by(7) {
-            assert_eq!(deletes.cancel(&Key::from(number), 1).unwrap(), numbers.contains(&number));
+            assert_eq!(
+                deletes.cancel(&Key::from(number), RowId::MIN, None).unwrap(),
+                numbers.contains(&number)
+            );
         }
         let left = numbers.filter(|number| number % 7 != 0).map(|number| (number as u64, Key::from(number)));
         assert!(drain(deletes).into_iter().eq(left));
     }
 
     #[test]
-    fn a_key_is_deleted_only_by_the_table_that_has_it() {
+    fn a_key_is_deleted_only_by_the_row_that_has_it() {
         let (mut deletes, [moved, gone]) = (Deletes::default(), [1_i64, 2].map(Key::from));
-        deletes.note_insert(&moved, 20, 0).unwrap();
-        deletes.hold(&moved, 10, 1).unwrap();
-        deletes.hold(&gone, 10, 2).unwrap();
-        assert!(deletes.cancel(&gone, 20).unwrap() && !deletes.cancel(&gone, 20).unwrap());
-        deletes.hold(&gone, 20, 5).unwrap();
+        let (old, new) = (RowId::MIN, RowId::MAX);
+        deletes.cancel(&moved, new, Some(0)).unwrap();
+        assert_eq!([old, new].map(|row| deletes.is_superseded(&moved, row).unwrap()), [true, false]);
+        deletes.hold(&moved, old, 1).unwrap();
+        deletes.hold(&gone, old, 2).unwrap();
+        assert!(deletes.cancel(&gone, new, None).unwrap() && !deletes.cancel(&gone, new, None).unwrap());
+        deletes.hold(&gone, new, 5).unwrap();
         assert_eq!(drain(deletes), [(2, gone)]);
     }
 }

@@ -9,7 +9,7 @@ use super::{
     reading::Reading,
     rows::Layout,
     slot::Slot,
-    snapshot::{self, Snapshot},
+    snapshot::{self, Inserts, Snapshot},
     splits::{self, Identity},
     stream::{Cursor, Stream},
     waits,
@@ -50,7 +50,7 @@ impl Follower<'_> {
             drop(snapshot);
             if is_due && has_caught_up {
                 waits::until_visible(self.session, cursor.transactions.make_contiguous()).await?;
-                self.renew_baseline(&reading).await?;
+                self.renew_baseline(&reading, awaits_stream).await?;
                 awaits_stream = false;
             }
         }
@@ -108,17 +108,18 @@ impl Follower<'_> {
     }
 
     /// Records that a resync is due.
-    pub(super) async fn mark_stale(&self) -> Result<()> {
+    pub(super) async fn mark_stale(&self, has_missed_rows: bool) -> Result<()> {
         let baseline = splits::baseline(self.task)?;
-        if !baseline.is_stale {
-            let stale = Identity::Baseline(Baseline { is_stale: true, ..baseline });
+        if !baseline.is_stale || (has_missed_rows && !baseline.has_missed_rows) {
+            let stale = Identity::Baseline(Baseline { is_stale: true, has_missed_rows, ..baseline });
             self.task.change_splits(splits::replacement(self.task, [stale])).await?;
         }
         Ok(())
     }
 
-    /// Commits the table's description as the baseline, together with the snapshot that it calls for.
-    async fn renew_baseline(&self, reading: &Reading<'_>) -> Result<()> {
+    /// Commits the table's description as the baseline, together with the snapshot that it calls for. That takes over
+    /// the inserts of an unfinished one.
+    async fn renew_baseline(&self, reading: &Reading<'_>, is_unfinished: bool) -> Result<()> {
         let (before, fingerprint) = (splits::baseline(self.task)?, Fingerprint::of(reading));
         let mut occupied = Vec::new();
         for member in &reading.members {
@@ -128,15 +129,25 @@ impl Follower<'_> {
         }
         let has_unread = occupied.iter().any(|member| before.is_unread(member));
         let drift = before.drift(&fingerprint, &occupied, reading.owns_rows());
-        let (inserts, divergence) = drift.remedy(before.policy(reading));
+        let has_erasures = reading.owns_rows() && self.task.has_erasures();
+        let (inserts, divergence) = drift.remedy(before.policy(reading), has_erasures);
+        let unfinished =
+            splits::snapshot(self.task).filter(|_| is_unfinished).map(|(.., snapshot)| snapshot.inserts);
+        let inserts = inserts.map(|inserts| unfinished.into_iter().fold(inserts, Inserts::union));
         if inserts.is_some() {
             tracing::info!(
                 connector = reading.source.entry.connector.name,
                 "a source resyncs with its table"
             );
         }
-        let divergence = divergence.or(before.divergence).filter(|_| inserts != Some(snapshot::Inserts::All));
-        let baseline = Identity::Baseline(Baseline { fingerprint, is_stale: false, divergence, ..before });
+        let divergence = divergence.or(before.divergence.filter(|_| inserts != Some(Inserts::All)));
+        let baseline = Identity::Baseline(Baseline {
+            fingerprint,
+            is_stale: false,
+            has_missed_rows: false,
+            divergence,
+            ..before
+        });
         let snapshot = inserts.map(|inserts| Identity::Snapshot(Snapshot::due(inserts, has_unread)));
         self.task
             .change_splits(splits::replacement(self.task, snapshot.into_iter().chain([baseline])))

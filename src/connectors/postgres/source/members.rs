@@ -27,6 +27,8 @@ pub(super) struct Member {
     pub(super) file: u32,
     /// A hash that changes when a column that the source reads is altered.
     pub(super) definition: i64,
+    /// The same for the columns of the key, the affinity and `where`.
+    pub(super) selection: i64,
     /// A hash that changes when it is attached or published again.
     pub(super) link: i64,
     /// The table under whose name its changes are published, if they are.
@@ -58,11 +60,11 @@ impl Member {
 const TREE: &str = "WITH RECURSIVE tree(id, path) AS (SELECT to_regclass($1)::oid, '' \
      UNION SELECT inhrelid, path || ' ' || i.xmin::text FROM tree JOIN pg_inherits i ON inhparent = id)";
 
-/// Describes the members, the table itself first. `columns` are those that the source reads.
+/// Describes the members, the table itself first. `columns` are those of [`Member::definition`] and [`Member::selection`].
 pub(super) async fn describe(
     session: &Session,
     table: &Table,
-    columns: &[&str],
+    columns: [&[&str]; 2],
     publication: &Publication,
 ) -> Result<Vec<Member>> {
     let Publication { id, has_all_tables, is_via_root, .. } = publication;
@@ -87,6 +89,8 @@ pub(super) async fn describe(
            relfilenode::int8 AS file,
            hashtextextended(ARRAY(SELECT a.xmin::text FROM pg_attribute a
              WHERE attrelid = c.oid AND $2::jsonb ? attname::text ORDER BY attnum)::text, 0) AS definition,
+           hashtextextended(ARRAY(SELECT a.xmin::text FROM pg_attribute a
+             WHERE attrelid = c.oid AND $3::jsonb ? attname::text ORDER BY attnum)::text, 0) AS selection,
            hashtextextended(concat(path, '/', listed.entries), 0) AS link,
            listed.published_as::int8, listed.is_covered IS TRUE AS is_covered,
            CASE WHEN {filter} IS NOT NULL AND NOT listed.has_schema THEN entry.oid::int8 END AS filter,
@@ -104,7 +108,8 @@ pub(super) async fn describe(
          LEFT JOIN pg_publication_rel entry ON entry.prpubid = {id}::oid AND entry.prrelid = listed.published_as
          WHERE relpersistence <> 't' ORDER BY path <> '', c.oid"
     );
-    session.records(&query, &[&table.name, &serde_json::json!(columns).to_string()]).await
+    let [read, selecting] = columns.map(|names| serde_json::json!(names).to_string());
+    session.records(&query, &[&table.name, &read, &selecting]).await
 }
 
 /// Whether a table is a member now; none if it was dropped.

@@ -4,6 +4,7 @@ mod baseline;
 mod changes;
 mod check;
 mod deletes;
+mod events;
 mod faults;
 mod follow;
 mod members;

@@ -42,7 +42,9 @@ impl<'a> Reading<'a> {
             mapping: Mapping::new(source)?,
         };
         let columns: Vec<_> = reading.columns().map(|column| column.name.as_str()).collect();
-        reading.members = members::describe(session, &reading.table, &columns, &reading.publication).await?;
+        let selecting: Vec<_> = reading.selecting_columns().map(|column| column.name.as_str()).collect();
+        reading.members =
+            members::describe(session, &reading.table, [&columns, &selecting], &reading.publication).await?;
         for list in reading.members.iter().filter_map(|member| member.published_columns.as_ref()) {
             reading.table.columns.retain(|column| list.contains(&column.name));
         }
@@ -83,6 +85,14 @@ impl<'a> Reading<'a> {
             .enumerate()
             .filter(move |(at, _)| layout.reads(*at))
             .map(|(_, column)| column)
+    }
+
+    /// The columns that decide which rows the map has.
+    pub(super) fn selecting_columns(&self) -> impl Iterator<Item = &TableColumn> {
+        let layout = self.table_layout();
+        self.mapping
+            .selecting_inputs()
+            .filter_map(move |input| Some(&self.table.columns[layout.column(input)?]))
     }
 
     /// The columns that a change must identify its old row by: those of the map's key and affinity.

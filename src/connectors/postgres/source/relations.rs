@@ -2,12 +2,13 @@
 
 use std::collections::BTreeMap;
 
-use pg_walstream::protocol::ColumnInfo;
+use pg_walstream::protocol::{ColumnInfo, TupleData};
 
 use super::{
     baseline::{Baseline, Policy},
     changes::Obstacle,
     check,
+    deletes::RowId,
     reading::Reading,
     rows::{Layout, Row},
     snapshot::{self, Snapshot},
@@ -43,6 +44,8 @@ pub(super) struct Scope {
     pub(super) snapshot: Option<Snapshot>,
     /// The end of the WAL after the table was described. Earlier changes may have other columns.
     pub(super) described_lsn: u64,
+    /// Whether two rows of the table can have one key of the map.
+    pub(super) shares_keys: bool,
 }
 
 /// The tables of one stream.
@@ -55,6 +58,8 @@ pub(super) struct Relations<'a> {
     described_lsn: u64,
     /// Whether the replica identities of all members had the map's key when the table was described.
     pub(super) identifies_rows: bool,
+    /// See [`Scope::shares_keys`].
+    pub(super) shares_keys: bool,
 }
 
 /// A table as the stream has last described it.
@@ -65,9 +70,17 @@ pub(super) struct Relation {
     /// Whether its replica identity has the columns of the map's key and affinity.
     pub(super) has_old_key: bool,
     has_old_row: bool,
+    /// The columns of old tuples that tell apart rows with one key; none if keys are unique.
+    identity: Option<Vec<usize>>,
 }
 
 impl Relation {
+    /// The id of a tuple of this table. `old` has the values that it leaves out.
+    pub(super) fn row_id(&self, table: u32, tuple: &TupleData, old: Option<&TupleData>) -> RowId {
+        let Some(identity) = &self.identity else { return RowId::MIN };
+        RowId::MIN | self.layout.tuple(tuple, old).hash(identity, table.into())
+    }
+
     /// The old tuple of a change, for the mapping.
     pub(super) fn old<'r>(&self, row: &'r Row<'r>) -> Old<'r> {
         if self.has_old_row { Old::Row(row) } else { Old::Key(row) }
@@ -75,7 +88,10 @@ impl Relation {
 }
 
 impl<'a> Relations<'a> {
-    pub(super) fn new(reading: &'a Reading<'a>, Scope { baseline, snapshot, described_lsn }: Scope) -> Self {
+    pub(super) fn new(
+        reading: &'a Reading<'a>,
+        Scope { baseline, snapshot, described_lsn, shares_keys }: Scope,
+    ) -> Self {
         let resyncs = baseline.policy(reading) != Policy::Never;
         let present = reading.members.iter().map(|member| {
             (member.id, if resyncs && baseline.is_unread(member) { Role::Unread } else { Role::Member })
@@ -87,6 +103,7 @@ impl<'a> Relations<'a> {
             described: BTreeMap::new(),
             snapshot: snapshot.filter(|_| !snapshot::may_repeat(reading.source)),
             described_lsn,
+            shares_keys,
             identifies_rows: check::identity(reading).is_ok(),
         }
     }
@@ -128,7 +145,12 @@ impl<'a> Relations<'a> {
         // Under the name of the root come the old tuples of the partitions, whatever their identities are.
         let is_mixed =
             reading.publication.is_via_root && reading.members.iter().any(|member| !member.has_full_identity);
+        // A column that is not read can be added or rewritten without a resync, and would change the ids of all rows.
+        let identifies = |at: &usize| {
+            if has_full_identity { !is_mixed && layout.reads(*at) } else { columns[*at].is_key() }
+        };
         let relation = Relation {
+            identity: self.shares_keys.then(|| (0..columns.len()).filter(identifies).collect()),
             has_old_key: reading
                 .key_columns(&layout)
                 .into_iter()

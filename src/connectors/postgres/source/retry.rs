@@ -8,11 +8,11 @@ use super::{
     changes::Id,
     faults,
     reading::Reading,
-    rows::Layout,
+    rows::{Layout, Row},
     scan::{self, Scanned},
 };
 use crate::{
-    decode::{Change, Headers, Mapping, Metadata, Old, Part, Writes, too_long},
+    decode::{Change, Headers, Input, Mapping, Metadata, Old, Part, Writes, too_long},
     definition::SourceDefinition,
     postgres::{
         error::{failed, rejection},
@@ -31,7 +31,7 @@ use embergrid_base::types::{Error, Result};
 /// A lookup holds a lock that DDL waits for, and may have no index.
 const SETTINGS: &str = "SET row_security = off; SET statement_timeout = '10s'";
 
-/// Whether a retry looks the row up by its key. A source that reads `@id` records changes, so its letters keep all columns instead.
+/// Whether a retry looks the row up by its key. A source that reads `@id` records changes, so its letters keep all that it reads.
 pub(super) fn asks_origin(mapping: &Mapping) -> bool {
     mapping.is_key_a_field() && mapping.reader_of(Part::Id).is_none()
 }
@@ -64,8 +64,8 @@ impl RetryDecoder for Lookup<'_> {
             if let Err(error) = self.check_kept(&columns) {
                 return Ok(error.into());
             }
-            let found = if self.is_current() { self.find(&columns).await? } else { Vec::new() };
-            let id = Id { table: self.reading.location(), offset };
+            let found = if self.is_current() { self.find(&columns, operation).await? } else { Vec::new() };
+            let id = Id { table: self.reading.location(), offset: offset.unwrap_or_default() };
             Ok(self.writes(
                 &Metadata { time, id: Some(&id), ..Metadata::of(id.table) },
                 operation,
@@ -82,7 +82,7 @@ impl RetryDecoder for Lookup<'_> {
 
 impl Lookup<'_> {
     fn check_kept(&self, kept: &Headers) -> Result<()> {
-        let needed = self.layout.kept.iter().filter(|at| self.layout.reads(**at));
+        let needed = self.layout.kept.iter();
         match needed.map(|at| &self.reading.table.columns[*at].name).find(|name| kept.last(name).is_none()) {
             Some(name) => Err(Error::invalid(format!("the change lacks the column `{name}`"))
                 .hint("update the row in the table again, and remove the letter")),
@@ -90,17 +90,37 @@ impl Lookup<'_> {
         }
     }
 
-    /// Up to two rows with the letter's key.
-    async fn find(&self, key: &Headers) -> Result<Vec<Scanned>> {
+    fn kept_row<'a>(&'a self, kept: &'a Headers) -> Row<'a> {
+        self.layout.row(self.reading.table.columns.iter().map(|column| kept.last(&column.name).flatten()))
+    }
+
+    /// The condition that a field has the letter's value. The rest of its document may have changed.
+    fn condition(&self, input: &Input, kept: &Headers) -> Option<String> {
+        let column = &self.reading.table.columns[self.layout.column(input)?];
+        let value = format!("t.{}", quote(&column.name));
+        let Some(text) = kept.last(&column.name).flatten() else { return Some(format!("{value} IS NULL")) };
+        let literal = format!("'{}'", String::from_utf8_lossy(text).replace('\'', "''"));
+        if !matches!(column.type_name.as_str(), "json" | "jsonb") {
+            return Some(format!("{value} = {literal}"));
+        }
+        let (_, path) = input.splits().find(|(name, _)| *name == column.name)?;
+        Some(
+            [value, literal]
+                .map(|document| scan::follow(format!("{document}::jsonb"), path))
+                .join(" IS NOT DISTINCT FROM "),
+        )
+    }
+
+    /// Up to two rows with the letter's key. An invalid affinity may have been corrected since, and is left out.
+    async fn find(&self, kept: &Headers, operation: Operation) -> Result<Vec<Scanned>> {
+        let mapping = &self.reading.mapping;
+        let is_exact = operation == Operation::Delete
+            || mapping.remove(&Metadata::of(self.reading.location()), &self.kept_row(kept)).is_ok();
+        let inputs: Vec<_> =
+            if is_exact { mapping.key_inputs().collect() } else { mapping.id_inputs().collect() };
         let mut query = format!("{} WHERE true", self.select);
-        for column in self.layout.kept.iter().map(|at| &self.reading.table.columns[*at]) {
-            // `json` has no equality.
-            let cast = if column.type_name == "json" { "::text" } else { "" };
-            let test = match key.last(&column.name).flatten() {
-                Some(text) => format!("{cast} = '{}'", String::from_utf8_lossy(text).replace('\'', "''")),
-                None => " IS NULL".to_owned(),
-            };
-            query += &format!(" AND t.{}{test}", quote(&column.name));
+        for input in inputs {
+            query.extend(self.condition(input, kept).map(|condition| format!(" AND {condition}")));
         }
         let messages = match self.session.simple_query(&format!("{query} LIMIT 2")).await {
             // The column has another type by now, in which no row can have that value.
@@ -124,9 +144,7 @@ impl Lookup<'_> {
             [] if self.is_current() && operation != Operation::Delete => {
                 return Writes { removal: None, write: None };
             }
-            [] => self
-                .layout
-                .row(self.reading.table.columns.iter().map(|column| kept.last(&column.name).flatten())),
+            [] => self.kept_row(kept),
             [one] if one.is_oversized() => return too_long().into(),
             [one] => one.row(&self.layout),
             _ => {

@@ -6,9 +6,10 @@ use bytes::Bytes;
 use pg_walstream::protocol::TupleData;
 use serde_json::Value;
 use tokio_postgres::types::{Kind, Type};
+use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use crate::{
-    decode::{Field, Fields, Headers, Input, Mapping},
+    decode::{Field, Fields, Headers, Input, Mapping, Step},
     postgres::{error::failed, session::Session, text},
     source::{Context, Decoded, Item, context::Operation},
 };
@@ -64,7 +65,7 @@ impl Layout {
         let mut layout = Layout { columns, by_input, kept: Vec::new() };
         layout.kept = match super::retry::asks_origin(mapping) {
             true => mapping.key_inputs().filter_map(|input| layout.column(input)).collect(),
-            false => (0..layout.columns.len()).collect(),
+            false => (0..layout.columns.len()).filter(|at| layout.reads(*at)).collect(),
         };
         layout
     }
@@ -147,7 +148,18 @@ impl Row<'_> {
                 columns.push(self.layout.columns[at].0.as_bytes(), cell.text);
             }
         }
-        Item { offset, decoded, payload, context: Context::Postgres { operation, columns, time, offset } }
+        Item {
+            offset,
+            decoded,
+            payload,
+            context: Context::Postgres { operation, columns, time, offset: Some(offset) },
+        }
+    }
+
+    /// A hash of the text of some columns.
+    pub(super) fn hash(&self, columns: &[usize], seed: u64) -> u64 {
+        let cells = columns.iter().filter_map(|at| self.cells.get(*at));
+        cells.fold(seed, |hash, cell| xxh3_64_with_seed(cell.text.unwrap_or(b"\0"), hash))
     }
 
     /// The bytes of its text.
@@ -182,14 +194,37 @@ impl Fields for Row<'_> {
             return Ok(Some(if cell.is_unchanged { Field::Unchanged } else { Field::Scalar(Scalar::Null) }));
         };
         let text = str::from_utf8(text).map_err(|_| invalid())?;
-        convert(kind, text, &cell.bytes).ok_or_else(invalid)?.follow(&input.path[steps..])
+        let field = convert(kind, text, &cell.bytes).ok_or_else(invalid)?;
+        match &input.path[steps..] {
+            [] => Ok(Some(field)),
+            path if matches!(kind.kind(), Kind::Array(_)) && text.starts_with('[') => {
+                rebased(path, text).map_or(Ok(None), |path| field.follow(&path))
+            }
+            path => field.follow(path),
+        }
     }
+}
+
+/// A path into an array with bounds, such as `[0:1]={7,8}`, with its subscripts counted from 1. None if one is below its bound.
+fn rebased(path: &[Step], array: &str) -> Option<Vec<Step>> {
+    let mut path = path.to_vec();
+    for (step, bounds) in path.iter_mut().zip(array.split_once('=')?.0.split('[').skip(1)) {
+        if let Step::Element(number) = step {
+            let lower: i32 = bounds.split_once(':')?.0.parse().ok()?;
+            *number = number
+                .checked_add_signed((1 - i64::from(lower)).try_into().ok()?)
+                .filter(|number| *number > 0)?;
+        }
+    }
+    Some(path)
 }
 
 /// Numbers and documents stay text, which the map's column parses: no digit is lost on the way.
 fn convert<'a>(kind: &Type, text: &'a str, bytes: &'a OnceCell<Option<Vec<u8>>>) -> Option<Field<'a>> {
     Some(match (kind, kind.kind()) {
         (&Type::BOOL, _) => Field::Scalar(Scalar::Bool(text == "t")),
+        // PostgreSQL ignores the padding of a `char(n)` in comparisons, and drops it in a cast to `text`.
+        (&Type::BPCHAR, _) => Field::Text(Cow::Borrowed(text.trim_end_matches(' '))),
         (&Type::BYTEA, _) => {
             Field::Scalar(Scalar::Bytes(bytes.get_or_init(|| text::parse_bytes(text)).as_ref()?))
         }
@@ -206,6 +241,7 @@ fn convert<'a>(kind: &Type, text: &'a str, bytes: &'a OnceCell<Option<Vec<u8>>>)
 fn element(kind: &Type, text: String) -> Value {
     match *kind {
         Type::BOOL => Value::Bool(text == "t"),
+        Type::BPCHAR => text.trim_end_matches(' ').into(),
         Type::INT2
         | Type::INT4
         | Type::INT8
@@ -239,6 +275,16 @@ mod tests {
         assert!(matches!(get(2), Some(Field::Scalar(Scalar::Bool(true)))));
         assert!(matches!(get(3), Some(Field::Text(text)) if text == "[1.5,2]"));
         assert!(get(1).is_none() && get(4).is_none());
+    }
+
+    #[test]
+    fn padding_and_subscripts_are_those_of_postgres() {
+        assert!(
+            matches!(convert(&Type::BPCHAR, " a  ", &OnceCell::new()), Some(Field::Text(text)) if text == " a")
+        );
+        let first = |array| rebased(&[Step::Element(1)], array);
+        assert!(matches!(first("[0:1]={7,8}").as_deref(), Some([Step::Element(2)])));
+        assert!(first("[2:3]={7,8}").is_none());
     }
 
     #[test]

@@ -35,6 +35,8 @@ pub(super) struct Scan {
     session: Session,
     /// The present `FETCH`; none after the last row.
     rows: Option<Pin<Box<SimpleQueryStream>>>,
+    /// The next `FETCH`, which the server prepares meanwhile.
+    ahead: Pin<Box<SimpleQueryStream>>,
     /// The transactions whose changes the rows have.
     pub(super) overlap: Overlap,
 }
@@ -76,8 +78,8 @@ impl Scan {
             SimpleQueryMessage::Row(row) => Overlap::parse(row.try_get(0).ok()??),
             _ => None,
         });
-        let rows = Some(fetch(&session).await?);
-        Ok(Scan { session, rows, overlap: overlap.ok_or_else(|| unexpected("no snapshot"))? })
+        let (rows, ahead) = (Some(fetch(&session).await?), fetch(&session).await?);
+        Ok(Scan { session, rows, ahead, overlap: overlap.ok_or_else(|| unexpected("no snapshot"))? })
     }
 
     pub(super) async fn next(&mut self) -> Result<Option<Scanned>> {
@@ -87,7 +89,7 @@ impl Scan {
                 Some(SimpleQueryMessage::CommandComplete(count)) => {
                     self.rows = None;
                     if count == FETCH_ROWS {
-                        self.rows = Some(fetch(&self.session).await?);
+                        self.rows = Some(std::mem::replace(&mut self.ahead, fetch(&self.session).await?));
                     }
                 }
                 Some(_) => {}
@@ -190,16 +192,20 @@ async fn row_filter(session: &Session, reading: &Reading<'_>) -> Result<String> 
     Ok(condition)
 }
 
+/// The SQL for a part of a document or array.
+pub(super) fn follow(value: String, path: &[Step]) -> String {
+    path.iter().fold(value, |value, step| match step {
+        Step::Member(name) => format!("to_jsonb({value}) -> '{}'", name.replace('\'', "''")),
+        Step::Element(number) => format!("to_jsonb({value}) -> {}", number.saturating_sub(1)),
+    })
+}
+
 /// Sorts by the columns, or parts of them, from which a rolling map's event time comes.
 fn order(reading: &Reading<'_>) -> Option<String> {
     let time = &reading.source.map.map.rolling.as_ref()?.time;
-    let follow = |value: String, step: &Step| match step {
-        Step::Member(name) => format!("to_jsonb({value}) -> '{}'", name.replace('\'', "''")),
-        Step::Element(number) => format!("to_jsonb({value}) -> {}", number.saturating_sub(1)),
-    };
     let terms = reading.mapping.column_inputs(time).filter_map(|input| {
         let (column, path) = input.splits().find(|(name, _)| reading.table.column(name).is_some())?;
-        Some(path.iter().fold(format!("t.{}", quote(column)), follow))
+        Some(follow(format!("t.{}", quote(column)), path))
     });
     terms.reduce(|all, term| format!("{all}, {term}")).map(|terms| format!("ORDER BY {terms}"))
 }

@@ -20,7 +20,7 @@ use crate::{
     decode::{Metadata, too_long},
     definition::SourceDefinition,
     fault::Fallible,
-    source::{Decoded, Item, SourceTask, SplitWriter, context::Operation},
+    source::{Context, Decoded, Item, SourceTask, SplitWriter, context::Operation},
     status::Lag,
 };
 use embergrid_base::types::{Error, Offset, Result, Timestamp};
@@ -51,6 +51,13 @@ pub(super) enum Inserts {
 }
 
 impl Inserts {
+    pub(super) fn union(self, other: Self) -> Self {
+        match (self, other) {
+            (Inserts::Of(some), Inserts::Of(others)) => Inserts::Of(&some | &others),
+            _ => Inserts::All,
+        }
+    }
+
     pub(super) fn contains(&self, member: u32) -> bool {
         match self {
             Inserts::All => true,
@@ -150,7 +157,7 @@ struct Records<'a> {
 impl Records<'_> {
     /// The next records; none at the end.
     async fn next_batch(&mut self) -> Result<Vec<Item>> {
-        let (layout, mut items, mut bytes) = (self.reading.table_layout(), Vec::new(), 0);
+        let (layout, mut items, mut bytes) = (self.reading.table_layout(), Vec::with_capacity(BATCH_ROWS), 0);
         while items.len() < BATCH_ROWS
             && bytes < BATCH_BYTES
             && let Some(scanned) = self.scan.next().await?
@@ -172,7 +179,8 @@ impl Records<'_> {
         } else {
             self.reading.mapping.write(&self.metadata(), row)
         };
-        if !self.inserts.contains(scanned.member())
+        let is_insert = matches!(self.inserts, Inserts::All) || self.inserts.contains(scanned.member());
+        if !is_insert
             && let Ok(Some(Decoded { op, .. })) = &mut decoded
             && let RecordOp::Put(packed) = op
         {
@@ -180,9 +188,12 @@ impl Records<'_> {
             *op =
                 RecordOp::Replace(Box::new(Replacement { row, if_present: true, ..Replacement::default() }));
         }
-        let operation =
-            if self.inserts.contains(scanned.member()) { Operation::Insert } else { Operation::Update };
-        row.item(operation, Some(self.time), Offset::new(self.count), decoded)
+        let operation = if is_insert { Operation::Insert } else { Operation::Update };
+        let mut item = row.item(operation, Some(self.time), Offset::new(self.count), decoded);
+        if let Context::Postgres { offset, .. } = &mut item.context {
+            *offset = None;
+        }
+        item
     }
 
     /// The record that saves the earlier version of an undecodable row from the sweep.

@@ -8,7 +8,7 @@ use tokio::sync::{Notify, watch};
 use super::{
     baseline::Fingerprint,
     changes::{Changes, Obstacle},
-    faults,
+    check, faults,
     follow::Follower,
     members, publication,
     reading::Reading,
@@ -84,10 +84,12 @@ impl Stream<'_> {
         // The server silently begins at the confirmed LSN if that is later. Now that the slot is ours, nobody can move it.
         follower.verify(cursor).await?;
         let snapshot = splits::snapshot(task).map(|(.., snapshot)| snapshot);
+        let shares_keys =
+            reading.has_children() || check::unique_key(follower.session, reading).await?.is_some();
         let changes = Changes::new(
             reading,
             reached,
-            Scope { baseline: splits::baseline(task)?, snapshot, described_lsn },
+            Scope { baseline: splits::baseline(task)?, snapshot, described_lsn, shares_keys },
         );
         let progress = Mutex::new(Progress { reached, time: None });
         let stream = Stream {
@@ -154,12 +156,13 @@ impl Stream<'_> {
     /// Hands the decoded records to the writer.
     async fn forward(&self, changes: &mut Changes<'_>, cursor: &mut Cursor, is_idle: bool) -> Result<()> {
         if std::mem::take(&mut changes.is_stale) {
-            self.follower.mark_stale().await?;
+            self.follower.mark_stale(changes.has_missed_rows).await?;
         }
         self.progress.lock().time = changes.time.filter(|_| !is_idle || !changes.items.is_empty());
-        self.follower.writer.send(std::mem::take(&mut changes.items)).await;
-        self.follower.writer.advance(changes.reached);
-        (cursor.reached, self.progress.lock().reached) = (changes.reached, changes.reached);
+        let (items, reached) = changes.take();
+        self.follower.writer.send(items).await;
+        self.follower.writer.advance(reached);
+        (cursor.reached, self.progress.lock().reached) = (reached, reached);
         cursor.transactions.extend(changes.begun.drain(..));
         cursor.transactions.drain(..cursor.transactions.len().saturating_sub(RECENT_TRANSACTIONS));
         if is_idle {
