@@ -390,8 +390,8 @@ mutants! {
     OvertakesDeadLetters,
     /// Rule 99: a merge passes on events while another split has unread records.
     OvertakesUnreadSplit,
-    /// Rule 97: a replacement that creates its row is an event.
-    CountsReplacements,
+    /// Rule 97: a removed row that a source writes again is a second event.
+    IgnoresTombstones,
     /// Rule 98: a sweep removes rows without a mark too.
     SweepsUnmarkedRows,
     /// Rule 98: the row of a refused record keeps its old mark.

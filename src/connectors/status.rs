@@ -72,6 +72,10 @@ pub(crate) struct Observed {
     late_share: RecentShare,
     /// Whether a record has come too late to get its rolling features.
     pub(crate) has_too_late_event: bool,
+    /// Whether a row has moved or returned without its features or labels.
+    pub(crate) has_recreated_row: bool,
+    /// Whether a row that may be new was taken for an expired one.
+    pub(crate) has_skipped_row: bool,
     /// Whether a record has had a time that suggests a wrong unit.
     pub(crate) has_time_in_1970: bool,
     /// The [expected fields](crate::source::Decoded::absent) that every record so far has lacked; none before the first.
@@ -230,6 +234,20 @@ impl Observed {
                 self.unseen_fields.is_none() && self.filtered - self.filtered_before >= MANY_FILTERED,
                 WarningKind::AllFiltered,
                 "`where` has dropped every record so far: try it with `embergrid apply --dry-run`",
+            ),
+            (
+                self.has_recreated_row,
+                WarningKind::RecreatedRows,
+                "rows got another key or affinity, or returned after their removal. They were not counted again, \
+                 and have lost their rolling features and the labels of other writers: recompute the features, \
+                 and set the labels again",
+            ),
+            (
+                self.has_skipped_row,
+                WarningKind::SkippedRows,
+                "rows that the map lacks were skipped, because rows of their age have expired and they could \
+                 count twice. If updates make rows pass `where`, have the origin send the old row (`REPLICA \
+                 IDENTITY FULL`); load older rows that were never counted with `embergrid map load`",
             ),
             (
                 self.unmatched_share.exceeds(0.5),

@@ -154,3 +154,33 @@ def test_a_resync_finds_its_rows_after_a_restore(grid, three, postgres):
     three.run("connector", "reset", "restored_marks", "--to", "earliest")
     until_rows(three, "restored_marks", "n", {number: (0,) for number in range(10)})
     three.run("delete", "source", "restored_marks", "--yes")
+
+
+@pytest.mark.long
+def test_a_row_that_enters_the_filter_twice_counts_once(shared, postgres, follow):
+    create(postgres, "flapping")
+    follow("flapping", readings("flapping"), 'where = "value >= 0"\n')
+    insert(postgres, "flapping", 0, 1)
+    sql(postgres, "update flapping set value = -1")
+    sql(postgres, "update flapping set value = 1")
+    insert(postgres, "flapping", 50, 51)
+    until_rows(shared, "flapping", "n", {0: (None,), 50: (1,)})
+    eventually(lambda: "recreated_rows" in shared.status("flapping").get("warning_kinds", []))
+
+
+@pytest.mark.long
+def test_debezium_repeats_no_event_and_a_mended_row_counts(shared):
+    def change(op, after, before=None, transaction=1):
+        append(shared, "repeated", {"op": op, "before": before, "after": after, "source": {"txId": transaction}})
+
+    change("r", reading(0))
+    change("d", None, reading(0), transaction=2)
+    change("c", {**reading(0), "note": "moved"}, transaction=2)
+    text = readings("repeated").replace("key =", 'ttl = "10s"\nkey =') + log_source("repeated", "repeated")
+    shared.apply(text + 'envelope = "debezium"\n')
+    until_rows(shared, "repeated", "n note", {0: (0, "moved")})
+    shared.until_size("repeated", 0)
+    change("r", reading(0))
+    change("u", reading(5000), {**reading(5000), "value": None})
+    until_rows(shared, "repeated", "n", {5000: (1,)})
+    eventually(lambda: "skipped_rows" in shared.status("repeated").get("warning_kinds", []))

@@ -21,8 +21,6 @@ pub(crate) const SINKS: [&str; 2] = ["to-table", "to-topic"];
 pub(crate) const EARLIER: &str = "earlier";
 /// The most splits of the source.
 pub(crate) const MAX_SPLITS: usize = 4;
-/// The amount by which the oracle knows a replacement. No other write has it.
-pub(crate) const REPLACED: i64 = 1_000;
 /// The [`Reading::previous`] by which the oracle knows a retried dead letter.
 pub(crate) const RETRIED: u64 = u64::MAX;
 
@@ -85,7 +83,7 @@ impl Reading {
     /// A replacement of the row. A partial one leaves out the time.
     pub(crate) fn replace(&self, schema: &Schema, is_partial: bool) -> RecordOp {
         let mut row = Builder::new(schema);
-        row.set(0, Scalar::I64(REPLACED)).unwrap();
+        row.set(0, Scalar::I64(self.amount)).unwrap();
         row.set(1, Scalar::I64(self.sensor)).unwrap();
         if !is_partial {
             row.set(2, Scalar::Timestamp(self.time)).unwrap();

@@ -37,6 +37,10 @@ pub enum WarningKind {
     UnmatchedRemovals,
     /// Different records have the same key, and overwrite each other.
     KeyCollapses,
+    /// Rows have moved or returned, and lack their rolling features or labels.
+    RecreatedRows,
+    /// Rows were skipped, because they cannot be told from expired ones.
+    SkippedRows,
     /// Most records become dead letters.
     DeadLetters,
 

@@ -8,8 +8,12 @@ use super::{
 };
 use embergrid_base::types::{Error, Result};
 
-/// The header in which a Kafka sink names its operation.
+/// The headers of a Kafka sink. Other producers have an `op` too.
 static SINK_OP: LazyLock<Input> = LazyLock::new(|| Input::named("op"));
+static SINK_POSITION: LazyLock<Input> = LazyLock::new(|| Input::named("position"));
+/// The header of a delete and its tombstone by which Debezium announces another primary key.
+#[cfg(feature = "kafka")]
+static NEW_KEY: LazyLock<Input> = LazyLock::new(|| Input::named("__debezium.newkey"));
 
 impl Decoder {
     /// Decodes one record, without its line break.
@@ -35,7 +39,7 @@ impl Decoder {
         if let Some(payload) = connect::parse_wrapped(text) {
             return self.tree_writes(metadata, payload.map(|payload| self.as_addressed(payload)));
         }
-        if metadata.header(&SINK_OP) == Some(&b"update"[..]) {
+        if metadata.header(&SINK_OP) == Some(&b"update"[..]) && metadata.header(&SINK_POSITION).is_some() {
             let update = |new: &dyn Fields| {
                 Ok(self.mapping.change(metadata, Change::Update { old: Old::Unknown, new }))
             };
@@ -48,12 +52,25 @@ impl Decoder {
     }
 
     /// Like [`writes`](Self::writes), for a record that is parsed already.
-    pub(crate) fn tree_writes(&self, metadata: &Metadata<'_>, value: Result<Datum<'_>>) -> Writes {
-        let writes = value.and_then(|value| match &self.debezium {
+    pub(crate) fn tree_writes(&mut self, metadata: &Metadata<'_>, value: Result<Datum<'_>>) -> Writes {
+        let writes = value.and_then(|value| match &mut self.debezium {
             Some(debezium) => debezium.writes(&self.mapping, metadata, &value),
             None => self.row_writes(metadata, &value).map_err(|error| debezium::explain(error, &value)),
         });
         writes.unwrap_or_else(|error| self.mapping.undecodable(metadata, error))
+    }
+
+    /// Whether a record deletes a row only for a new primary key that leaves its key in the map. It must be skipped, since
+    /// the insert may be in another partition of the topic, and come first.
+    #[cfg(feature = "kafka")]
+    pub(crate) fn is_void_delete(&self, metadata: &Metadata<'_>) -> bool {
+        let header = self.debezium.as_ref().and_then(|_| metadata.header(&NEW_KEY));
+        let Some(Ok(new_key)) = header.map(connect::parse) else { return false };
+        let old = |input: &Input| metadata.in_key(input).ok()?.map(super::Field::into_json);
+        let new = |input: &Input| new_key.member(&input.name)?.to_json().ok();
+        self.mapping.is_key_a_field()
+            && self.mapping.id_inputs().all(|input| new(input).is_some())
+            && self.mapping.key_inputs().all(|input| old(input) == new(input))
     }
 
     fn row_writes(&self, metadata: &Metadata<'_>, datum: &Datum<'_>) -> Result<Writes> {

@@ -137,6 +137,7 @@ impl RecordDecoder {
         };
         let decoder = &mut self.decoder;
         Ok(match (avro, value) {
+            _ if decoder.is_void_delete(&metadata) => Writes { removal: None, write: None },
             (Some(tree), _) => decoder.tree_writes(&metadata, tree),
             (None, Some(value)) => match header.and_then(SchemaId::parse) {
                 Some((_, indexes)) if let Err(error) = decoder.check_message_indexes(indexes) => {

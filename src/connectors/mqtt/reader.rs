@@ -60,7 +60,7 @@ async fn receive(
         let (now, received_us) = (task.now(), task.mono_us());
         let ids = messages.iter().filter_map(|message| message.id).collect();
         let items = decode(&mut decoder, messages, count, now);
-        count += items.len() as u64;
+        count = items.last().map_or(count, |last| last.offset.major);
         // `committed` knows only queued records, so the acknowledgement must not be pending before this returns.
         writer.send(items).await;
         if received.send(Unacknowledged { upto: Offset::new(count), ids, received_us }).await.is_err() {
@@ -110,7 +110,7 @@ pub(super) fn decode(decoder: &mut Decoder, messages: Vec<Message>, count: u64, 
             true => (too_long().into(), Context::None),
             false => (writes(decoder, &arrival, &payload), Context::Mqtt(arrival)),
         };
-        let offsets = (count + items.len() as u64 + 1..).map(Offset::new);
+        let offsets = (items.last().map_or(count, |last: &Item| last.offset.major) + 1..).map(Offset::new);
         let decoded = removal.map(|removal| removal.map(Some)).into_iter().chain(write);
         Item::push_each(&mut items, offsets.zip(decoded), payload, context);
     }

@@ -229,6 +229,8 @@ impl Driver {
                 let Ok(BatchReply::Taken { too_late, counts, .. }) = reply else { continue };
                 observed.has_too_late_event |= too_late;
                 observed.late += u64::from(counts.late);
+                observed.has_recreated_row |= counts.recreated > 0;
+                observed.has_skipped_row |= counts.skipped > 0;
                 observed.removals += u64::from(counts.removals + counts.replacements);
                 observed.unmatched += u64::from(counts.unmatched);
                 observed.overwrites += u64::from(counts.overwrites);

@@ -9,7 +9,7 @@ use embergrid_base::{
 };
 use embergrid_core::{
     ingest::{Held, Merge, Tail},
-    partition::{MapView, RecordOp},
+    partition::MapView,
 };
 
 /// The most records that are taken out of the merge at once.
@@ -134,7 +134,7 @@ impl MergeWriter {
 
 /// The sort key of `map load`. An event from the future has none: the map refuses or replaces its time.
 fn sort_key(map: &MapView, decoded: &Decoded, now: Timestamp) -> Option<SortKey> {
-    let (RecordOp::Put(row), Some(plan)) = (&decoded.op, &map.rolling) else { return None };
+    let (Some(row), Some(plan)) = (decoded.op.event_row(), &map.rolling) else { return None };
     let time = plan.stated_time(RowRef::trusted(&plan.schema, row).ok()?);
     (!is_future(time, now)).then(|| SortKey { time, key: decoded.key.clone() })
 }

@@ -12,7 +12,7 @@ use super::{
 use embergrid_base::types::{Key, Offset, Result, SplitId};
 use embergrid_core::{
     ingest::{DeadLetter, RecordEvent},
-    partition::{RecordOp, SourceRecord},
+    partition::{RecordOp, ReplacementKind, SourceRecord},
 };
 
 /// The most records that are queued under one lock.
@@ -44,6 +44,9 @@ pub(crate) struct Item {
 
 impl Item {
     /// Adds an item for each write of a record. The last one takes the record without a copy.
+    ///
+    /// An upsert cancels the removal of its key right before it, so that the row keeps its features and labels. A reader that
+    /// resumes between the two still sends the upsert.
     #[inline]
     pub(crate) fn push_each(
         items: &mut Vec<Item>,
@@ -53,6 +56,11 @@ impl Item {
     ) {
         let mut writes = writes.peekable();
         while let Some((offset, decoded)) = writes.next() {
+            if let Ok(Some(write)) = &decoded
+                && write.op.replacement_kind() == Some(ReplacementKind::Upsert)
+            {
+                items.pop_if(|last| matches!(&last.decoded, Ok(Some(Decoded { key, op: RecordOp::Remove, .. })) if *key == write.key));
+            }
             if writes.peek().is_none() {
                 return items.push(Item { offset, decoded, payload, context });
             }

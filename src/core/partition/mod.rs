@@ -60,8 +60,8 @@ pub use limits::{KeyAdmission, KeyLimit, Limits};
 pub use producers::{
     removals::{KeyState, KeyVersion},
     source_batch::{
-        BatchReply, RecordCounts, RecordOp, Replacement, RetryGuard, SourceBatch, SourceRecord, SplitRange,
-        SplitView, Watermark, is_refusal,
+        BatchReply, RecordCounts, RecordOp, Replacement, ReplacementKind, RetryGuard, SourceBatch,
+        SourceRecord, SplitRange, SplitView, Watermark, is_refusal,
     },
     update_job::{JobPosition, UpdateJob, UpdatePlan},
 };

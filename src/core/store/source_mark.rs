@@ -16,9 +16,13 @@ impl SourceMark {
         SourceMark { source: source as u32, split: split.0 as u32 }
     }
 
+    pub(crate) fn shares_source(self, other: SourceMark) -> bool {
+        self.source == other.source
+    }
+
     /// Whether both are of one source, and this split was opened first. Splits are compared as serial numbers (RFC 1982).
     pub(crate) fn precedes(self, other: SourceMark) -> bool {
-        self.source == other.source && other.split.wrapping_sub(self.split).cast_signed() > 0
+        self.shares_source(other) && other.split.wrapping_sub(self.split).cast_signed() > 0
     }
 
     pub(super) fn pack(self) -> [u8; Self::BYTES] {

@@ -145,9 +145,9 @@ impl Writer {
         self.tables.keys().copied()
     }
 
-    /// Visits every row, one shard at a time.
+    /// Visits every row of the maps and of their [marks](MapId::marks), one shard at a time.
     pub fn for_each(&self, mut visit: impl FnMut(MapId, &Record)) {
-        for (map, table) in self.tables.range(..MapId::HIDDEN) {
+        for (map, table) in self.tables.iter().filter(|(id, _)| **id < MapId::HIDDEN || **id == id.marks()) {
             table.for_each(|record| visit(*map, record));
         }
     }

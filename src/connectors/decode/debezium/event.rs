@@ -5,14 +5,16 @@ use std::sync::LazyLock;
 use super::{DELETED, is_true};
 use crate::decode::{Input, Metadata, tree::Datum};
 use embergrid_base::types::{Error, Result, shown_name};
+use xxhash_rust::xxh3::xxh3_64;
 
 static OP_HEADER: LazyLock<Input> = LazyLock::new(|| Input::named("__op"));
 static OLD_KEY_HEADER: LazyLock<Input> = LazyLock::new(|| Input::named("__debezium.oldkey"));
 
 #[derive(Clone, Copy)]
 pub(super) enum Op {
-    /// An insert, or a row of a snapshot.
     Insert,
+    /// A row of a snapshot, which need not be the first.
+    Read,
     Update,
     /// The second half of an update of the primary key, which Debezium writes as a delete and an insert.
     NewKey,
@@ -58,6 +60,16 @@ impl<'a> Event<'a> {
         Ok(Event { op, before, after, envelope: None })
     }
 
+    /// A number that identifies its transaction, if it names one.
+    pub(super) fn transaction(&self) -> Option<u64> {
+        ["__source_txId", "__txId", "__source_gtid"].into_iter().find_map(|name| {
+            match self.added_field(name).or_else(|| self.before.or(self.after)?.member(name))? {
+                Datum::Scalar(number) => number.as_f64().map(f64::to_bits),
+                other => other.text().map(|text| xxh3_64(text.as_bytes())),
+            }
+        })
+    }
+
     /// A field of the envelope, by the name that `add.fields` would give it: `__op`, `__table`, `__source_ts_ms`.
     pub(super) fn added_field(&self, name: &str) -> Option<&'a Datum<'a>> {
         let (envelope, name) = (self.envelope?, name.strip_prefix("__")?);
@@ -73,7 +85,8 @@ impl Op {
         Ok(match code {
             None | Some("c") if metadata.header(&OLD_KEY_HEADER).is_some() => Op::NewKey,
             None => Op::Upsert,
-            Some("c" | "r") => Op::Insert,
+            Some("c") => Op::Insert,
+            Some("r") => Op::Read,
             Some("u") => Op::Update,
             Some("d") => Op::Delete,
             Some("t") => Op::Truncate,

@@ -5,10 +5,12 @@
 //! | `event` | finds the operation and the rows in either shape |
 //! | `image` | the fields of a row before or after a change |
 //! | `deleted` | tells the real values of a deleted row from dummies |
+//! | `reinserts` | pairs a delete and an insert of one transaction |
 
 mod deleted;
 mod event;
 mod image;
+mod reinserts;
 #[cfg(test)]
 mod tests;
 
@@ -16,15 +18,16 @@ use self::{
     deleted::Deleted,
     event::{Event, Op},
     image::Image,
+    reinserts::Reinserts,
 };
 use super::{Change, Field, Mapping, Metadata, Old, Writes, tree::Datum};
-use crate::{definition::SourceDefinition, source::Decoded};
+use crate::definition::SourceDefinition;
 use embergrid_api::resource::source::WriteMode;
 use embergrid_base::{
     row::Scalar,
     types::{Error, Result},
 };
-use embergrid_core::partition::RecordOp;
+use embergrid_core::partition::ReplacementKind;
 
 /// The field by which a flattened record says that its row was deleted.
 pub(super) const DELETED: &str = "__deleted";
@@ -35,20 +38,17 @@ const ENVELOPE_HINT: &str =
 pub(super) struct Debezium {
     /// Whether the source puts and removes rows, and does not only set columns.
     owns_rows: bool,
-    /// Whether an update that is taken for an insert could count as a second event.
-    needs_op: bool,
+    reinserts: Reinserts,
 }
 
 impl Debezium {
     pub(super) fn new(source: &SourceDefinition) -> Self {
-        let (map, owns_rows) = (&source.map.map, source.entry.spec.write == WriteMode::Put);
-        let rows_expire = map.expiry.ttl_ms.or(map.expiry.max_idle_ms).is_some();
-        Debezium { owns_rows, needs_op: owns_rows && rows_expire && map.rolling.is_some() }
+        Debezium { owns_rows: source.entry.spec.write == WriteMode::Put, reinserts: Reinserts::default() }
     }
 
     /// The writes that make the map follow the event in a record's value.
     pub(super) fn writes(
-        &self,
+        &mut self,
         mapping: &Mapping,
         metadata: &Metadata<'_>,
         value: &Datum<'_>,
@@ -57,7 +57,7 @@ impl Debezium {
         let [before, after] =
             [event.before, event.after].map(|row| row.map(|row| Image::new(mapping, &event, row)));
         let change = |change: Change<'_>| mapping.change(metadata, change);
-        Ok(match (event.op, &before, &after) {
+        let mut writes = match (event.op, &before, &after) {
             (Op::Truncate, ..) if self.owns_rows => {
                 return Err(Error::invalid("the table was truncated, and the map still has its rows")
                     .hint("remove the earlier rows from the map; at the origin, prefer DELETE to TRUNCATE"));
@@ -71,13 +71,17 @@ impl Debezium {
                 return Err(Error::invalid("the change has no row in `after`")
                     .hint("for MongoDB, add Debezium's transformation `ExtractNewDocumentState`"));
             }
-            (Op::Insert, _, Some(new)) => change(Change::Insert(new)),
+            (Op::Insert | Op::Read, _, Some(new)) => change(Change::Insert(new)),
             (Op::Update, _, Some(new)) => {
                 let whole = before.as_ref().filter(|old| old.width() >= new.width());
                 change(Change::Update { old: whole.map_or(Old::Unknown, |old| Old::Row(old)), new })
             }
-            (Op::NewKey, _, Some(new)) => with_new_key(change(Change::Update { old: Old::Row(new), new })),
-            (Op::Upsert, ..) if self.needs_op => {
+            (Op::NewKey, _, Some(new)) => match change(Change::Update { old: Old::Row(new), new }) {
+                // Its delete may have been skipped.
+                Writes { write: Some(Ok(None)), .. } => change(Change::Update { old: Old::Unknown, new }),
+                writes => writes,
+            },
+            (Op::Upsert, ..) if self.owns_rows && mapping.events_outlive_rows => {
                 return Err(Error::invalid("the record has no `__op`, so an update of an expired row would count as a new event")
                     .hint("set `add.fields=op` in Debezium's transformation; a table with only inserts needs no `envelope`"));
             }
@@ -86,15 +90,25 @@ impl Debezium {
                 Writes { write: Some(Ok(None)), .. } => change(Change::Update { old: Old::Unknown, new }),
                 writes => writes,
             },
-        })
+        };
+        self.relate_to_earlier(mapping, &event, &mut writes);
+        Ok(writes)
     }
-}
 
-fn with_new_key(mut writes: Writes) -> Writes {
-    if let Some(Ok(Some(Decoded { op: RecordOp::Replace(replacement), .. }))) = &mut writes.write {
-        replacement.has_new_key = true;
+    /// Marks a write whose row the map may have had before.
+    fn relate_to_earlier(&mut self, mapping: &Mapping, event: &Event<'_>, writes: &mut Writes) {
+        match (event.op, &mut writes.write) {
+            (Op::NewKey, Some(Ok(Some(new)))) if new.op.replacement_kind().is_some() => {
+                new.op.mark_as(ReplacementKind::Move)
+            }
+            (Op::Read, Some(Ok(Some(new)))) if mapping.events_outlive_rows => {
+                new.op.mark_as(ReplacementKind::Upsert)
+            }
+            (Op::Delete, _) => self.reinserts.note_delete(event, writes),
+            (Op::Insert, _) => self.reinserts.match_insert(event, writes),
+            _ => {}
+        }
     }
-    writes
 }
 
 fn with_delete_hint(writes: Writes) -> Writes {

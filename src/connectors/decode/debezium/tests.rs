@@ -6,7 +6,7 @@ use crate::{
     decode::{Decoder, Metadata, Writes},
     definition::SourceDefinition,
 };
-use embergrid_core::partition::RecordOp;
+use embergrid_core::partition::{RecordOp, ReplacementKind};
 
 const MAP: &str = "key = { name = 'id', type = 'i64', affinity = 'shop' }
 columns = [{ name = 'shop', type = 'i64' }, { name = 'n', type = 'f64', nullable = true }]";
@@ -42,7 +42,9 @@ fn a_new_affinity_moves_the_row() {
     let event = json!({"op": "u", "before": {"id": 1, "shop": 2}, "after": {"id": 1, "shop": 3}});
     let moved = writes("", json!({"id": 1}), event);
     let (old, new) = (moved.removal.unwrap().unwrap(), moved.write.unwrap().unwrap().unwrap());
-    assert!(matches!((&old.op, &new.op), (RecordOp::Remove, RecordOp::Replace(row)) if row.has_new_key));
+    assert!(
+        matches!((&old.op, &new.op), (RecordOp::Remove, RecordOp::Replace(row)) if row.kind == ReplacementKind::Move)
+    );
 }
 
 #[test]
@@ -53,4 +55,29 @@ fn text_is_a_number_unless_it_is_also_base64() {
         [true, true, true, false, false]
     );
     assert!(reads("columns.n = 'CAST(n AS DOUBLE)'", "1234"));
+}
+
+#[test]
+fn with_a_key_for_each_record_an_update_is_a_new_row() {
+    let source = SourceDefinition::from_toml(
+        &MAP.replacen("i64", "str", 1),
+        "envelope = 'debezium'\ncolumns.id = '@id'",
+    );
+    let (metadata, update) =
+        (Metadata { id: Some(&"0/7"), ..Metadata::of("t") }, br#"{"op": "u", "after": {"shop": 2}}"#);
+    let written = Decoder::new(&source).unwrap().writes(&metadata, update).single();
+    assert!(matches!(written.unwrap().unwrap().op, RecordOp::Put(_)));
+}
+
+#[cfg(feature = "kafka")]
+#[test]
+fn a_new_primary_key_removes_no_row_that_keeps_its_key() {
+    let decoder = Decoder::new(&SourceDefinition::from_toml(MAP, "envelope = 'debezium'")).unwrap();
+    for (new_key, is_void) in [(r#"{"id":1,"day":2}"#, true), (r#"{"id":2,"day":1}"#, false)] {
+        let mut headers = crate::decode::Headers(Vec::new());
+        headers.push(b"__debezium.newkey", Some(new_key.as_bytes()));
+        let metadata =
+            Metadata { key: Some(&br#"{"id":1,"day":1}"#[..]), headers: Some(&headers), ..Metadata::of("t") };
+        assert_eq!(decoder.is_void_delete(&metadata), is_void);
+    }
 }

@@ -9,7 +9,7 @@ use crate::{
     source::Decoded,
 };
 use embergrid_base::types::{Error, KeyKind, Offset, Result};
-use embergrid_core::partition::{RecordOp, Replacement};
+use embergrid_core::partition::{RecordOp, ReplacementKind};
 
 const TOMBSTONE_HINT: &str =
     "the key of a tombstone must identify its row: write a JSON object or an Avro record of key and affinity";
@@ -81,9 +81,13 @@ impl Mapping {
     /// The writes that make the map follow a change. A source that only sets columns does not own the rows, and removes none.
     pub(crate) fn change(&self, metadata: &Metadata<'_>, change: Change<'_>) -> Writes {
         let owns_rows = !matches!(self.target, Target::Update(..));
+        // With `@id` in the key, each change is a row of its own.
+        let has_stable_key = || self.key.operands().iter().all(|operand| operand.part() != Part::Id);
         match change {
             Change::Insert(new) => Writes::of_write(self.write(metadata, new)),
-            Change::Update { old, new } if owns_rows => self.replace(metadata, old, &Completed { old, new }),
+            Change::Update { old, new } if owns_rows && has_stable_key() => {
+                self.replace(metadata, old, &Completed { old, new })
+            }
             Change::Update { old, new } => Writes::of_write(self.write(metadata, &Completed { old, new })),
             Change::Delete(_) if !owns_rows => Writes { removal: None, write: None },
             Change::Delete(Old::Unknown) => Writes::of_removal(self.tombstone(metadata)),
@@ -136,10 +140,18 @@ impl Mapping {
             Ok(Some(written)) => removal.filter(|old| old.key != written.key),
             Err(_) => removal.filter(|old| !after.removal().is_ok_and(|new| new.key == old.key)),
         };
-        // A put is an event unless its row exists. That tells whether a row enters the filter, provided that it cannot have expired.
-        let may_enter = had_passed.is_none() && removal.is_none() && !self.rows_expire;
-        if !may_enter && let Ok(Some(written)) = &mut write {
-            mark_as_replacement(&mut written.op, removal.is_some());
+        // The update may mend a row that was a dead letter. Where rows never expire, the partition finds that out by itself.
+        let was_invalid =
+            || self.events_outlive_rows && matches!(old, Old::Row(_)) && before.write().is_err();
+        if let Ok(Some(written)) = &mut write {
+            written.op.mark_as(match removal {
+                Some(_) => ReplacementKind::Move,
+                None if had_passed.is_none() || was_invalid() => ReplacementKind::Upsert,
+                None if matches!(old, Old::Unknown) && before.removal().is_err() => {
+                    ReplacementKind::UpdateOrMove
+                }
+                None => ReplacementKind::Update,
+            });
             if let (Old::Row(_), RecordOp::Replace(replacement)) = (old, &mut written.op) {
                 replacement.revoked = before.labels_revoked_by(&replacement.row);
             }
@@ -152,15 +164,6 @@ impl Record<'_> {
     /// The removal of its row, unless `where` is known to drop that: another row of the origin may have the same key in the map.
     fn delete(&self) -> Result<Option<Decoded>> {
         self.passes().unwrap_or(true).then(|| self.removal()).transpose()
-    }
-}
-
-fn mark_as_replacement(op: &mut RecordOp, has_new_key: bool) {
-    if let RecordOp::Put(row) = op {
-        let row = std::mem::take(row);
-        *op = RecordOp::Replace(Box::new(Replacement { row, has_new_key, ..Default::default() }));
-    } else if let RecordOp::Replace(replacement) = op {
-        replacement.has_new_key = has_new_key;
     }
 }
 

@@ -41,7 +41,8 @@ pub(crate) struct Mapping {
     computed_times: Vec<usize>,
     /// The glob pattern of a source of files, if they can be in directories, and so in hive partitions.
     nested_files: Option<String>,
-    rows_expire: bool,
+    /// Whether the windows may count rows that have expired.
+    pub(super) events_outlive_rows: bool,
     target: Target,
 }
 

@@ -67,7 +67,7 @@ impl Mapping {
                 .filter(|at| map.enrichment.labels.contains(&written[*at].name))
                 .collect(),
             nested_files: spec.path.clone().filter(|pattern| pattern.contains('/') || pattern.contains("**")),
-            rows_expire: map.may_have_lost_rows(),
+            events_outlive_rows: map.rolling.is_some() && map.may_have_lost_rows(),
             target: Target::new(map, spec.write)?,
         })
     }

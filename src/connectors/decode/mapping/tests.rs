@@ -9,7 +9,7 @@ use crate::{
     source::Decoded,
 };
 use embergrid_base::row::{RowRef, scalar_to_json};
-use embergrid_core::partition::RecordOp;
+use embergrid_core::partition::{RecordOp, ReplacementKind};
 
 const MAP: &str =
     "key = { name = 'id', type = 'i64' }\ncolumns = [{ name = 'n', type = 'i64', nullable = true }]";
@@ -92,7 +92,12 @@ fn writes(map: &str, change: Change<'_>) -> String {
             Ok(None) => "drop",
             Ok(Some(RecordOp::Put(_))) => "put",
             Ok(Some(RecordOp::Remove)) => "remove",
-            Ok(Some(RecordOp::Replace(new))) if new.has_new_key => "move",
+            Ok(Some(RecordOp::Replace(new))) if new.kind == ReplacementKind::Move => "move",
+            Ok(Some(RecordOp::Replace(new)))
+                if new.kind == ReplacementKind::Upsert && new.unchanged.is_empty() =>
+            {
+                "upsert"
+            }
             Ok(Some(RecordOp::Replace(new))) if new.unchanged.is_empty() => "replace",
             Ok(Some(RecordOp::Replace(_))) => "merge",
             Ok(Some(other)) => panic!("unexpected {other:?}"),
@@ -112,17 +117,13 @@ fn rows_enter_and_leave_the_filter() {
         (Old::Row(&open), &open, "drop"),
         (Old::Row(&paid), &other, "remove move"),
         (Old::Row(&paid), &toasted, "replace"),
-        (Old::Unknown, &paid, "put"),
+        (Old::Unknown, &paid, "upsert"),
         (Old::Unknown, &open, "remove"),
         (Old::Unknown, &toasted, "merge"),
         (Old::Unknown, &undecided, "letter"),
     ] {
         assert_eq!(writes(MAP, Change::Update { old, new }), expected, "{}", new.0);
     }
-    assert_eq!(
-        writes(&format!("{MAP}\nttl = '1h'"), Change::Update { old: Old::Unknown, new: &paid }),
-        "replace"
-    );
     assert_eq!(writes(MAP, Change::Delete(Old::Row(&open))), "drop");
     assert_eq!(writes(MAP, Change::Delete(Old::Key(&Row(json!({"id": 1}))))), "remove");
     assert_eq!(writes(MAP, Change::Delete(Old::Key(&Row(json!({"id": 100}))))), "drop");

@@ -127,7 +127,7 @@ impl Baseline {
             }
             true if self.has_history && snapshot::may_repeat(source) => Policy::Copy,
             true => Policy::Refresh,
-            false if self.has_history && !snapshot::rows_expire(source) => Policy::Copy,
+            false if self.has_history && !source.map.map.may_have_lost_rows() => Policy::Copy,
             false => Policy::Never,
         }
     }

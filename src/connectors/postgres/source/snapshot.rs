@@ -24,7 +24,7 @@ use crate::{
     status::Lag,
 };
 use embergrid_base::types::{Error, Offset, Result, Timestamp};
-use embergrid_core::partition::{RecordOp, Replacement};
+use embergrid_core::partition::{RecordOp, ReplacementKind};
 
 /// The watermark of a partition that has all its rows of the snapshot, and is swept.
 pub(super) const COMPLETE: Offset = Offset::new(i64::MAX as u64);
@@ -77,14 +77,9 @@ impl Snapshot {
     }
 }
 
-pub(super) fn rows_expire(source: &SourceDefinition) -> bool {
-    let expiry = &source.map.map.expiry;
-    expiry.ttl_ms.is_some() || expiry.max_idle_ms.is_some()
-}
-
 /// Whether rows may be read twice. In a rolling map, one that has expired in between would be a second event.
 pub(super) fn may_repeat(source: &SourceDefinition) -> bool {
-    source.map.map.rolling.is_none() || !rows_expire(source)
+    source.map.map.rolling.is_none() || !source.map.map.may_have_lost_rows()
 }
 
 /// Whether an unfinished snapshot lets the stream catch up first.
@@ -180,13 +175,8 @@ impl Records<'_> {
             self.reading.mapping.write(&self.metadata(), row)
         };
         let is_insert = matches!(self.inserts, Inserts::All) || self.inserts.contains(scanned.member());
-        if !is_insert
-            && let Ok(Some(Decoded { op, .. })) = &mut decoded
-            && let RecordOp::Put(packed) = op
-        {
-            let row = std::mem::take(packed);
-            *op =
-                RecordOp::Replace(Box::new(Replacement { row, if_present: true, ..Replacement::default() }));
+        if !is_insert && let Ok(Some(Decoded { op, .. })) = &mut decoded {
+            op.mark_as(ReplacementKind::Refresh);
         }
         let operation = if is_insert { Operation::Insert } else { Operation::Update };
         let mut item = row.item(operation, Some(self.time), Offset::new(self.count), decoded);

@@ -8,7 +8,7 @@ use std::{cmp::Reverse, collections::BinaryHeap};
 use embergrid_base::{load::assign_turns, types::WindowKey};
 
 use super::{BATCH_BYTES, BATCH_RECORDS, Lane, LaneState, Payload, SourceReader};
-use crate::partition::{MapView, RecordOp, SourceRecord};
+use crate::partition::{MapView, SourceRecord};
 
 /// The properties of a record that decide its turns.
 #[derive(Debug)]
@@ -22,7 +22,7 @@ impl RecordEvent {
 
     /// The event that a record is if it creates its row.
     pub fn of(map: &MapView, record: &SourceRecord) -> Self {
-        let (RecordOp::Put(value), Some(_)) = (&record.op, &map.rolling) else { return Self::NONE };
+        let (Some(value), Some(_)) = (record.op.event_row(), &map.rolling) else { return Self::NONE };
         RecordEvent { windows: map.window_keys(&record.key, value) }
     }
 }

@@ -8,6 +8,7 @@ pub(super) mod removals;
 pub(super) mod source;
 pub(super) mod source_batch;
 pub(super) mod sweep;
+pub(super) mod tombstones;
 pub(super) mod update;
 pub(super) mod update_job;
 

@@ -1,27 +1,44 @@
-//! Counts the records whose effects suggest that a source has the wrong key.
+//! Counts the records whose effects deserve a warning.
 
 use embergrid_base::row::RowRef;
 
 use crate::{
-    partition::{Change, MapView, RecordCounts, RecordOp},
+    partition::{Change, MapView, RecordCounts, RecordOp, ReplacementKind},
     store::Record,
 };
 
 impl RecordCounts {
-    /// Counts an applied record, given the change of its row.
-    pub(super) fn note(&mut self, op: &RecordOp, change: Option<&Change>, map: &MapView) {
-        let (old, new) = change.and_then(Change::row).map_or((None, None), |(_, old, new)| (old, new));
+    /// Counts a record, given the changes that it is about to append. `has_row` tells whether its key has a row.
+    pub(super) fn note(
+        &mut self,
+        op: &RecordOp,
+        changes: &[Change],
+        map: &MapView,
+        has_row: impl FnOnce() -> bool,
+    ) {
+        let change = changes.first().and_then(Change::row).filter(|(table, ..)| *table == map.map.id);
+        let (old, new) = change.map_or((None, None), |(_, old, new)| (old, new));
+        if old.is_none()
+            && new.is_some()
+            && !changes.iter().any(|change| matches!(change, Change::Window { .. }))
+        {
+            let loses_labels =
+                op.replacement_kind() == Some(ReplacementKind::Move) && !map.map.enrichment.labels.is_empty();
+            self.recreated += u32::from(loses_labels || map.counts_events());
+        }
         match (op, &map.rolling) {
             (RecordOp::Remove, _) => {
                 self.removals += 1;
-                self.unmatched += u32::from(old.is_none());
+                self.unmatched += u32::from(old.is_none() && !has_row());
             }
-            (RecordOp::Replace(replacement), Some(_))
-                if !replacement.has_new_key && !replacement.if_present =>
-            {
-                self.replacements += 1;
-                self.unmatched += u32::from(old.is_none());
-            }
+            (RecordOp::Replace(replacement), Some(_)) => match replacement.kind {
+                ReplacementKind::Update | ReplacementKind::UpdateOrMove => {
+                    self.replacements += 1;
+                    self.unmatched += u32::from(old.is_none());
+                }
+                ReplacementKind::Upsert => self.skipped += u32::from(new.is_none()),
+                ReplacementKind::Move | ReplacementKind::Refresh => {}
+            },
             // A resync puts rows again whose times the origin may have corrected.
             (RecordOp::Put(_), Some(plan))
                 if let Some((old, new)) = old.zip(new)

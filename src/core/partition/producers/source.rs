@@ -32,12 +32,7 @@ use crate::partition::{
         pending::PendingReply,
     },
     write::{
-        WritePath,
-        append::Completion,
-        key_locks::OpId,
-        operation::Operation,
-        policy::{Issuer, Novelty},
-        wake::Wake,
+        WritePath, append::Completion, key_locks::OpId, operation::Operation, policy::Issuer, wake::Wake,
     },
 };
 
@@ -111,7 +106,7 @@ impl Ingestion {
     /// Refuses a retried record whose key has changed since its letter was judged (rule 100).
     #[inline]
     pub(crate) fn check_guard(&self, op: &Operation, log: &LogWriter<'_>) -> Result<()> {
-        let Issuer::Source(0, _) = op.issuer else { return Ok(()) };
+        let Issuer::Source(0) = op.issuer else { return Ok(()) };
         let Some(guard) = &self.record(op, 0).0.guard else { return Ok(()) };
         let read = |table, key: &Key| Ok(log.latest_by_key(table, key.packed()));
         if KeyState::read(op.request.map, &op.request.key, read)?.version() == guard.expected
@@ -222,7 +217,7 @@ impl Run {
         let record = self.next_record();
         let mut request = Request::internal(self.origin, self.map, key, record.op.to_op());
         request.turns.clone_from(&record.turns);
-        (request, Issuer::Source(self.next, Novelty::of(&record.op)))
+        (request, Issuer::Source(self.next))
     }
 
     /// Takes a record out of the line. Returns the one behind it.
@@ -394,19 +389,20 @@ impl WritePath<'_> {
         if self.table.ingestion.postpone_if_behind(op) {
             return;
         }
-        let Completion { answer, changes, is_late, .. } = completion;
+        let Completion { answer, mut changes, is_late, .. } = completion;
         self.table.ingestion.has_progressed = true;
         let run = self.table.ingestion.run_of(op);
         let successor = op.id.and_then(|id| run.leave(id));
         let record = &run.batch.records[index as usize];
         if matches!(record.op, RecordOp::Sweep) {
             // A removal fails only if its map was dropped. Its time is not kept: a retry asks the origin.
-            return changes
-                .into_iter()
-                .filter(|change| matches!(change, Change::Remove { .. }))
-                .for_each(|removal| self.log.append(NewEntry::of(removal), effects));
+            changes.retain(|change| !matches!(change, Change::Put { map: MapId::REMOVALS, .. }));
+            if !changes.is_empty() {
+                self.log.append(NewEntry { changes, ..NewEntry::default() }, effects);
+            }
+            return;
         }
-        run.too_late |= matches!((&record.op, &answer), (RecordOp::Put(_), Ok(outcome)) if outcome.too_late);
+        run.too_late |= matches!((&record.op, &answer), (RecordOp::Put(_) | RecordOp::Replace(_), Ok(outcome)) if outcome.too_late);
         let refusal = match answer {
             Ok(outcome) if !outcome.applied && matches!(record.op, RecordOp::Update(_)) => {
                 Some(Error::not_found("there is no row to update").hint(
@@ -417,11 +413,8 @@ impl WritePath<'_> {
         };
         let Some(error) = refusal.filter(|_| !Mutant::GoesOnAfterRefusal.is_on()) else {
             if let Some(map) = self.view.maps.get(&run.map) {
-                run.counts.note(
-                    &record.op,
-                    changes.first().filter(|change| change.row().is_some_and(|(table, ..)| table == run.map)),
-                    map,
-                );
+                let has_row = || self.log.latest_by_key(run.map, record.key.packed()).is_some();
+                run.counts.note(&record.op, &changes, map, has_row);
             }
             run.counts.late += u32::from(is_late);
             return append_record(&mut self.log, record, changes, effects);

@@ -105,7 +105,7 @@ impl SourceRecord {
 pub enum RecordOp {
     /// Writes this packed row, which was checked against the map's schema; or the bytes of a plain map.
     Put(Bytes),
-    /// Writes a row that the origin has changed. It is never an event (protocol rule 97).
+    /// Writes a row that the map may have had before. It is an event only if it cannot have been counted (protocol rule 97).
     Replace(Box<Replacement>),
     /// Sets columns. It is refused if there is no row.
     Update(Box<Patch>),
@@ -126,13 +126,49 @@ pub struct Replacement {
     pub unchanged: Vec<u16>,
     /// The `bool` labels that were true at the origin before, and no longer are.
     pub revoked: Vec<u16>,
-    /// Whether the row had another key or affinity before.
-    pub has_new_key: bool,
-    /// Whether it is skipped if the map lacks the row: a resync refreshes rows that may have expired, or be older than the source.
-    pub if_present: bool,
+    /// Its cause, which decides its effect if the map lacks the row.
+    pub kind: ReplacementKind,
+}
+
+/// The cause of a [`Replacement`].
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub enum ReplacementKind {
+    /// The origin has changed a row that the map should have had.
+    #[default]
+    Update,
+    /// The row had another key or affinity before.
+    Move,
+    /// One of those two: the origin has not disclosed the old key and affinity.
+    UpdateOrMove,
+    /// The source cannot tell whether the row is new to the map.
+    Upsert,
+    /// A resync has read the row again. It creates no row, and keeps the expiry of a stored one.
+    Refresh,
 }
 
 impl RecordOp {
+    /// Makes a put or a replacement a replacement of this kind.
+    pub fn mark_as(&mut self, kind: ReplacementKind) {
+        if let RecordOp::Put(row) = self {
+            let row = std::mem::take(row);
+            *self = RecordOp::Replace(Box::new(Replacement { row, kind, ..Replacement::default() }));
+        } else if let RecordOp::Replace(replacement) = self {
+            replacement.kind = kind;
+        }
+    }
+
+    /// Its kind, if it is a replacement.
+    #[inline]
+    pub fn replacement_kind(&self) -> Option<ReplacementKind> {
+        if let RecordOp::Replace(replacement) = self { Some(replacement.kind) } else { None }
+    }
+
+    /// The row of a put or an upsert, which is expected to be an event.
+    #[inline]
+    pub fn event_row(&self) -> Option<&Bytes> {
+        self.row().filter(|_| matches!(self.replacement_kind(), None | Some(ReplacementKind::Upsert)))
+    }
+
     /// The whole row that it writes.
     pub fn row(&self) -> Option<&Bytes> {
         match self {
@@ -197,6 +233,10 @@ pub struct RecordCounts {
     pub replacements: u32,
     /// Those of both that found no row.
     pub unmatched: u32,
+    /// The rows that have moved or returned, and so were stored without their features and the labels of other writers.
+    pub recreated: u32,
+    /// The upserts that were skipped, because their rows may have expired.
+    pub skipped: u32,
     /// The puts over an event of another time, which were therefore not counted.
     pub overwrites: u32,
     /// The [markers](RecordOp::is_marker).

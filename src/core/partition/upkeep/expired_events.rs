@@ -11,7 +11,7 @@ use embergrid_base::{
 use crate::{
     partition::{
         Change, Effect, MapView,
-        primary::log_writer::NewEntry,
+        primary::log_writer::{LogWriter, NewEntry},
         producers::positions::{Monotonic, Positions},
         write::WritePath,
     },
@@ -76,8 +76,8 @@ impl WritePath<'_> {
         let behind = || Error::unavailable("this node does not know the map's latest definition yet");
         let (column, definition) =
             time_column(view, id).zip(self.log.head.definitions.get(&id)).ok_or_else(behind)?;
-        let Seconds(expired) = Positions(&self.log).get(id.marks(), FIRST_ID + column as u64);
-        let until = Timestamp(definition.layout.reach_ms().saturating_add_unsigned(expired * 1_000));
+        let expired = newest_expired(&self.log, id, column).map_or(0, |time| time.0);
+        let until = Timestamp(definition.layout.reach_ms().saturating_add(expired));
         if until <= self.log.env.now.wall.known()? {
             return Ok(());
         }
@@ -85,6 +85,12 @@ impl WritePath<'_> {
             "rows may have expired that the windows count until {until}; `--force` rebuilds without them"
         )))
     }
+}
+
+/// The mark of a column: no row that has expired here had a later time. None if no row has expired.
+pub(crate) fn newest_expired(log: &LogWriter<'_>, map: MapId, column: usize) -> Option<Timestamp> {
+    let Seconds(expired) = Positions(log).get(map.marks(), FIRST_ID + column as u64);
+    (expired > 0).then(|| Timestamp((expired * 1_000).cast_signed()))
 }
 
 /// The column of the latest time at which a map or a section counts a row.

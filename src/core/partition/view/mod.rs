@@ -165,6 +165,11 @@ impl MapView {
         self.rolling.iter().map(|plan| (self.map.id, plan)).chain(others)
     }
 
+    /// Whether it has a rolling feature that is not retired.
+    pub(crate) fn counts_events(&self) -> bool {
+        self.plans().any(|(_, plan)| !plan.is_retired())
+    }
+
     /// The packed row with its computed columns, which follow all of its other columns; none if the map has none.
     pub fn with_computed(&self, key: &Key, row: &[u8], mut report: impl FnMut(Incident)) -> Option<Vec<u8>> {
         let Enricher { schema, computed, .. } = &**self.enricher.as_ref()?;

@@ -68,7 +68,7 @@ impl WritePath<'_> {
             matches!(completion.changes.first(), Some(Change::Put { new, .. }) if new.unscored());
         match op.issuer {
             Issuer::Client => self.complete_request(op, completion, effects),
-            Issuer::Source(index, _) => self.complete_record(index, op, completion, effects),
+            Issuer::Source(index) => self.complete_record(index, op, completion, effects),
             Issuer::Job(job) => self.complete_update(job, op, completion, effects),
         }
         if is_unscored && op.policy.is_sampled {

@@ -10,8 +10,9 @@ use smallvec::SmallVec;
 use super::{
     context::section_names,
     events::report_window_error,
+    novelty::Novelty,
     operation::{Operation, Write},
-    policy::{Issuer, Novelty},
+    policy::Issuer,
     reads::{OpenRead, OpenReads, Reads, announce},
     refresh::Refresh,
 };
@@ -81,8 +82,8 @@ impl<'a, 'b> Enrichment<'a, 'b> {
             Some((old, refresh)) => self.inherit_context(&mut editor, old, refresh)?,
             None => self.begin_context(&mut editor, &rewrite)?,
         };
-        let novelty = replaced.is_none().then(|| op.issuer.novelty());
-        if matches!(novelty, Some(Novelty::Changed | Novelty::Moved)) {
+        let novelty = replaced.is_none().then_some(write.novelty);
+        if matches!(novelty, Some(Novelty::Changed | Novelty::Counted)) {
             // The windows may hold the row's own event, so their features stay missing (rule 97).
             unread.retain(|section| section.windows().is_none());
         }
@@ -105,7 +106,7 @@ impl<'a, 'b> Enrichment<'a, 'b> {
             None => Vec::new(),
         };
         events.extend(labels);
-        if !op.policy.stores || novelty == Some(Novelty::Moved) {
+        if !op.policy.stores || novelty == Some(Novelty::Counted) {
             events.clear();
         }
         check_targets(self.log.env, &events)?;

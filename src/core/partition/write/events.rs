@@ -8,8 +8,8 @@ use embergrid_base::{
 };
 
 use super::{
+    novelty::Novelty,
     operation::{Operation, Write},
-    policy::Novelty,
     refresh::Refresh,
 };
 use crate::{
@@ -44,20 +44,20 @@ impl<'a, 'b> Events<'a, 'b> {
         Some(Events { log, view, plan: view.rolling.as_ref()? })
     }
 
-    /// Puts the features into a new row. Unless it is a dry run or a replacement, its event is admitted, and the write must be committed from here on.
+    /// Puts the features into a new row. Unless it is a dry run or was counted before, its event is admitted, and the write must be committed from here on.
     pub(super) fn add_features(
         &mut self,
         op: &Operation,
         write: &mut Write,
         effects: &mut Vec<Effect>,
     ) -> Result<()> {
-        if self.view.plans().all(|(_, plan)| plan.is_retired()) {
+        if !self.view.counts_events() {
             write.value = with_known(&self.plan.schema, &write.value, self.plan.columns(), &[])?.into();
             return Ok(());
         }
-        match op.issuer.novelty() {
+        match write.novelty {
             Novelty::New => self.admit(op, write, false, effects),
-            Novelty::Changed | Novelty::Moved => self.leave_uncounted(write),
+            Novelty::Changed | Novelty::Counted => self.leave_uncounted(write),
         }
     }
 
@@ -80,7 +80,7 @@ impl<'a, 'b> Events<'a, 'b> {
         editor.copy(row, plan.columns())?;
         editor.set(plan.created, Scalar::I64(created(plan, old)))?;
         let (stored, stated) = (plan.stated_time(row), plan.stated_time(RowRef::trusted(&plan.schema, new)?));
-        if stated != stored && !self.view.plans().all(|(_, plan)| plan.is_retired()) {
+        if stated != stored && self.view.counts_events() {
             self.log.env.now.wall.known()?;
             if plan.event_time(stated, self.log.partition_time())? != stated {
                 editor.set(plan.time, Scalar::Timestamp(stored))?;

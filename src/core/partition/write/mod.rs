@@ -144,6 +144,7 @@ mod events;
 mod features;
 pub(super) mod invocation;
 pub(super) mod key_locks;
+mod novelty;
 pub(super) mod operation;
 pub(super) mod policy;
 mod predecessors;

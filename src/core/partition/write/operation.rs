@@ -11,6 +11,7 @@ use embergrid_base::{
 use super::{
     action::Lifetime,
     key_locks::{MapKeyHash, OpId},
+    novelty::Novelty,
     policy::{Issuer, Policy},
 };
 use crate::{
@@ -135,6 +136,7 @@ pub(crate) struct Write {
     pub(crate) map: Arc<MapView>,
     /// The row that it replaces.
     pub(super) old: Option<Record>,
+    pub(super) novelty: Novelty,
     /// The event, if it creates a row in a map with rolling features.
     pub(crate) event: Option<AdmittedEvent>,
     /// Whether its event is older than its entity's newest, but within the lateness.
@@ -166,6 +168,7 @@ impl Write {
             lifetime,
             map,
             old,
+            novelty: Novelty::New,
             event: None,
             is_late: false,
             is_too_late: false,

@@ -3,45 +3,16 @@
 
 use embergrid_base::{mutant::Mutant, types::JobId};
 
-use crate::partition::{Op, PutMode, RecordOp, View};
+use crate::partition::{Op, PutMode, View};
 
 /// The producer of an operation. Only a client's has a reply of its own.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Issuer {
     Client,
     /// The record with this index in the running batch of a source.
-    Source(u32, Novelty),
+    Source(u32),
     /// A row of this update job.
     Job(JobId),
-}
-
-/// The relation of a write that finds no row to the events that the windows have counted (protocol rule 97).
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Novelty {
-    /// The row is an event.
-    New,
-    /// The origin has changed an older row. Only its labels count.
-    Changed,
-    /// The row and its labels were counted under another key.
-    Moved,
-}
-
-impl Novelty {
-    pub(crate) fn of(op: &RecordOp) -> Self {
-        match op {
-            _ if Mutant::CountsReplacements.is_on() => Novelty::New,
-            RecordOp::Replace(replacement) if replacement.has_new_key => Novelty::Moved,
-            RecordOp::Replace(_) => Novelty::Changed,
-            _ => Novelty::New,
-        }
-    }
-}
-
-impl Issuer {
-    #[inline]
-    pub(super) fn novelty(self) -> Novelty {
-        if let Issuer::Source(_, novelty) = self { novelty } else { Novelty::New }
-    }
 }
 
 /// The treatment of one operation, resolved at its admission.

@@ -10,8 +10,9 @@ use super::{
     Next, Stage, WritePath,
     enrichment::Enrichment,
     events::Events,
+    novelty::Novelty,
     operation::{Operation, Write},
-    policy::{Issuer, Novelty},
+    policy::Issuer,
     reads::Reads,
     refresh::{Refresh, keep_missing_on_repeat},
 };
@@ -107,9 +108,8 @@ fn report_uncounted(op: &Operation, write: &mut Write, effects: &mut Vec<Effect>
     let (old, new) =
         (RowRef::trusted(&plan.schema, old.value())?, RowRef::trusted(&plan.schema, &write.value)?);
     // A client that retries a put may read its clock again. The time of history or of a replacement is from no clock.
-    let is_live_put = matches!(op.request.op, Op::Put { .. })
-        && !op.policy.defers_context
-        && op.issuer.novelty() == Novelty::New;
+    let is_live_put =
+        matches!(op.request.op, Op::Put { .. }) && !op.policy.defers_context && write.novelty == Novelty::New;
     let is_restamped = |at: usize| at == plan.time && is_live_put;
     let changed = view.window_inputs.changed(old, new).filter(|at| !is_restamped(*at));
     let names = Vec::from_iter(changed.map(|at| plan.schema.columns()[at].name.clone()));

@@ -13,7 +13,7 @@ use crate::{
     store::Record,
 };
 
-/// The record's `row`, with the values that it keeps of the stored one; none if the record is skipped.
+/// The record's `row`, with the values that it keeps of the stored one.
 ///
 /// # Errors
 /// `not_found` if it leaves out unchanged columns, and there is no row to take them from.
@@ -24,26 +24,27 @@ pub(super) fn row_to_write<'a>(
     stored: Option<&Record>,
     rules: &SourceRules,
     map: &MapView,
-) -> Result<Option<Cow<'a, Bytes>>> {
+) -> Result<Cow<'a, Bytes>> {
     let merged = match (map.map.schema(), stored, &record.op) {
         (_, _, RecordOp::Put(_)) if rules.set_by_others.is_empty() && !rules.keeps_absent => None,
         (Some(schema), Some(stored), _) => {
             let (new, old) = (RowRef::trusted(schema, row)?, RowRef::trusted(schema, stored.value())?);
             merge(record, new, old, rules, map)?
         }
-        (_, None, RecordOp::Replace(replacement)) if replacement.if_present => return Ok(None),
         (Some(schema), None, RecordOp::Replace(replacement)) => {
-            // The expired row would return without its features, and a sink would overwrite its good score.
-            let has_features = map.plans().any(|(_, plan)| !plan.is_retired());
-            if has_features && map.map.may_have_lost_rows() && !replacement.has_new_key {
-                return Ok(None);
-            }
             check_complete(replacement, RowRef::trusted(schema, row)?)?;
             None
         }
         _ => None,
     };
-    Ok(Some(merged.map_or(Cow::Borrowed(row), |merged| Cow::Owned(merged.into()))))
+    Ok(merged.map_or(Cow::Borrowed(row), |merged| Cow::Owned(merged.into())))
+}
+
+/// Whether the stored row has the same values in all columns that clients write.
+pub(super) fn is_unchanged(row: &[u8], stored: &Record, map: &MapView) -> Result<bool> {
+    let Some(schema) = map.map.schema() else { return Ok(row == stored.value()) };
+    let (new, old) = (RowRef::trusted(schema, row)?, RowRef::trusted(schema, stored.value())?);
+    Ok(!(0..schema.data_columns()).any(|at| old.differs(&new, at)))
 }
 
 /// The new row with the kept values of the old one; none if it keeps nothing but labels, which a later stage settles.

@@ -17,21 +17,23 @@ use super::{
     action::{Lifetime, RowAction, choose_action, patched, updated},
     append::Completion,
     features::read_features,
+    novelty::Novelty,
     operation::{Operation, Write},
     policy::Issuer,
     process::ProcessorCall,
-    record::row_to_write,
+    record::{is_unchanged, row_to_write},
 };
 use crate::{
     partition::{
-        Change, Effect, MapView, Op, Outcome, RecordOp,
+        Change, Effect, MapView, Op, Outcome, RecordOp, ReplacementKind,
         primary::log_writer::memory_limit_error,
         producers::{
             removals::note_removal,
             sweep::{is_stale, keep_row},
+            tombstones::leave_tombstone,
         },
     },
-    store::{Parts, Record},
+    store::{Parts, Record, SourceMark},
 };
 
 impl WritePath<'_> {
@@ -55,8 +57,8 @@ impl WritePath<'_> {
         self.append(op, completion, effects)
     }
 
-    /// Records the time of a removal from the map of a source. A source's removal or replacement that finds no row counts
-    /// too, since that row may be a dead letter (rule 100).
+    /// Records the tombstone and the time of a removal from the map of a source. A source's removal or replacement that finds
+    /// no row has a time too, since that row may be a dead letter (rule 100).
     #[inline]
     fn trace_removal(&self, op: &Operation, completion: &mut Completion) {
         let request = &*op.request;
@@ -65,13 +67,17 @@ impl WritePath<'_> {
             None => self.outdates_letters(op) && !Mutant::ForgetsUnmatchedRemovals.is_on(),
         };
         if removes && self.view.sourced_maps.contains(&request.map) {
+            if let Some(Change::Remove { map, old }) = completion.changes.first() {
+                let tombstone = self.view.maps.get(map).and_then(|map| leave_tombstone(&self.log, map, old));
+                completion.changes.extend(tombstone);
+            }
             completion.changes.extend(note_removal(&self.log, request.map, &request.key));
         }
     }
 
     /// A source that can resync retries with the origin's present row, which no replacement outdates.
     fn outdates_letters(&self, op: &Operation) -> bool {
-        let Issuer::Source(index, _) = op.issuer else { return false };
+        let Issuer::Source(index) = op.issuer else { return false };
         let (record, rules) = self.table.ingestion.record(op, index);
         match record.op {
             RecordOp::Remove => true,
@@ -95,7 +101,7 @@ impl WritePath<'_> {
             // Also a write that is not applied has read the row.
             log.state.store.touch(map, op.hash);
         }
-        if let Issuer::Source(index, _) = op.issuer
+        if let Issuer::Source(index) = op.issuer
             && !matches!(request.op, Op::Patch(_))
         {
             return self.take_record(op, index, view, current);
@@ -148,23 +154,48 @@ impl WritePath<'_> {
     ) -> Result<ControlFlow<Completion, Stage>> {
         let (record, rules) = self.table.ingestion.record(op, index);
         let (map, mark) = (op.request.map, rules.mark(record.split));
+        let is_refresh = record.op.replacement_kind() == Some(ReplacementKind::Refresh);
         if let Some(row) = record.op.row() {
             check_schema(view, row)?;
-            if let Some(row) = row_to_write(record, row, current.as_ref(), rules, view)? {
-                return self.write_row(op, view, current, &row, Lifetime::of_put(None, mark, view));
+            let novelty = match &current {
+                Some(stored) if is_refresh && is_unchanged(row, stored, view)? => None,
+                Some(_) => Some(Novelty::of_overwrite(&record.op)),
+                None => Novelty::of_absent(record, view, &self.log),
+            };
+            if let Some(novelty) = novelty {
+                let row = row_to_write(record, row, current.as_ref(), rules, view)?;
+                let lifetime = match &current {
+                    Some(stored) if is_refresh => Lifetime::Kept(stored.expires_at(), mark),
+                    _ => Lifetime::of_put(None, mark, view),
+                };
+                let mut next = self.write_row(op, view, current, &row, lifetime)?;
+                if let Continue(Stage::Prepare(write)) = &mut next {
+                    write.novelty = novelty;
+                }
+                return Ok(next);
             }
         }
         let remove = |old| Change::Remove { map, old };
         let change = match (&record.op, mark) {
-            (RecordOp::Remove, _) => current.map(remove),
+            (RecordOp::Remove, Some(mark)) => {
+                current.filter(|row| !self.is_taken_over(row, mark)).map(remove)
+            }
+            (RecordOp::Remove, None) => current.map(remove),
             (RecordOp::Sweep, Some(mark)) => current.filter(|row| is_stale(row, mark)).map(remove),
-            (RecordOp::Keep, Some(mark)) => keep_row(map, current, mark),
+            (RecordOp::Keep | RecordOp::Replace(_), Some(mark)) => keep_row(map, current, mark),
             _ => None,
         };
         Ok(Break(match change {
             Some(change) => Completion::change(&op.request.op, change),
             None => Completion::answer(Ok(Outcome::default())),
         }))
+    }
+
+    /// Whether another source than that of `own` has put a row, and still exists. The row is then in that source's table.
+    fn is_taken_over(&self, row: &Record, own: SourceMark) -> bool {
+        let mut marks = self.view.splits.iter().filter_map(|(id, split)| split.rules.mark(*id));
+        row.source_mark()
+            .is_some_and(|mark| !mark.shares_source(own) && marks.any(|open| open.shares_source(mark)))
     }
 
     /// Writes a row, if memory allows: as it is, unless the map adds values to it.

@@ -3,7 +3,7 @@
 //! Each valid record names the one before it in its split and partition, so a repeat, a gap or a swap breaks the chain at once. A
 //! generation has a chain of its own: what it has not inherited must be read again.
 //!
-//! A replacement is no event (rule 97), and a resync leaves exactly those rows of the source that its snapshot had (rule 98).
+//! A removed row that the source writes again is no event (rule 97), and a resync leaves exactly those rows of the source that its snapshot had (rule 98).
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -16,7 +16,7 @@ use embergrid_core::store::{Parts, Record};
 use super::{History, Oracles, Timeline, Verdict, ensure};
 use crate::cluster::topic::{self, Content, Topic};
 use crate::payments::number;
-use crate::readings::{self, EARLIER, LETTERS, REPLACED, RETRIED, SOURCE};
+use crate::readings::{self, EARLIER, LETTERS, RETRIED, SOURCE};
 
 /// The name of a split, and an offset.
 type Letter = (String, String);
@@ -28,6 +28,8 @@ pub(crate) struct Ledger {
     last: BTreeMap<SplitId, u64>,
     /// By sensor.
     events: BTreeMap<i64, u64>,
+    /// The keys whose rows were ever removed. All readings have the same time, and no run outlasts their window.
+    removed: BTreeSet<Vec<u8>>,
     letters: BTreeSet<Letter>,
     /// For each row, the records that have written it since a client last did.
     writers: BTreeMap<Key, Vec<(SplitId, Offset)>>,
@@ -54,12 +56,14 @@ impl Ledger {
         {
             self.follow(entry, row)?;
         }
+        self.removed.extend(old.filter(|_| new.is_none()).map(|old| old.key().to_vec()));
         let Some(event) = row.filter(|_| old.is_none() && view.maps[&map].rolling.is_some()) else {
             return Ok(());
         };
-        if event.i64(0) == Some(REPLACED) {
-            let is_uncounted = number(event, EARLIER).is_none() && entry.changes.len() == 2;
-            return ensure(is_uncounted, || format!("a replacement is an event: {entry:?}"));
+        if entry.answered.is_none() && new.is_some_and(|new| self.removed.contains(new.key())) {
+            let is_uncounted =
+                number(event, EARLIER).is_none() && entry.changes.len() == 1 + watermarks(entry).count();
+            return ensure(is_uncounted, || format!("a row counts twice: {entry:?}"));
         }
         let count = self.events.entry(readings::sensor(event)).or_default();
         *count += 1;
@@ -120,7 +124,8 @@ fn is_retried(row: RowRef<'_>) -> bool {
 /// Whether an entry is one removal of a sweep.
 pub(crate) fn is_sweep(entry: &Entry) -> bool {
     entry.answered.is_none()
-        && matches!(entry.changes[..], [Change::Remove { map, .. }] if map < MapId::HIDDEN)
+        && matches!(&entry.changes[..], [Change::Remove { map, .. }, tombstone @ ..]
+            if *map < MapId::HIDDEN && tombstone.iter().all(|change| change.row().is_some_and(|(table, ..)| table == map.marks())))
 }
 
 /// Whether a change gives a row another source mark, and nothing else.

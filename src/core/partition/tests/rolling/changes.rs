@@ -4,7 +4,8 @@ use embergrid_base::types::{CatalogVersion, Class, Offset, SplitId};
 
 use super::{sources::replies, *};
 use crate::partition::{
-    BatchReply, Origin, RecordOp, Replacement, SourceBatch, SourceRecord, SourceRules, SplitRange, SplitView,
+    BatchReply, Origin, RecordOp, Replacement, ReplacementKind, SourceBatch, SourceRecord, SourceRules,
+    SplitRange, SplitView,
 };
 
 /// The split of another source, and two of the source under test.
@@ -15,6 +16,7 @@ const NEW: SplitId = SplitId(5);
 fn open(mut map: Payments) -> Payments {
     map.bench.catalog.version = CatalogVersion(map.bench.catalog.version.0 + 1);
     let mut view = View::compile(&map.bench.catalog).unwrap();
+    view.sourced_maps.insert(PAYMENTS);
     for (split, source) in [(OTHER, 1), (OLD, 2), (NEW, 2)] {
         let rules = Arc::new(SourceRules { marks_as: Some(source), ..SourceRules::default() });
         view.splits.insert(
@@ -47,8 +49,8 @@ fn put(map: &mut Payments, split: SplitId, offset: u64, row: &str) {
     send(map, split, offset, row, op);
 }
 
-fn replace(map: &mut Payments, offset: u64, row: &str, has_new_key: bool) {
-    let replacement = Replacement { row: packed(map, row), has_new_key, ..Replacement::default() };
+fn replace(map: &mut Payments, offset: u64, row: &str, kind: ReplacementKind) {
+    let replacement = Replacement { row: packed(map, row), kind, ..Replacement::default() };
     assert_eq!(send(map, OLD, offset, row, RecordOp::Replace(Box::new(replacement))), Some(Ok(1)));
 }
 
@@ -60,22 +62,79 @@ fn rows(map: &Payments) -> usize {
     map.bench.core.reader().len(PAYMENTS).unwrap()
 }
 
-#[test]
-fn a_replacement_is_stored_and_is_no_event() {
-    let mut map = open(Payments::new());
-    put(&mut map, OLD, 1, "a1");
-    replace(&mut map, 2, "a1", false);
-    replace(&mut map, 3, "a2", false);
-    put(&mut map, OLD, 4, "a3");
-    assert_eq!(["a1", "a2", "a3"].map(|row| map.integer(row, "n")), [Some(0), None, Some(1)]);
+fn expiring() -> Payments {
+    open(Payments::of(1, &format!("ttl = '1s'\n{}", rolling(&[COUNT]))))
 }
 
 #[test]
-fn where_rows_expire_a_replacement_creates_a_row_only_under_a_new_key() {
-    let mut map = open(Payments::of(1, &format!("ttl = '1s'\n{}", rolling(&[COUNT]))));
-    replace(&mut map, 1, "a1", false);
-    replace(&mut map, 2, "a2", true);
-    assert_eq!((rows(&map), map.integer("a2", "n")), (1, None));
+fn an_update_is_an_event_only_if_its_row_was_never_counted() {
+    let mut map = open(Payments::new());
+    put(&mut map, OLD, 1, "a1");
+    map.request(remove("a1"));
+    replace(&mut map, 2, "a1", ReplacementKind::Update);
+    replace(&mut map, 3, "a2", ReplacementKind::Update);
+    replace(&mut map, 4, "a2", ReplacementKind::Update);
+    put(&mut map, OLD, 5, "a3");
+    assert_eq!(["a1", "a2", "a3"].map(|row| map.integer(row, "n")), [None, Some(1), Some(2)]);
+}
+
+#[test]
+fn a_swept_row_counts_again_only_with_another_time_and_tombstones_expire() {
+    let mut map = open(Payments::new());
+    put(&mut map, OLD, 1, "a1");
+    put(&mut map, OLD, 2, "a2");
+    sweep(&mut map);
+    put(&mut map, NEW, 10, "a1");
+    let Op::Put { value, .. } = map.payment("a2", 5, 1.0).op else { unreachable!() };
+    send(&mut map, NEW, 11, "a2", RecordOp::Put(value));
+    assert_eq!(["a1", "a2"].map(|row| map.integer(row, "n")), [None, Some(2)]);
+    assert_eq!(map.bench.core.reader().len(PAYMENTS.marks()), Ok(2));
+    map.pass_until(100_000);
+    assert_eq!(map.bench.core.reader().len(PAYMENTS.marks()), Ok(0));
+}
+
+#[test]
+fn after_an_expiry_only_a_move_or_a_newer_upsert_creates_a_row() {
+    let mut map = expiring();
+    replace(&mut map, 1, "a1", ReplacementKind::Upsert);
+    map.pass_until(2_000);
+    replace(&mut map, 2, "a1", ReplacementKind::Update);
+    replace(&mut map, 3, "a1", ReplacementKind::Upsert);
+    replace(&mut map, 4, "a2", ReplacementKind::Move);
+    let Op::Put { value: row, .. } = map.payment("a3", 1_500, 1.0).op else { unreachable!() };
+    let newer = Replacement { row, kind: ReplacementKind::Upsert, ..Replacement::default() };
+    send(&mut map, OLD, 5, "a3", RecordOp::Replace(Box::new(newer)));
+    assert_eq!((rows(&map), map.integer("a2", "n"), map.integer("a3", "n")), (2, None, Some(1)));
+}
+
+#[test]
+fn a_refresh_keeps_the_expiry_and_rewrites_only_a_changed_row() {
+    let mut map = expiring();
+    put(&mut map, OLD, 1, "a1");
+    let first = map.record("a1");
+    map.pass_until(500);
+    for (offset, amount, is_same) in [(1, 1.0, true), (2, 2.0, false)] {
+        let Op::Put { value: row, .. } = map.payment("a1", 0, amount).op else { unreachable!() };
+        let refresh = Replacement { row, kind: ReplacementKind::Refresh, ..Replacement::default() };
+        send(&mut map, NEW, offset, "a1", RecordOp::Replace(Box::new(refresh)));
+        let now = map.record("a1");
+        assert_eq!(
+            (now.expires_at(), now.row_version() == first.row_version()),
+            (first.expires_at(), is_same)
+        );
+        assert_ne!(now.source_mark(), first.source_mark());
+    }
+}
+
+#[test]
+fn a_delete_leaves_a_row_that_another_table_has_taken_over() {
+    let mut map = open(Payments::new());
+    put(&mut map, OLD, 1, "a1");
+    put(&mut map, OTHER, 1, "a1");
+    for (split, left) in [(OLD, 1), (OTHER, 0)] {
+        send(&mut map, split, 2, "a1", RecordOp::Remove);
+        assert_eq!(rows(&map), left);
+    }
 }
 
 #[test]

@@ -1,0 +1,44 @@
+//! Finds an insert whose transaction has deleted the same key, as when a row moves between the partitions of a table.
+//!
+//! This is soft state. An insert that it misses is still no second event, because of its row's tombstone (protocol rule 97).
+
+use std::collections::HashSet;
+
+use embergrid_base::types::Key;
+use embergrid_core::partition::ReplacementKind;
+use xxhash_rust::xxh3::xxh3_64_with_seed;
+
+use super::event::Event;
+use crate::decode::Writes;
+
+/// At this many deletes, all are forgotten.
+const MAX_DELETES: usize = 1024;
+
+/// The hashes of the transactions and keys of recent deletes.
+#[derive(Default)]
+pub(super) struct Reinserts(HashSet<u64>);
+
+impl Reinserts {
+    /// Notes the removal of a delete.
+    pub(super) fn note_delete(&mut self, event: &Event<'_>, writes: &Writes) {
+        let Some(Ok(removal)) = &writes.removal else { return };
+        if self.0.len() == MAX_DELETES {
+            self.0.clear();
+        }
+        self.0.extend(hash(event, &removal.key));
+    }
+
+    /// Turns the put of an insert into a replacement, if it follows its delete.
+    pub(super) fn match_insert(&mut self, event: &Event<'_>, writes: &mut Writes) {
+        if !self.0.is_empty()
+            && let Some(Ok(Some(put))) = &mut writes.write
+            && hash(event, &put.key).is_some_and(|hash| self.0.remove(&hash))
+        {
+            put.op.mark_as(ReplacementKind::Upsert);
+        }
+    }
+}
+
+fn hash(event: &Event<'_>, key: &Key) -> Option<u64> {
+    Some(xxh3_64_with_seed(key.packed(), event.transaction()?))
+}

@@ -1,0 +1,57 @@
+//! Decides whether a source's record is an event, if the map lacks its row (protocol rule 97).
+
+use embergrid_base::{mutant::Mutant, row::RowRef, types::Timestamp};
+
+use crate::partition::{
+    MapView, RecordOp, ReplacementKind, SourceRecord, primary::log_writer::LogWriter,
+    producers::tombstones::removed_event, upkeep::expired_events::newest_expired,
+};
+
+/// The relation of a write to the events that the windows have counted.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Novelty {
+    /// The row is an event, unless it exists.
+    New,
+    /// The origin has changed an older row. Only its labels count.
+    Changed,
+    /// The row and its labels were counted before its removal, perhaps under another key.
+    Counted,
+}
+
+impl Novelty {
+    /// For a record whose row exists.
+    pub(super) fn of_overwrite(op: &RecordOp) -> Self {
+        if matches!(op, RecordOp::Replace(_)) { Novelty::Changed } else { Novelty::New }
+    }
+
+    /// For a record whose row is absent; none if it is skipped. An expired row is not stored again: it would lack its features,
+    /// and a sink would overwrite its good score.
+    pub(super) fn of_absent(record: &SourceRecord, view: &MapView, log: &LogWriter<'_>) -> Option<Self> {
+        let kind = record.op.replacement_kind();
+        let Some(plan) = view.rolling.as_ref().filter(|_| view.counts_events()) else {
+            return (kind != Some(ReplacementKind::Refresh)).then_some(Novelty::New);
+        };
+        let removed = removed_event(log, view, &record.key).filter(|_| !Mutant::IgnoresTombstones.is_on());
+        let time = || RowRef::trusted(&plan.schema, record.op.row()?).ok()?.i64(plan.time).map(Timestamp);
+        let expired = || newest_expired(log, view.map.id, plan.time);
+        let is_whole = || matches!(&record.op, RecordOp::Replace(new) if new.unchanged.is_empty());
+        match kind {
+            // With another time, the key is used again for a new event.
+            None if removed.is_some() && removed == time() => Some(Novelty::Counted),
+            None => Some(Novelty::New),
+            Some(ReplacementKind::Refresh) => None,
+            Some(ReplacementKind::Move) => Some(Novelty::Counted),
+            Some(ReplacementKind::Upsert) if removed.is_some() => Some(Novelty::Counted),
+            Some(ReplacementKind::Upsert) => (expired() < time()).then_some(Novelty::New),
+            // An update may have changed the time, so any expiry leaves a doubt.
+            Some(ReplacementKind::Update)
+                if removed.or_else(expired).is_none() && view.map.erasures == 0 && is_whole() =>
+            {
+                Some(Novelty::New)
+            }
+            Some(ReplacementKind::Update | ReplacementKind::UpdateOrMove) => {
+                (!view.map.may_have_lost_rows()).then_some(Novelty::Changed)
+            }
+        }
+    }
+}
