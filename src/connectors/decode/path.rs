@@ -46,7 +46,10 @@ impl Input {
     /// The name of each prefix of its path, with the steps after it. The longest comes first.
     pub(crate) fn splits(&self) -> impl Iterator<Item = (&str, &[Step])> {
         (1..=self.path.len()).rev().scan(self.name.len(), move |end, len| {
-            *end -= self.path.get(len).map_or(0, |step| step.to_string().len());
+            *end -= self.path.get(len).map_or(0, |step| match step {
+                Step::Member(name) => ".".len() + name.len(),
+                Step::Element(number) => "[]".len() + number.ilog10() as usize + 1,
+            });
             Some((&self.name[..*end], &self.path[len..]))
         })
     }

@@ -59,7 +59,9 @@ fn is_outdated(error: &Error) -> bool {
 }
 
 /// Runs blocking calls off the runtime's threads.
-async fn blocking<T: Send + 'static>(work: impl FnOnce() -> Result<T> + Send + 'static) -> Result<T> {
+pub(crate) async fn blocking<T: Send + 'static>(
+    work: impl FnOnce() -> Result<T> + Send + 'static,
+) -> Result<T> {
     let done = tokio::task::spawn_blocking(work).await;
     done.map_err(|_| Error::internal("a file operation has panicked or was cancelled"))?
 }

@@ -10,13 +10,11 @@ use super::{
 };
 use crate::{
     Options,
-    decode::{
-        check_size,
-        tree::{Datum, uuid_text},
-    },
+    decode::{check_size, tree::Datum},
 };
 use embergrid_api::resource::connection::KafkaConnection;
 use embergrid_base::types::{Error, Result};
+use embergrid_service::row_files::logical::uuid_text;
 
 /// The cache is cleared when it has so many schemas.
 const MAX_CACHED: usize = 256;

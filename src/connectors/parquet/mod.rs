@@ -37,8 +37,8 @@ pub(crate) use self::{
     source::ParquetFile,
     target::{check_sink, open_target},
 };
-use crate::files::{Object, Store};
-use embergrid_base::types::{Error, Result};
+use crate::files::{Object, Store, blocking};
+use embergrid_base::types::Result;
 use embergrid_service::row_files::parquet::{Footer, RandomAccess};
 
 /// The column in which a sink writes the kind of a change.
@@ -64,9 +64,4 @@ impl RandomAccess for StoredFile {
 async fn read_footer(store: &Store, object: &Object) -> Result<Footer> {
     let file = StoredFile { store: store.clone(), object: object.clone(), runtime: Handle::current() };
     blocking(move || Footer::read(Arc::new(file))).await
-}
-
-async fn blocking<T: Send + 'static>(work: impl FnOnce() -> Result<T> + Send + 'static) -> Result<T> {
-    let ended = tokio::task::spawn_blocking(work).await;
-    ended.map_err(|error| Error::internal(format!("failed to process a Parquet file: {error}")))?
 }

@@ -13,7 +13,7 @@ use embergrid_base::{
     row::{Scalar, SortKey, scalar_to_json},
     types::{Error, Result, nearest},
 };
-use embergrid_service::row_files::parquet::{self, Batch, Footer, Place, Value};
+use embergrid_service::row_files::parquet::{Batch, Footer, Place, Value};
 
 /// Longer values are left out of a dead letter.
 const MAX_SHOWN_BYTES: usize = 16 << 10;
@@ -83,19 +83,15 @@ impl RowDecoder {
 
 /// The place of an input, and the rest of its path.
 fn locate(footer: &mut Footer, input: &Input) -> Result<Option<(Place, Vec<Step>)>> {
-    let Some((field, path)) = input.splits().find_map(|(name, path)| Some((footer.find(name)?, path))) else {
+    let Some((field, mut rest)) = input.splits().find_map(|(name, path)| Some((footer.find(name)?, path)))
+    else {
         return Ok(None);
     };
-    let steps = Vec::from_iter(path.iter().map(|step| match step {
-        Step::Member(name) => parquet::Step::Member(name),
-        Step::Element(number) => parquet::Step::Element(*number),
-    }));
-    let mut rest = &steps[..];
     let place = footer.locate(field, &mut rest)?;
     if place.is_none() && rest.is_empty() {
         return Err(not_a_value(input).hint("name one of its members or elements"));
     }
-    Ok(place.map(|place| (place, path[path.len() - rest.len()..].to_vec())))
+    Ok(place.map(|place| (place, rest.to_vec())))
 }
 
 fn first_member<'a>(footer: &'a Footer, input: &Input) -> Option<&'a str> {

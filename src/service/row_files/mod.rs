@@ -7,6 +7,7 @@ mod export;
 mod features;
 mod header;
 mod jsonl;
+pub mod logical;
 pub mod parquet;
 mod patches;
 mod records;

@@ -63,6 +63,7 @@ impl Mapping {
     }
 
     /// The removal of the record's row, whatever `where` says. Only the key and the affinity are read.
+    #[cfg(feature = "postgres")]
     pub(crate) fn remove(&self, metadata: &Metadata<'_>, fields: &dyn Fields) -> Result<Decoded> {
         Record::new(self, metadata, fields).removal()
     }

@@ -2,11 +2,9 @@
 
 use super::Datum;
 use embergrid_base::{row::Scalar, types::Timestamp};
+use embergrid_service::row_files::logical::{decimal_text, uuid_text};
 
 const DAY_MS: i64 = 86_400_000;
-/// Limits of a decimal, whose conversion takes quadratic time. 128 bytes hold 307 digits.
-const MAX_DECIMAL_BYTES: usize = 128;
-const MAX_SCALE: u64 = 307;
 
 /// The meaning of a value. A unit of time is given as its decimal places of a second: 3, 6 or 9.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -94,78 +92,6 @@ pub(crate) fn infinite_time(text: &str) -> Option<Timestamp> {
     }
 }
 
-/// The hyphenated form of a UUID.
-pub(crate) fn uuid_text(uuid: u128) -> String {
-    let hex = format!("{uuid:032x}");
-    [&hex[..8], &hex[8..12], &hex[12..16], &hex[16..20], &hex[20..]].join("-")
-}
-
-/// A time of day as `12:30:01.5`. MySQL's may be negative, or exceed a day.
-pub(super) fn time_text(ticks: i64, places: u32) -> String {
-    let (sign, per_second) = (if ticks < 0 { "-" } else { "" }, 10_u64.pow(places));
-    let (seconds, fraction) = (ticks.unsigned_abs() / per_second, ticks.unsigned_abs() % per_second);
-    let fraction = format!(".{fraction:0width$}", width = places as usize);
-    let fraction = fraction.trim_end_matches(['0', '.']);
-    format!("{sign}{:02}:{:02}:{:02}{fraction}", seconds / 3_600, seconds / 60 % 60, seconds % 60)
-}
-
 fn decimal(bytes: &[u8], scale: i64) -> Datum<'static> {
-    if bytes.len() > MAX_DECIMAL_BYTES || scale.unsigned_abs() > MAX_SCALE {
-        return Datum::Invalid("a decimal of more than 307 digits");
-    }
-    let is_negative = bytes.first().is_some_and(|first| *first >= 0x80);
-    let (mut text, places) = (magnitude(bytes, is_negative), scale.unsigned_abs() as usize);
-    if scale > 0 {
-        text = format!("{text:0>width$}", width = places + 1);
-        text.insert(text.len() - places, '.');
-    } else if text != "0" {
-        text.push_str(&"0".repeat(places));
-    }
-    if is_negative {
-        text.insert(0, '-');
-    }
-    Datum::Decimal(text)
-}
-
-/// The decimal digits of the absolute value of a two's complement number.
-fn magnitude(bytes: &[u8], is_negative: bool) -> String {
-    // The least significant digit comes first.
-    let mut digits = vec![0_u8];
-    for (at, byte) in bytes.iter().enumerate() {
-        let mut carry = match is_negative {
-            true => u32::from(!byte) + u32::from(at + 1 == bytes.len()),
-            false => u32::from(*byte),
-        };
-        for digit in &mut digits {
-            carry += u32::from(*digit) << 8;
-            (*digit, carry) = ((carry % 10) as u8, carry / 10);
-        }
-        while carry > 0 {
-            digits.push((carry % 10) as u8);
-            carry /= 10;
-        }
-    }
-    digits.iter().rev().map(|digit| char::from(b'0' + digit)).collect()
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_decimal_keeps_all_its_digits() {
-        for number in [0, 1, -1, 255, -256, 1_000_000, i128::MAX, i128::MIN] {
-            assert_eq!(decimal(&number.to_be_bytes(), 0), Datum::Decimal(number.to_string()));
-        }
-        assert_eq!(decimal(&[0xfb], 2), Datum::Decimal("-0.05".into()));
-        assert_eq!(decimal(&[12], -2), Datum::Decimal("1200".into()));
-        assert!(matches!(decimal(&[1], i64::MIN), Datum::Invalid(_)));
-    }
-
-    #[test]
-    fn a_time_of_day_has_no_trailing_zeros() {
-        let texts =
-            [(45_001_500, 3), (10_000_000, 6), (-1, 9)].map(|(ticks, places)| time_text(ticks, places));
-        assert_eq!(texts, ["12:30:01.5", "00:00:10", "-00:00:00.000000001"]);
-    }
+    decimal_text(bytes, scale).map_or(Datum::Invalid("a decimal of more than 307 digits"), Datum::Decimal)
 }

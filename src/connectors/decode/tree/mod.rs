@@ -8,14 +8,13 @@ use std::borrow::Cow;
 
 use serde_json::Value;
 
-#[cfg(feature = "kafka")]
-pub(crate) use self::logical::uuid_text;
 pub(crate) use self::logical::{Logical, infinite_time};
 use super::{Field, Fields, Input, Mapping, Step};
 use embergrid_base::{
     row::{Kind, Scalar, parse_lossless, scalar_to_json},
     types::{Error, Result},
 };
+use embergrid_service::row_files::logical::time_text;
 
 /// The most values of a tree.
 pub(crate) const MAX_VALUES: usize = 100_000;
@@ -157,7 +156,7 @@ impl Fields for Row<'_> {
             Some((Datum::TimeOfDay { ticks, places }, []))
                 if self.mapping.kinds(input).any(|kind| kind == Kind::Str) =>
             {
-                Ok(Some(Field::Text(logical::time_text(*ticks, *places).into())))
+                Ok(Some(Field::Text(time_text(*ticks, *places).into())))
             }
             Some((datum, rest)) => datum
                 .field()

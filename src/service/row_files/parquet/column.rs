@@ -8,6 +8,7 @@ use ::parquet::{
 };
 
 use super::{corrupt, external, field::Logical, pages::Pages, path::Entry};
+use crate::row_files::logical::{decimal_text, time_text, uuid_text};
 use embergrid_base::{
     row::{Kind, Scalar, VectorRef, rounds_integer},
     types::Timestamp,
@@ -214,10 +215,7 @@ fn binary(logical: Logical, value: ByteArray) -> Cell {
         (Logical::Float16, &[low, high]) => {
             Cell::Fixed(Scalar::F32(float16(u16::from_le_bytes([low, high]))))
         }
-        (Logical::Uuid, bytes) => {
-            let hex = format!("{:032x}", big_endian(bytes));
-            Cell::Text([&hex[..8], &hex[8..12], &hex[12..16], &hex[16..20], &hex[20..]].join("-"))
-        }
+        (Logical::Uuid, bytes) => Cell::Text(uuid_text(big_endian(bytes).cast_unsigned())),
         (Logical::Decimal { scale }, bytes) if bytes.len() <= 16 => decimal(big_endian(bytes), scale),
         (Logical::Decimal { scale }, bytes) => wide_decimal(bytes, scale),
         (Logical::Interval, bytes) => interval(bytes),
@@ -240,30 +238,11 @@ fn decimal(unscaled: i128, scale: u8) -> Cell {
     Cell::Text(text)
 }
 
-/// A decimal beyond `i128`, by long division of its two's complement bytes.
+/// A decimal beyond `i128`.
 fn wide_decimal(bytes: &[u8], scale: u8) -> Cell {
-    if bytes.len() > 32 {
-        return Cell::Invalid("the decimal has more than 256 bits");
-    }
-    let is_negative = bytes.first().is_some_and(|byte| *byte >= 0x80);
-    let mut magnitude: Vec<u8> = bytes.iter().map(|byte| if is_negative { !byte } else { *byte }).collect();
-    let mut carry = is_negative;
-    for byte in magnitude.iter_mut().rev() {
-        (*byte, carry) = byte.overflowing_add(carry.into());
-    }
-    let mut reversed = String::new();
-    while reversed.len() <= usize::from(scale) || magnitude.iter().any(|byte| *byte != 0) {
-        let mut remainder = 0;
-        for byte in &mut magnitude {
-            let dividend = u16::from_be_bytes([remainder, *byte]);
-            (*byte, remainder) = ((dividend / 10) as u8, (dividend % 10) as u8);
-        }
-        reversed.push(char::from(b'0' + remainder));
-    }
-    if scale > 0 {
-        reversed.insert(scale.into(), '.');
-    }
-    Cell::Text(reversed.chars().chain(is_negative.then_some('-')).rev().collect())
+    let text =
+        Some(bytes).filter(|bytes| bytes.len() <= 32).and_then(|bytes| decimal_text(bytes, scale.into()));
+    text.map_or(Cell::Invalid("the decimal has more than 256 bits"), Cell::Text)
 }
 
 /// `HH:MM:SS`, and the fraction of a second without trailing zeros.
@@ -272,10 +251,7 @@ fn time_of_day(ticks: i64, digits: u8) -> Cell {
     if !(0..=86_400 * per_second).contains(&ticks) {
         return Cell::Invalid("the time of day is out of range");
     }
-    let (seconds, fraction, width) = (ticks / per_second, ticks % per_second, usize::from(digits));
-    let text =
-        format!("{:02}:{:02}:{:02}.{fraction:0width$}", seconds / 3_600, seconds / 60 % 60, seconds % 60);
-    Cell::Text(text.trim_end_matches('0').trim_end_matches('.').to_owned())
+    Cell::Text(time_text(ticks, digits.into()))
 }
 
 /// An ISO 8601 duration.

@@ -34,7 +34,7 @@ use ::parquet::errors::ParquetError;
 pub use column::Value;
 use embergrid_base::types::{Error, Result};
 pub(super) use lines::Lines;
-pub use path::{Place, Step};
+pub use path::Place;
 pub use reader::{Batch, Footer, RandomAccess, Reader};
 pub use writer::{Writer, key_column};
 

@@ -7,15 +7,7 @@ use ::parquet::{
 
 use super::{Value, column::Cell};
 use embergrid_base::row::Scalar;
-
-/// One step of a path.
-#[derive(Clone, Copy, Debug)]
-pub enum Step<'a> {
-    /// The member of a struct, or the value of this key in a map.
-    Member(&'a str),
-    /// The element of a list, from 1, or the value of this key in a map.
-    Element(usize),
-}
+use embergrid_core::expr::Step;
 
 /// The location of one value in each row.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -46,14 +38,14 @@ impl Place {
     pub(super) fn find(
         mut node: &Type,
         mut leaf: usize,
-        steps: &mut &[Step<'_>],
+        steps: &mut &[Step],
         field_of: &mut dyn FnMut(usize) -> usize,
     ) -> Option<Self> {
         use ConvertedType::{LIST, MAP, MAP_KEY_VALUE};
         // A repeated node outside an annotated list is both the list and its element.
         let (mut picks, mut is_bare_list) = (Vec::new(), is_repeated(node));
         while is_bare_list || node.is_group() {
-            match (node.get_basic_info().converted_type(), *steps.first()?) {
+            match (node.get_basic_info().converted_type(), steps.first()?) {
                 (annotation, Step::Element(number)) if is_bare_list || annotation == LIST => {
                     picks.push(Pick::Index(number.checked_sub(1)?));
                     if !std::mem::take(&mut is_bare_list) {
@@ -65,7 +57,7 @@ impl Place {
                     let pair =
                         child(node, 0).filter(|pair| child(pair, 0).is_some_and(Type::is_primitive))?;
                     let key = match step {
-                        Step::Member(name) => name.to_owned(),
+                        Step::Member(name) => name.clone(),
                         Step::Element(number) => number.to_string(),
                     };
                     picks.push(Pick::Key { field: field_of(leaf), key });

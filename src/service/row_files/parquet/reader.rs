@@ -15,7 +15,7 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 
 use super::{
-    Place, Step, Value,
+    Place, Value,
     column::{Cell, Column},
     corrupt,
     field::{Field, Form, Logical, fields, logical},
@@ -27,6 +27,7 @@ use embergrid_base::{
     row::Scalar,
     types::{Error, Result},
 };
+use embergrid_core::expr::Step;
 
 const MAX_FOOTER_BYTES: u64 = 64 << 20;
 const MAX_BATCH_ROWS: u64 = 512;
@@ -124,7 +125,7 @@ impl Footer {
 
     /// The place that a path leads to from a field; none if the schema has no value there. It consumes the steps through lists, maps
     /// and their structs, and leaves those that go into a value, such as JSON text. Fails with `invalid` for a corrupt schema.
-    pub fn locate(&mut self, field: usize, steps: &mut &[Step<'_>]) -> Result<Option<Place>> {
+    pub fn locate(&mut self, field: usize, steps: &mut &[Step]) -> Result<Option<Place>> {
         let (Form::Collection(node), [_, ..]) = (&self.fields[field].form, *steps) else {
             return Ok(Some(Place::of(field)));
         };
