@@ -141,7 +141,10 @@ async fn run(options: Arc<Options>, catalog: Arc<Catalog>, probe: Probe) -> Resu
             let adapter::Checked { items, warning } = adapter::check_source(&source, preview).await?;
             let lines =
                 items.into_iter().take(preview).flat_map(|item| preview::lines(&source.map.map, item));
-            let warnings = warning.into_iter().chain(symptoms::collapsing_key(&source));
+            let warnings = warning
+                .into_iter()
+                .chain(symptoms::collapsing_key(&source))
+                .chain(symptoms::local_times(&source));
             return Ok(lines.chain(warnings.map(warning_line)).collect());
         }
         Probe::Sink(name) => {

@@ -6,7 +6,7 @@ use embergrid_api::resource::{
     source::{SourceSpec, WriteMode},
     warning::{Warning, WarningKind},
 };
-use embergrid_base::row::RowRef;
+use embergrid_base::row::{Kind, RowRef};
 use embergrid_core::{
     catalog::Map,
     expr::{FieldPath, Part, RecordExpr},
@@ -26,6 +26,16 @@ pub(crate) fn collapsing_key(source: &SourceDefinition) -> Option<String> {
             "with `{key} = {text:?}`, the events of one `{entity}` can have the same key, and then overwrite one row and count as \
              one event: add a field that tells them apart, as in `concat({text}, '/', FIELD)`, or use `@id`"
 ))
+}
+
+/// Warns of each timestamp column that would store a local time as if it were UTC.
+pub(crate) fn local_times(source: &SourceDefinition) -> impl Iterator<Item = String> {
+    let columns = source.map.map.schema().into_iter().flat_map(|schema| schema.columns());
+    columns.filter(|column| column.kind == Kind::Timestamp).filter_map(|column| {
+let expr = RecordExpr::parse(source.entry.spec.columns.get(&column.name)?).ok()?;
+expr.gives_local_time().then(|| format!(
+"`columns.{}` shifts an instant to local time, which is then stored as UTC: leave out AT TIME ZONE", column.name))
+})
 }
 
 /// An exponentially weighted share of hits among records, computed from two counters.

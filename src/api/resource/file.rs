@@ -137,7 +137,12 @@ impl Declaration<'_> {
         &self,
         check: impl FnOnce(&str, S) -> std::result::Result<T, SpecError>,
     ) -> Result<T> {
-        let spec = S::from_declaration(self)?;
+        let spec = S::from_declaration(self).map_err(|error| {
+            match S::HINTS.iter().find(|(part, _)| error.message.contains(part)) {
+                Some((_, hint)) => error.hint(*hint),
+                None => error,
+            }
+        })?;
         check(&self.name, spec).map_err(|SpecError { path, error }| self.locate(error, self.offset_of(&path)))
     }
 

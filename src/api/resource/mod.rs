@@ -48,6 +48,8 @@ pub trait Spec: Serialize + DeserializeOwned + JsonSchema {
     const KIND: &'static str;
     /// The key that holds the name in a shorthand file, which is the spec of one resource. `None` if the kind has no such files.
     const NAME_KEY: Option<&'static str> = None;
+    /// Hints for common mistakes, each after a part of the parser's error for it.
+    const HINTS: &'static [(&'static str, &'static str)] = &[];
     /// The state that the cluster reports beside the spec.
     type Status: Serialize + DeserializeOwned + JsonSchema;
 

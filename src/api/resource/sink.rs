@@ -52,6 +52,10 @@ pub struct SinkSpec {
 
 impl Spec for SinkSpec {
     const KIND: &'static str = "sink";
+    const HINTS: &'static [(&'static str, &'static str)] = &[
+        ("no key `filter`", "did you mean `where`?"),
+        ("expected a sequence", r#"write a list, as in `key = ["id"]`"#),
+    ];
     type Status = ConnectorStatus;
 }
 

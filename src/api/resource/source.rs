@@ -90,6 +90,11 @@ pub struct SourceSpec {
 
 impl Spec for SourceSpec {
     const KIND: &'static str = "source";
+    const HINTS: &'static [(&'static str, &'static str)] = &[
+        ("no key `filter`", "did you mean `where`?"),
+        ("no choice `debezium`", r#"write `envelope = "debezium"`"#),
+        ("expected a string", r#"write it in quotes, and a length of time with its unit, as in `"5s"`"#),
+    ];
     type Status = ConnectorStatus;
 }
 

@@ -95,6 +95,12 @@ impl Field<'_> {
             Field::Text(text) => match column.kind {
                 Kind::Str => builder.set(at, Scalar::Str(text)),
                 Kind::Bytes if text.is_empty() => builder.set(at, Scalar::Bytes(&[])),
+                Kind::Timestamp
+                    if text.len() == 14
+                        && let Ok(number) = text.parse() =>
+                {
+                    set_scalar(builder, at, Kind::Timestamp, Scalar::I64(number))
+                }
                 _ => set_text(builder, at, text.trim()),
             },
         }
@@ -161,6 +167,10 @@ fn set_scalar(builder: &mut Builder<'_>, at: usize, kind: Kind, value: Scalar<'_
         (Kind::Str, _) => builder.set(at, Scalar::Str(&value.to_string())),
         (Kind::Timestamp, Scalar::Str(text)) if !matches!(text.len(), 0 | MILLIS_DIGITS) => {
             builder.set(at, value)
+        }
+        // As milliseconds, these would be in the 26th or 27th century.
+        (Kind::Timestamp, Scalar::I64(number @ 19_000_000_000_000..21_000_000_000_000)) => {
+            Err(Error::invalid(format!("{number} looks like the digits of a date, not milliseconds")))
         }
         (_, Scalar::Str(text)) => set_text(builder, at, text.trim()),
         (

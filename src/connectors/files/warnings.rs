@@ -91,7 +91,8 @@ impl Finding {
         let skip = format!("`embergrid connector resume {} --skip`", source.connector.name);
         match self {
             Self::NoMatch => format!(
-                "no file matches `{}`: the source waits for one. Check `path` and the connection's directory or bucket",
+                "no file matches `{}`: the source waits for one. Check `path` and the connection's directory or bucket; \
+                 the files below a directory are `DIRECTORY/**/*`",
                 source.spec.location()
             ),
             Self::Tail(name, start) if source.spec.encoding == Some(Encoding::Csv) => format!(

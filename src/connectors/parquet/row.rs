@@ -108,8 +108,10 @@ fn no_column(footer: &Footer, input: &Input) -> Error {
     }
     let error = Error::invalid(format!("the file has no column `{}`", input.name));
     match nearest(&input.name, footer.names()) {
-        Some(near) => error.hint(format!("did you mean `{near}`? Name it in the source's `columns`")),
-        None => error.hint("name the file's column in the source's `columns`"),
+        Some(near) => {
+            error.hint(format!("did you mean `{near}`? Name it in the source's `columns` or `where`"))
+        }
+        None => error.hint("name the file's column in the source's `columns` or `where`"),
     }
 }
 

@@ -7,7 +7,7 @@ use sqlparser::{
     dialect::{AnsiDialect, Dialect, Precedence},
     keywords::Keyword,
     parser::{Parser, ParserError},
-    tokenizer::{Location, Token, TokenWithSpan, Tokenizer, Word},
+    tokenizer::{Location, Token, TokenWithSpan, Tokenizer, TokenizerError, Word},
 };
 
 use super::function::{Callee, Entry};
@@ -132,8 +132,7 @@ fn parser_of(tokens: Vec<TokenWithSpan>, dialect: &Sql) -> Parser<'_> {
 /// Splits a text into tokens, within the limits of an expression.
 pub(super) fn tokens(text: &str) -> Result<Vec<TokenWithSpan>> {
     check_expression_length(text)?;
-    let mut tokens: Vec<TokenWithSpan> = Tokenizer::new(&Sql::default(), text)
-        .tokenize_with_location()
+    let mut tokens = tokenize(text)
         .map_err(|error| Error::invalid(format!("{}{}", error.message, position(error.location))))?;
     if tokens.len() > MAX_TOKENS {
         return Err(Error::invalid(format!(
@@ -142,6 +141,10 @@ pub(super) fn tokens(text: &str) -> Result<Vec<TokenWithSpan>> {
         )));
     }
     check_numbers(&tokens)?;
+    if let Some(and) = tokens.iter().find(|next| next.token == Token::Overlap) {
+        return Err(Error::invalid(format!("there is no operator `&&`{}", position(and.span.start)))
+            .hint("write AND"));
+    }
     // The tokenizer splits this operator in two.
     tokens.dedup_by(|next, first| {
         let is_operator = first.token == Token::ShiftLeft && next.token == Token::Eq;
@@ -159,6 +162,26 @@ pub(super) fn tokens(text: &str) -> Result<Vec<TokenWithSpan>> {
         }
     }
     Ok(tokens)
+}
+
+/// sqlparser takes `._` only after a word, so `]` poses as one while it runs: `items[1]._id` is a path.
+fn tokenize(text: &str) -> std::result::Result<Vec<TokenWithSpan>, TokenizerError> {
+    let (mut tokens, word) = (Vec::new(), Token::make_word("]", None));
+    let swap = |mut next: TokenWithSpan, from: &Token, to: &Token| {
+        if next.token == *from {
+            next.token = to.clone();
+        }
+        next
+    };
+    Tokenizer::new(&Sql::default(), text)
+        .tokenize_with_location_into_buf_with_mapper(&mut tokens, |next| {
+            swap(next, &Token::RBracket, &word)
+        })?;
+    Ok(tokens.into_iter().map(|next| swap(next, &word, &Token::RBracket)).collect())
+}
+
+fn bare_tokens(text: &str) -> std::result::Result<Vec<Token>, TokenizerError> {
+    Ok(tokenize(text)?.into_iter().map(|next| next.token).collect())
 }
 
 /// Refuses letters directly after a number. sqlparser reads `1_000` as `1` with the alias `_000`, and `0x10` as bytes.
@@ -182,7 +205,7 @@ fn check_numbers(tokens: &[TokenWithSpan]) -> Result<()> {
 
 /// Whether the last token of a text, apart from spaces and comments, is `;`. Not within open quotes.
 pub fn ends_with_semicolon(text: &str) -> bool {
-    let tokens = Tokenizer::new(&Sql::default(), text).tokenize().unwrap_or_default();
+    let tokens = bare_tokens(text).unwrap_or_default();
     tokens.iter().rfind(|token| !matches!(token, Token::Whitespace(_))) == Some(&Token::SemiColon)
 }
 
@@ -203,17 +226,14 @@ pub(super) fn has_regex(text: &str) -> bool {
             .is_some_and(|entry| matches!(entry.callee, Callee::Regex | Callee::RegexExtract)),
         other => is_regex_operator(other),
     };
-    check_expression_length(text).is_ok()
-        && Tokenizer::new(&Sql::default(), text).tokenize().is_ok_and(|tokens| tokens.iter().any(is_regex))
+    check_expression_length(text).is_ok() && bare_tokens(text).is_ok_and(|tokens| tokens.iter().any(is_regex))
 }
 
 /// SQL for a log: without comments, and with `?` for each literal.
 ///
 /// The text must have compiled. Otherwise a name in it may be a value that lacks its single quotes.
 pub fn mask_literals(text: &str) -> String {
-    let tokens = check_expression_length(text)
-        .ok()
-        .and_then(|()| Tokenizer::new(&Sql::default(), text).tokenize().ok());
+    let tokens = check_expression_length(text).ok().and_then(|()| bare_tokens(text).ok());
     let Some(mut tokens) = tokens else { return "?".to_owned() };
     tokens.dedup_by(|a, b| matches!((a, b), (Token::Whitespace(_), Token::Whitespace(_))));
     let is_operator = |text: &String| text.chars().all(|char| "()[],.;:+-*/%<>=!|~".contains(char));
@@ -228,7 +248,7 @@ pub fn mask_literals(text: &str) -> String {
 /// Whether two texts differ only in spaces, comments, and the case and quotes of words.
 pub fn is_same_sql(one: &str, other: &str) -> bool {
     let tokens = |text| {
-        let tokens = Tokenizer::new(&Sql::default(), text).tokenize().map_err(|_| text)?;
+        let tokens = bare_tokens(text).map_err(|_| text)?;
         Ok::<_, &str>(Vec::from_iter(tokens.into_iter().filter_map(|token| match token {
             Token::Whitespace(_) => None,
             Token::Word(word) => Some(word.value.to_ascii_lowercase()),
@@ -240,8 +260,7 @@ pub fn is_same_sql(one: &str, other: &str) -> bool {
 
 /// The position of a subquery in a text that failed to parse.
 fn query(text: &str) -> Option<Location> {
-    let dialect = Sql::default();
-    let tokens = Tokenizer::new(&dialect, text).tokenize_with_location().ok()?;
+    let tokens = tokenize(text).ok()?;
     let is_query =
         |token: &&TokenWithSpan| matches!(&token.token, Token::Word(Word { keyword: Keyword::SELECT, .. }));
     tokens.iter().find(is_query).map(|token| token.span.start)

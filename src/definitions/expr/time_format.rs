@@ -27,6 +27,9 @@ pub(super) struct TimeFormat {
 }
 
 impl TimeFormat {
+    pub(super) const CODES: &'static str = "the usual codes are %Y or %y (year), %m, %b or %B (month), %d (day), %a (weekday), \
+        %H or %I with %p (hour), %M (minute), %S (second), %f (fraction), %z (offset) and %Z (zone)";
+
     /// Translates a format, or says why it cannot.
     pub(super) fn new(format: &str) -> Result<Self, String> {
         let mut alternatives = OFFSETS.map(|_| String::new()).to_vec();
@@ -41,6 +44,9 @@ impl TimeFormat {
             for (out, offset) in alternatives.iter_mut().zip(OFFSETS) {
                 translate(specifier, offset, out)?;
             }
+        }
+        if specifiers.is_empty() {
+            return Err("it has no `%` code".to_owned());
         }
         // DuckDB would give the year 1900.
         if !specifiers.contains(['Y', 'y', 'c', 'x']) {

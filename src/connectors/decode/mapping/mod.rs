@@ -6,12 +6,14 @@
 //! | `origin` | the value of a path or an expression in one record |
 //! | `write` | from those values to a put, an update or a removal |
 //! | `change` | the writes that follow an insert, an update or a delete at the origin |
+//! | `time_hint` | the expression that would read a refused time |
 
 mod change;
 mod origin;
 mod plan;
 #[cfg(test)]
 mod tests;
+mod time_hint;
 mod write;
 
 use std::sync::Arc;

@@ -26,15 +26,42 @@ impl Fields for Row {
 
 /// The value of a column of this type that reads `field`, if that is not refused.
 fn converted(kind: &str, field: &str) -> Option<Value> {
-    let map = MAP.replace("'i64', nullable", &format!("'{kind}', nullable"));
     let record = format!(r#"{{"id": 1, "n": {field}, "list": [0, {field}]}}"#);
-    let [plain, nested] = ["", "columns.n = 'list[2]'"].map(|spec| {
-        let source = SourceDefinition::from_toml(&map, spec);
-        let decoded = Decoder::new(&source).unwrap().decode(&Metadata::of("t"), record.as_bytes()).ok()??;
-        Some(scalar_to_json(RowRef::new(source.map.map.schema()?, decoded.op.row()?).unwrap().value(0)))
-    });
+    let [plain, nested] = ["", "columns.n = 'list[2]'"].map(|spec| stored(kind, spec, &record).ok());
     assert_eq!(plain, nested, "{field}");
     plain
+}
+
+/// The value that a record gives to the column `n` of this type.
+fn stored(kind: &str, spec: &str, record: &str) -> Result<Value> {
+    let source =
+        SourceDefinition::from_toml(&MAP.replace("'i64', nullable", &format!("'{kind}', nullable")), spec);
+    let decoded =
+        Decoder::new(&source)?.writes(&Metadata::of("n=2024-05-01/a"), record.as_bytes()).single()?.unwrap();
+    Ok(scalar_to_json(
+        RowRef::new(source.map.map.schema().unwrap(), decoded.op.row().unwrap()).unwrap().value(0),
+    ))
+}
+
+#[test]
+fn the_expression_that_a_letter_suggests_reads_its_time() {
+    for time in [
+        json!(19_844),
+        json!(20_240_501),
+        json!(1_714_521_600),
+        json!(20_240_501_000_000_i64),
+        json!("2024-05-01"),
+        json!("2024-05-01 00:00:00.000"),
+        json!("05/01/2024 12:00 AM"),
+        json!("Wed, 01 May 2024 00:00:00 GMT"),
+    ] {
+        let record = json!({"id": 1, "n": time}).to_string();
+        let hint = stored("timestamp", "", &record).unwrap_err().hint.unwrap();
+        assert_eq!(
+            stored("timestamp", hint.split('`').nth(1).unwrap(), &record).unwrap(),
+            "2024-05-01T00:00:00Z"
+        );
+    }
 }
 
 #[test]

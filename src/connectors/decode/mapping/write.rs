@@ -5,6 +5,7 @@ use std::{ops::Range, sync::Arc};
 use super::{
     Mapping, Target,
     origin::{Basis, Operand, Origin, Record},
+    time_hint::with_time_hint,
 };
 use crate::{
     decode::{Field, Fields, Metadata},
@@ -12,15 +13,12 @@ use crate::{
 };
 use embergrid_base::{
     row::{
-        Builder, Column, Kind, MAX_ROW_BYTES, Patcher, RowRef, Scalar, Schema, SortKey, require_affinity,
+        Builder, Kind, MAX_ROW_BYTES, Patcher, RowRef, Scalar, Schema, SortKey, require_affinity,
         require_inputs, text::set_elements, with_affinity,
     },
-    types::{Error, Key, KeyKind, Result, TimeUnit, WrongUnit, shown_name},
+    types::{Error, Key, KeyKind, Result, shown_name},
 };
-use embergrid_core::{
-    expr::epoch_function,
-    partition::{RecordOp, Replacement},
-};
+use embergrid_core::partition::{RecordOp, Replacement};
 
 impl Mapping {
     /// The put or the update, as the source says, that a record stands for; none if `where` drops it. It has passed all checks of
@@ -276,21 +274,4 @@ impl<'a> Record<'a> {
             }
         }
     }
-}
-
-/// Shows the expression that would make a time of a refused value, which comes from the expression `origin`.
-#[cold]
-fn with_time_hint(error: Error, column: &Column, origin: &str, field: &Field<'_>) -> Error {
-    let Some(value) = field.as_scalar().filter(|_| column.kind == Kind::Timestamp) else { return error };
-    let number = match value {
-        Scalar::Str(text) => text.trim().parse().ok(),
-        _ if value.kind().is_some_and(|kind| kind.is_numeric()) => value.as_f64(),
-        _ => return error,
-    };
-    let expression = match number.map(|number| TimeUnit::require_millis(number as i64)) {
-        Some(Err(WrongUnit(unit))) => format!("{}({origin})", epoch_function(unit)),
-        Some(Ok(_)) if value.as_str().is_none() => format!("epoch_ms({origin})"),
-        _ => format!("strptime({origin}, '%Y-%m-%d %H:%M:%S') AT TIME ZONE 'UTC'"),
-    };
-    error.hint(format!("convert it in the source, as in `columns.{} = {expression:?}`", column.name))
 }

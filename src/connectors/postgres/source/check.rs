@@ -99,7 +99,7 @@ pub(super) async fn table(session: &Session, reading: &Reading<'_>) -> Result<()
         return Ok(());
     };
     Err(Error::invalid(format!("the table `{}` has no column `{}`", reading.location(), input.name))
-        .hint("name another one in `columns`; generated columns, and those that the publication omits, are not replicated"))
+        .hint("name another one in `columns` or `where`; generated columns, and those that the publication omits, are not replicated"))
 }
 
 /// Refuses a member whose changes are not streamed.

@@ -200,6 +200,9 @@ impl Compiler<'_> {
                 self.regex(of, pattern, false)
             }
             (Callee::RegexExtract, _) => self.regex_extract(typed, wrong),
+            (Callee::Epoch(_), 2) => {
+                Err(wrong("one number").hint("`strptime(text, '%m/%d/%Y')` reads a time in a format"))
+            }
             (Callee::Epoch(unit), _) => time::epoch(unit, typed).ok_or_else(|| wrong("one number")),
             (Callee::Strptime { or_null }, _) => time::strptime(typed, or_null, wrong),
             (Callee::Try, _) => {
@@ -298,6 +301,7 @@ fn unknown(name: &str, position: &str, with_aggregates: bool) -> Error {
             error.hint("write `count(CASE WHEN condition THEN 1 END)`")
         }
         _ if with_aggregates && name.contains("distinct") => error.hint("write `count(DISTINCT x)`"),
+        _ if name == "from_unixtime" => error.hint("write `to_timestamp(seconds)`"),
         _ if name == "position" => error.hint("write `POSITION(part IN text)`"),
         Some(near) => error.hint(format!("did you mean `{near}`?")),
         None => error.hint(format!("functions are {}", names().collect::<Vec<_>>().join(", "))),

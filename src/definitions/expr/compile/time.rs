@@ -102,8 +102,9 @@ pub(super) fn strptime(
     else {
         return Err(wrong("a text, and a format in quotes"));
     };
-    let format = TimeFormat::new(&format)
-        .map_err(|why| Error::invalid(format!("the format{} is refused: {why}", at(tree))))?;
+    let format = TimeFormat::new(&format).map_err(|why| {
+        Error::invalid(format!("the format{} is refused: {why}", at(tree))).hint(TimeFormat::CODES)
+    })?;
     let result = format.value_type;
     Ok(Function::Strptime { format: format.into(), or_null }.of([of], result))
 }

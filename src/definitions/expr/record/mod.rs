@@ -16,6 +16,7 @@ pub(super) use self::{
 use super::{
     Expr, Predicate, Source, StepBudget, Value, compile,
     eval::{Fault, eval},
+    function::Function,
     node::Node,
     parse,
 };
@@ -102,6 +103,12 @@ impl RecordExpr {
         let mut optional = vec![false; self.fields.len()];
         mark_optional(self.expr.node(), false, &mut optional);
         optional
+    }
+
+    /// Whether it ends by turning an instant into the local time of a zone other than UTC.
+    pub fn gives_local_time(&self) -> bool {
+        matches!(self.expr.node(), Node::Call { function: Function::AtTimeZone { is_local: false, .. }, of, .. }
+            if !matches!(of.last(), Some(Node::Constant(Value::Str(zone))) if zone.eq_ignore_ascii_case("UTC")))
     }
 
     /// Its value, given an argument for each of its fields. `None` if it depends on one that is not disclosed.

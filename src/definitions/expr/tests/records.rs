@@ -94,8 +94,25 @@ fn mistakes_are_refused_with_their_position() {
         ("least(a, b)", "at column 7 has no known type"),
         ("a AT TIME ZONE 'Europe/Paris'", "AS TIMESTAMPTZ"),
         ("strptime(a, '%b %d')", "has no year"),
+        ("strptime(a, 'MM/dd/yyyy')", "%d (day)"),
+        ("to_timestamp(a, 'MM/DD/YYYY')", "strptime"),
+        ("from_unixtime(a)", "to_timestamp"),
+        ("a && b", "write AND"),
         ("regexp_extract(a, '(x)', 2)", "has no group 2"),
     ] {
         assert!(value(text, &[]).contains(expected), "{text}: {}", value(text, &[]));
     }
+}
+
+#[test]
+fn a_member_of_an_element_may_begin_with_an_underscore() {
+    assert_eq!(RecordExpr::parse("items[1]._id").unwrap(), RecordExpr::parse("items[1].\"_id\"").unwrap());
+    assert!(crate::expr::parse::has_regex("items[1]._id ~ 'a'"));
+}
+
+#[test]
+fn an_instant_that_becomes_a_local_time_is_noticed() {
+    let is_local =
+        |of| RecordExpr::parse(&format!("{of} AT TIME ZONE 'Asia/Tokyo'")).unwrap().gives_local_time();
+    assert_eq!(["to_timestamp(a)", "CAST(a AS TIMESTAMP)"].map(is_local), [true, false]);
 }
