@@ -73,6 +73,10 @@ impl Field<'_> {
         }
     }
 
+    pub(super) fn is_null(&self) -> bool {
+        matches!(self, Field::Scalar(Scalar::Null) | Field::Json(Value::Null))
+    }
+
     /// Turns JSON that is no scalar into its text.
     pub(super) fn flattened(self) -> Self {
         match &self {

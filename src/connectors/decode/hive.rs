@@ -3,7 +3,10 @@
 use std::borrow::Cow;
 
 use super::Field;
-use embergrid_base::{row::Scalar, types::from_hex};
+use embergrid_base::{
+    row::Scalar,
+    types::{Timestamp, from_hex},
+};
 
 /// The values that Hive, Spark and DuckDB write for null.
 const NULLS: [&str; 2] = ["__HIVE_DEFAULT_PARTITION__", "NULL"];
@@ -17,6 +20,14 @@ pub(super) fn partition<'a>(path: &'a str, name: &str) -> Option<Field<'a>> {
     } else {
         Field::Text(percent_decoded(value))
     })
+}
+
+/// Midnight in UTC, if a field is the partition of this name and a date. The writer's type DATE is not in the path.
+pub(super) fn date(path: &str, name: &str, field: &Field<'_>) -> Option<Timestamp> {
+    let Some(Field::Text(day)) = partition(path, name).filter(|partition| partition == field) else {
+        return None;
+    };
+    Timestamp::from_rfc3339(&format!("{day}T00:00:00Z"))
 }
 
 /// Whether a glob pattern can match a file in a partition of this name.

@@ -32,6 +32,8 @@ struct Use {
     /// Whether an object or an array is read as its JSON.
     is_whole: bool,
     has_elements: bool,
+    /// Whether the key reads it, which takes an integer of any length as text.
+    is_key: bool,
 }
 
 /// A trie of the inputs' paths: one member of a record, and the members within it that are read.
@@ -92,6 +94,7 @@ impl JsonReader {
                 is_text,
                 is_whole: is_text || mapping.is_operand(input),
                 has_elements: members(&input.path).is_none(),
+                is_key: mapping.id_inputs().any(|id| id.index == input.index),
             }
         });
         JsonReader { root, uses: uses.collect() }
@@ -170,7 +173,7 @@ impl Members<'_> {
 impl Fields for Members<'_> {
     fn get(&self, input: &Input) -> Result<Option<Field<'_>>> {
         let field = self.slots[2 * input.index..][..2].iter().flatten().next();
-        let Use { float, is_text, is_whole, has_elements } = self.uses[input.index];
+        let Use { float, is_text, is_whole, has_elements, is_key } = self.uses[input.index];
         match field {
             None if has_elements || (self.has_embedded && input.path.len() > 1) => {
                 return self.as_written(input);
@@ -181,6 +184,13 @@ impl Fields for Members<'_> {
                 if is_whole =>
             {
                 return self.as_written(input);
+            }
+            Some(Field::Scalar(Scalar::F64(_)))
+                if is_key
+                    && let Some(Field::Text(digits)) = self.as_written(input)?
+                    && !digits.contains(['.', 'e', 'E']) =>
+            {
+                return Ok(Some(Field::Text(digits)));
             }
             Some(Field::Scalar(Scalar::F64(number))) => {
                 self.wide.check(&input.name, float, &Value::from(*number))?

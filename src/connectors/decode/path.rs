@@ -24,12 +24,20 @@ pub(crate) struct Input {
     pub(crate) path: Vec<Step>,
     /// Whether a header, a file or a table must have it: no row can be made without it, or the source names it.
     pub(crate) is_required: bool,
+    /// Whether an expression takes it for a number, without a cast.
+    pub(super) is_number: bool,
 }
 
 impl Input {
     pub(super) fn new(index: usize, path: Vec<Step>) -> Self {
         let name: String = path.iter().map(Step::to_string).collect();
-        Input { index, name: name.strip_prefix('.').unwrap_or(&name).to_owned(), path, is_required: false }
+        Input {
+            index,
+            name: name.strip_prefix('.').unwrap_or(&name).to_owned(),
+            path,
+            is_required: false,
+            is_number: false,
+        }
     }
 
     /// The field of a name in a key or in headers, which are not read by index.

@@ -93,6 +93,6 @@ fn is_zero(value: &Datum<'_>) -> bool {
         Datum::TimeOfDay { ticks, .. } => *ticks == 0,
         Datum::Array(items) => items.is_empty(),
         Datum::Record(members) => members.iter().all(|(_, member)| is_zero(member)),
-        Datum::Invalid(_) => false,
+        Datum::Rounded(_) | Datum::Invalid(_) => false,
     }
 }

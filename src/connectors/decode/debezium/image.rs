@@ -52,10 +52,10 @@ impl Fields for Image<'_> {
             Some(Datum::Untyped(text)) if let Some(time) = infinite_time(text) && goes_to(|kind| kind == Kind::Timestamp) => {
                 Ok(Some(Field::Scalar(Scalar::Timestamp(time))))
             }
-            Some(value) if input.path.len() == 1 && may_be_decimal(value) && goes_to(is_number) => {
+            Some(value) if input.path.len() == 1 && may_be_decimal(value) && (input.is_number || goes_to(is_number)) => {
                 Err(Error::invalid(format!("the field `{}` may be a decimal in base64, and the record has no schema", input.name))
                     .hint(format!(
-                        "set Debezium's `decimal.handling.mode=double`, or `value.converter.schemas.enable=true`; if that mode is `string`, read `CAST({} AS DOUBLE)` in `columns`",
+                        "set Debezium's `decimal.handling.mode=double`, or `value.converter.schemas.enable=true`; if that mode is `string`, read `CAST({} AS DOUBLE)` in its place",
                         input.name
                     )))
             }

@@ -54,6 +54,7 @@ fn text_is_a_number_unless_it_is_also_base64() {
         ["12.5", "123", "Infinity", "1234", "BOI="].map(|n| reads("", n)),
         [true, true, true, false, false]
     );
+    assert!(!reads("columns.n = 'n / 100'", "+123"));
     assert!(reads("columns.n = 'CAST(n AS DOUBLE)'", "1234"));
 }
 

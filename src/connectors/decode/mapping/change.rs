@@ -178,8 +178,7 @@ impl Fields for Completed<'_> {
         match (self.new.get(input)?, self.old) {
             (Some(Field::Unchanged), Old::Row(row)) => row.get(input),
             (Some(Field::Unchanged), Old::Key(key)) => {
-                let is_null = |field: &Field<'_>| field.as_scalar().is_some_and(|value| value.is_null());
-                Ok(key.get(input)?.filter(|field| !is_null(field)).or(Some(Field::Unchanged)))
+                Ok(key.get(input)?.filter(|field| !field.is_null()).or(Some(Field::Unchanged)))
             }
             (field, _) => Ok(field),
         }

@@ -21,6 +21,8 @@ pub(super) enum Origin {
 pub(super) struct Formula {
     pub(super) expr: RecordExpr,
     pub(super) operands: Vec<Operand>,
+    /// Whether it gives the key or the affinity. Without one of their parts, different records would share a row.
+    pub(super) is_key: bool,
 }
 
 /// One path that an origin reads.
@@ -141,6 +143,17 @@ impl<'a> Record<'a> {
             };
         };
         let read = || (0..fields.len()).filter(|at| arguments[*at].is_read());
+        let is_null = |at: &usize| fields[*at].as_ref().is_none_or(Field::is_null);
+        if formula.is_key
+            && value != Value::Null
+            && let Some(at) = read().filter(is_null).find(|at| !formula.operands[*at].is_optional)
+        {
+            let name = &formula.operands[at].name;
+            return Err(Error::invalid(format!(
+                "the record has no value of `{name}`, which identifies its row"
+            ))
+            .hint("`coalesce` gives an optional part a default"));
+        }
         let lacks_all = read().all(|at| fields[at].is_none());
         let lacked = read().filter(|at| fields[*at].is_none()).map(|at| &formula.operands[at]);
         let basis = match lacked.min_by_key(|operand| operand.is_optional) {

@@ -41,14 +41,20 @@ impl Mapping {
         let key_name = map.key_name.as_deref().unwrap_or(UNNAMED_KEY);
         check_columns(spec, map, key_name)?;
         let mut planner = Planner { spec, inputs: Vec::new() };
-        let key = planner.origin(key_name, true)?;
+        let mut key = planner.origin(key_name, true)?;
         check_key(&key, key_name, map.key_kind)?;
         let model_inputs =
             if spec.write == WriteMode::Put { source.map.model_inputs.clone() } else { Vec::new() };
         let written = map.schema().map_or(&[][..], |schema| &schema.columns()[..schema.data_columns()]);
         let columns =
             written.iter().enumerate().map(|(at, column)| planner.column(column, model_inputs.contains(&at)));
-        let columns = columns.collect::<Result<Vec<_>>>()?;
+        let mut columns = columns.collect::<Result<Vec<_>>>()?;
+        let affinity = map.schema().and_then(|schema| schema.affinity()).and_then(|at| columns[at].as_mut());
+        for origin in affinity.into_iter().chain([&mut key]) {
+            if let Origin::Formula(formula) = origin {
+                formula.is_key = true;
+            }
+        }
         let filter = spec.filter.as_deref().map(RecordExpr::parse_condition).transpose()?;
         let is_computed_time = |at: &usize| {
             written[*at].kind == Kind::Timestamp && matches!(columns[*at], Some(Origin::Formula(_)))
@@ -114,10 +120,11 @@ impl Planner<'_> {
 
     fn formula(&mut self, expr: RecordExpr) -> Formula {
         let fields = expr.fields().iter().zip(expr.optional_fields());
-        Formula {
-            operands: fields.map(|(path, is_optional)| self.operand(path, !is_optional)).collect(),
-            expr,
+        let operands = Vec::from_iter(fields.map(|(path, is_optional)| self.operand(path, !is_optional)));
+        for index in expr.numeric_fields().into_iter().filter_map(|at| operands[at].input()) {
+            self.inputs[index].is_number = true;
         }
+        Formula { expr, operands, is_key: false }
     }
 
     fn operand(&mut self, path: &FieldPath, is_required: bool) -> Operand {

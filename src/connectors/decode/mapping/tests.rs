@@ -8,7 +8,10 @@ use crate::{
     definition::SourceDefinition,
     source::Decoded,
 };
-use embergrid_base::row::{RowRef, scalar_to_json};
+use embergrid_base::{
+    row::{RowRef, scalar_to_json},
+    types::KeyRef,
+};
 use embergrid_core::partition::{RecordOp, ReplacementKind};
 
 const MAP: &str =
@@ -154,4 +157,37 @@ fn rows_enter_and_leave_the_filter() {
     assert_eq!(writes(MAP, Change::Delete(Old::Row(&open))), "drop");
     assert_eq!(writes(MAP, Change::Delete(Old::Key(&Row(json!({"id": 1}))))), "remove");
     assert_eq!(writes(MAP, Change::Delete(Old::Key(&Row(json!({"id": 100}))))), "drop");
+}
+
+#[test]
+fn a_hive_partition_can_be_a_date() {
+    assert_eq!(stored("timestamp", "path = '*/*'", r#"{"id": 1}"#).unwrap(), "2024-05-01T00:00:00Z");
+}
+
+#[test]
+fn a_rounded_number_is_a_float_but_no_text() {
+    let read =
+        |kind| stored(kind, "envelope = 'debezium'", r#"{"id": 1, "n": 12345678901234567.89}"#).is_ok();
+    assert_eq!(["f64", "str"].map(read), [true, false]);
+}
+
+#[test]
+fn a_key_has_all_its_parts_and_digits() {
+    for (key, record, expected) in [
+        ("a", r#"{"a": 89445001021983048261}"#, Some("89445001021983048261")),
+        ("a", r#"{"a": 8.9e19}"#, None),
+        ("concat(@topic, a)", "{}", None),
+        ("concat(@topic, a)", r#"{"a": null}"#, None),
+        ("concat(@topic, coalesce(a, 0))", "{}", Some("t0")),
+    ] {
+        let source =
+            SourceDefinition::from_toml(&MAP.replace("i64", "str"), &format!("columns.id = '{key}'"));
+        let decoded =
+            Decoder::new(&source).unwrap().decode(&Metadata::of("t"), record.as_bytes()).ok().flatten();
+        assert_eq!(
+            decoded.as_ref().map(|decoded| decoded.key.payload()),
+            expected.map(KeyRef::Str),
+            "{record}"
+        );
+    }
 }

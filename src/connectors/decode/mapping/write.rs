@@ -8,7 +8,7 @@ use super::{
     time_hint::with_time_hint,
 };
 use crate::{
-    decode::{Field, Fields, Metadata},
+    decode::{Field, Fields, Metadata, hive},
     source::Decoded,
 };
 use embergrid_base::{
@@ -228,9 +228,7 @@ impl<'a> Record<'a> {
             }
             Origin::Formula(formula) => {
                 let key = self.evaluate(formula, |field, basis| match basis {
-                    Basis::Absent(lacked) | Basis::Default(lacked @ Operand { is_optional: false, .. }) => {
-                        Err(missing(lacked))
-                    }
+                    Basis::Absent(lacked) => Err(missing(lacked)),
                     _ => field.into_key(*key_kind),
                 });
                 key.map_err(|error| error.within(format_args!("`columns.{key_name}`")))
@@ -246,9 +244,12 @@ impl<'a> Record<'a> {
             Origin::Path(operand) => match self.get(operand, column.kind == Kind::Bytes)? {
                 Some(Field::Unchanged) => Ok(Basis::Unchanged),
                 Some(field) => {
-                    field
-                        .set(builder, at)
-                        .map_err(|error| with_time_hint(error, column, &operand.name, &field))?;
+                    if let Err(error) = field.set(builder, at) {
+                        let day = hive::date(self.metadata.topic, &operand.name, &field)
+                            .filter(|_| column.kind == Kind::Timestamp);
+                        let day = day.ok_or_else(|| with_time_hint(error, column, &operand.name, &field))?;
+                        builder.set(at, Scalar::Timestamp(day))?;
+                    }
                     Ok(Basis::Given)
                 }
                 None => {

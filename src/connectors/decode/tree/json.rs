@@ -4,7 +4,7 @@ use std::fmt;
 
 use serde::de::{DeserializeSeed, Deserializer, Error, MapAccess, SeqAccess, Visitor};
 
-use super::{Datum, MAX_VALUES};
+use super::{Datum, EXACT_BELOW, MAX_VALUES};
 use crate::decode::path::Name;
 use embergrid_base::row::Scalar;
 
@@ -55,7 +55,7 @@ impl<'de> Visitor<'de> for &mut Counter {
     }
 
     fn visit_f64<E>(self, value: f64) -> Result<Datum<'de>, E> {
-        Ok(Datum::Scalar(Scalar::F64(value)))
+        Ok(if value.abs() < EXACT_BELOW { Datum::Scalar(Scalar::F64(value)) } else { Datum::Rounded(value) })
     }
 
     fn visit_borrowed_str<E>(self, text: &'de str) -> Result<Datum<'de>, E> {

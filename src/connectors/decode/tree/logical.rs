@@ -1,6 +1,6 @@
 //! The logical types of Avro, Kafka Connect and Debezium: what a schema says that a number or some bytes stand for.
 
-use super::Datum;
+use super::{Datum, EXACT_BELOW};
 use embergrid_base::{row::Scalar, types::Timestamp};
 use embergrid_service::row_files::logical::{decimal_text, uuid_text};
 
@@ -52,6 +52,10 @@ impl Logical {
 
     fn convert(self, stored: &Datum<'_>) -> Option<Datum<'static>> {
         let time = match self {
+            Self::Decimal(scale) if let Datum::Scalar(Scalar::F64(number)) = *stored => {
+                return (number.abs() * 10_f64.powf(scale as f64) >= EXACT_BELOW)
+                    .then_some(Datum::Rounded(number));
+            }
             Self::Decimal(scale) => return Some(decimal(stored.bytes()?, scale)),
             Self::VariableDecimal => {
                 return Some(decimal(stored.member("value")?.bytes()?, stored.member("scale")?.integer()?));

@@ -19,6 +19,9 @@ use embergrid_service::row_files::logical::time_text;
 /// The most values of a tree.
 pub(crate) const MAX_VALUES: usize = 100_000;
 
+/// A float holds all digits of the numbers below this, counted in their last decimal place.
+const EXACT_BELOW: f64 = 1e15;
+
 /// A decoded value. It borrows its strings and bytes where it can.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) enum Datum<'a> {
@@ -29,6 +32,8 @@ pub(crate) enum Datum<'a> {
     Untyped(Cow<'a, str>),
     Bytes(Cow<'a, [u8]>),
     Decimal(String),
+    /// A JSON number that may have had more digits than a float holds.
+    Rounded(f64),
     /// The time since midnight, in a unit with so many decimal places of a second.
     TimeOfDay {
         ticks: i64,
@@ -89,7 +94,7 @@ impl<'a> Datum<'a> {
             Datum::Bytes(bytes) => bytes.len(),
             Datum::Array(items) => items.iter().map(Datum::size).sum(),
             Datum::Record(members) => members.iter().map(|(name, datum)| name.len() + datum.size()).sum(),
-            Datum::Scalar(_) | Datum::TimeOfDay { .. } | Datum::Invalid(_) => 0,
+            Datum::Scalar(_) | Datum::Rounded(_) | Datum::TimeOfDay { .. } | Datum::Invalid(_) => 0,
         };
         size_of::<Member<'_>>() + content
     }
@@ -128,6 +133,7 @@ impl<'a> Datum<'a> {
             Datum::Str(text) | Datum::Untyped(text) => Ok(Value::from(&**text)),
             Datum::Bytes(bytes) => Ok(scalar_to_json(Scalar::Bytes(bytes))),
             Datum::Decimal(text) => Ok(parse_lossless(text).unwrap_or_else(|_| text.as_str().into())),
+            Datum::Rounded(number) => Ok(Value::from(*number)),
             Datum::TimeOfDay { ticks, .. } => Ok(Value::from(*ticks)),
             Datum::Array(items) => items.iter().map(Datum::to_json).collect(),
             Datum::Record(members) => {
@@ -157,6 +163,10 @@ impl Fields for Row<'_> {
                 if self.mapping.kinds(input).any(|kind| kind == Kind::Str) =>
             {
                 Ok(Some(Field::Text(time_text(*ticks, *places).into())))
+            }
+            Some((Datum::Rounded(_), [])) if self.mapping.kinds(input).any(|kind| kind == Kind::Str) => {
+                Err(Error::invalid(format!("the number in `{}` would lose digits", input.name))
+                    .hint("send it as a string, or with Kafka Connect's `decimal.format=BASE64`"))
             }
             Some((datum, rest)) => datum
                 .field()

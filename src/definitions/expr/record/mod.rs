@@ -105,6 +105,19 @@ impl RecordExpr {
         optional
     }
 
+    /// The indices of the fields that become numbers without a cast.
+    pub fn numeric_fields(&self) -> Vec<usize> {
+        let numeric = |node: &Node| match node {
+            Node::Call { function: Function::Convert(Demand::Number | Demand::Integer), of, .. }
+                if let [Node::Slot(slot)] = &of[..] =>
+            {
+                Some(*slot)
+            }
+            _ => None,
+        };
+        nodes(self.expr.node()).into_iter().filter_map(numeric).collect()
+    }
+
     /// Whether it ends by turning an instant into the local time of a zone other than UTC.
     pub fn gives_local_time(&self) -> bool {
         matches!(self.expr.node(), Node::Call { function: Function::AtTimeZone { is_local: false, .. }, of, .. }
@@ -140,4 +153,11 @@ fn mark_optional(node: &Node, is_guarded: bool, optional: &mut [bool]) {
     }
     let is_guarded = is_guarded || matches!(node, Node::Coalesce(_) | Node::IsNull { .. } | Node::Is { .. });
     node.each_operand(&mut |operand| mark_optional(operand, is_guarded, optional));
+}
+
+/// A node and all below it, each before its operands.
+fn nodes(root: &Node) -> Vec<&Node> {
+    let mut all = vec![root];
+    root.each_operand(&mut |operand| all.extend(nodes(operand)));
+    all
 }
