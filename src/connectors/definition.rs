@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use crate::Options;
+use crate::{Options, decode::FieldWatch};
 use embergrid_api::resource::connection::ConnectionSpec;
 use embergrid_base::types::Result;
 use embergrid_core::{
@@ -20,6 +20,8 @@ pub(crate) struct Definition<C> {
     pub(crate) cluster: u64,
     #[cfg_attr(not(feature = "postgres"), expect(dead_code))]
     pub(crate) partition_count: u16,
+    /// The fields that the decoders of a source have met.
+    pub(crate) watch: Arc<FieldWatch>,
 }
 
 pub(crate) type SourceDefinition = Definition<Source>;
@@ -40,6 +42,7 @@ impl<C> Definition<C> {
             options: options.clone(),
             cluster: catalog.cluster,
             partition_count: catalog.partition_count,
+            watch: Arc::default(),
         })
     }
 

@@ -139,13 +139,14 @@ async fn run(options: Arc<Options>, catalog: Arc<Catalog>, probe: Probe) -> Resu
             let source = catalog.sources().get(&name).ok_or_else(missing)?;
             let source = Definition::of_source(source, compile(&source.spec.map)?, &catalog, &options)?;
             let adapter::Checked { items, warning } = adapter::check_source(&source, preview).await?;
+            let noticed = if preview > 0 { preview::warnings(&source, &items) } else { Vec::new() };
             let lines =
                 items.into_iter().take(preview).flat_map(|item| preview::lines(&source.map.map, item));
             let warnings = warning
                 .into_iter()
                 .chain(symptoms::collapsing_key(&source))
                 .chain(symptoms::local_times(&source));
-            return Ok(lines.chain(warnings.map(warning_line)).collect());
+            return Ok(lines.chain(warnings.chain(noticed).map(warning_line)).collect());
         }
         Probe::Sink(name) => {
             let sink = catalog.sinks().get(&name).ok_or_else(missing)?;

@@ -2,7 +2,11 @@
 
 use serde_json::Value;
 
-use crate::source::{Context, Decoded, Item};
+use crate::{
+    definition::SourceDefinition,
+    source::{Context, Decoded, Item},
+    status::Observed,
+};
 use embergrid_base::{
     row::{RowRef, scalar_to_json, to_json},
     types::Result,
@@ -23,6 +27,15 @@ pub(crate) fn lines(map: &Map, item: Item) -> [String; 2] {
     let value = if item.payload.is_empty() { "without a value".to_owned() } else { text(&item.payload) };
     [format!("record {value}{}", metadata(&item.context)), format!("    -> {outcome}")]
         .map(|line| one_line(&line))
+}
+
+/// The warnings that the status would have after these records.
+pub(crate) fn warnings(source: &SourceDefinition, items: &[Item]) -> Vec<String> {
+    let mut observed = Observed::default();
+    observed.watch = source.watch.clone();
+    observed.has_time_in_1970 =
+        items.iter().any(|item| matches!(item.decoded, Ok(Some(Decoded { has_time_in_1970: true, .. }))));
+    observed.all_warnings().into_iter().map(|warning| warning.text).collect()
 }
 
 /// The key or the topic of a message, and its headers.

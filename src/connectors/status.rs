@@ -4,10 +4,7 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use parking_lot::Mutex;
 
-use crate::{
-    dead_letters::retry::Retries,
-    symptoms::{RecentShare, StoppedFields},
-};
+use crate::{dead_letters::retry::Retries, decode::FieldWatch, symptoms::RecentShare};
 use embergrid_api::resource::warning::{Warning, WarningKind};
 use embergrid_base::types::{Error, SplitId};
 
@@ -78,9 +75,9 @@ pub(crate) struct Observed {
     pub(crate) has_skipped_row: bool,
     /// Whether a record has had a time that suggests a wrong unit.
     pub(crate) has_time_in_1970: bool,
-    /// The [expected fields](crate::source::Decoded::absent) that every record so far has lacked; none before the first.
-    unseen_fields: Option<Vec<(u16, Arc<str>)>>,
-    pub(crate) stopped_fields: StoppedFields,
+    /// Whether a row has passed `where`.
+    pub(crate) has_row: bool,
+    pub(crate) watch: Arc<FieldWatch>,
     /// The count of filtered records when the task got its assignment.
     filtered_before: u64,
     unmatched_share: RecentShare,
@@ -164,22 +161,6 @@ impl Observed {
         };
     }
 
-    /// Notes the expected fields that a record lacks.
-    pub(crate) fn note_absent(&mut self, fields: &[(u16, Arc<str>)]) {
-        match &mut self.unseen_fields {
-            Some(unseen) if *unseen == fields => {}
-            Some(unseen) => unseen.retain(|field| fields.contains(field)),
-            None => self.unseen_fields = Some(fields.to_vec()),
-        }
-    }
-
-    /// Stops expecting the fields of some columns.
-    pub(crate) fn excuse_absent(&mut self, is_excused: impl Fn(usize) -> bool) {
-        if let Some(unseen) = &mut self.unseen_fields {
-            unseen.retain(|(column, _)| !is_excused(usize::from(*column)));
-        }
-    }
-
     /// Brings the shares that warnings depend on up to date with the counts.
     pub(crate) fn follow_counts(&mut self) {
         self.late_share.follow(self.late, self.records);
@@ -190,19 +171,10 @@ impl Observed {
     /// The adapter's warnings, and those about the records.
     pub(crate) fn all_warnings(&self) -> Vec<Warning> {
         let mut warnings = self.warnings.clone();
-        warnings.extend(self.missing_fields());
-        warnings.extend(self.stopped_fields.warning());
+        warnings.extend(self.watch.warnings());
         warnings.extend(self.record_warnings());
         warnings.sort_by_key(|warning| warning.kind);
         warnings
-    }
-
-    fn missing_fields(&self) -> Option<Warning> {
-        let fields = self.unseen_fields.as_ref().filter(|unseen| !unseen.is_empty())?;
-        let fields = Vec::from_iter(fields.iter().map(|(_, field)| &**field)).join("`, `");
-        let text =
-            format!("no record so far has had `{fields}`: if a field has another name, give it in `columns`");
-        Some(Warning::new(WarningKind::FieldMissing, text))
     }
 
     /// Whether many events are late. The total counts too: the rows of an unsorted backlog stay wrong after it.
@@ -231,7 +203,7 @@ impl Observed {
                 "times in January 1970 were read: check their unit in the source's `columns`",
             ),
             (
-                self.unseen_fields.is_none() && self.filtered - self.filtered_before >= MANY_FILTERED,
+                !self.has_row && self.filtered - self.filtered_before >= MANY_FILTERED,
                 WarningKind::AllFiltered,
                 "`where` has dropped every record so far: try it with `embergrid apply --dry-run`",
             ),

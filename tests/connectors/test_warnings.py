@@ -88,3 +88,34 @@ def test_mqtt_readings_without_an_id_count_with_their_properties(node, mqtt):
     mend(node, "heat", 1, source("@id") + 'columns.value = "val"')
     assert retry(node, "heat") == {"sent": 1}
     assert sorted((row["n"], row["sensor"], row["note"]) for row in node.rows("heat")) == [(n, "ovens/1", "K") for n in range(3)]
+
+
+@pytest.mark.long
+def test_a_dropped_upsert_removes_only_the_row_of_its_key(node, kafka):
+    name = "warned_upserts"
+    create_topic(kafka, name)
+
+    def send(*records):
+        kafka_helpers.send(kafka, name, [{"key": str(key), "value": json.dumps({"id": id, "value": value})} for key, id, value in records])
+
+    send((1, 1, 5), (2, 2, 5), (1, 1, 0), (3, 2, 0), *((id, id, 0) for id in range(10, 20)))
+    source = connector("source", name, "kafka", 'tombstones = "remove"\nwhere = "value > 0"')
+    node.apply(kafka_helpers.connection(kafka) + kafka_helpers.table(name, "id i64, value i64") + source)
+    until_warnings(node, name, [], records=3, filtered=12, unmatched=0)
+    assert [row["id"] for row in node.rows(name)] == [2]
+    send((7, 8, 5))
+    until_warnings(node, name, ["key_mismatch"])
+
+
+@pytest.mark.long
+def test_apply_names_absent_fields_and_common_mistakes(node):
+    append(node, "tried", noted(range(3)))
+
+    def text(line):
+        return readings("tried") + connector("source", "tried", "files", line)
+
+    assert "has had `noet`" in node.apply(text('where = "noet = 1"'), "--dry-run")
+    assert "January 1970" in node.apply(text('columns.time = "epoch_ms(id)"'), "--dry-run")
+    assert "stored as UTC" in node.apply(text("columns.time = \"to_timestamp(id) AT TIME ZONE 'CET'\""), "--dry-run")
+    for line, hint in [('filter = "a"', "`where`"), ('encoding = "debezium"', "`envelope"), ("idle_wait = 5", '"5s"')]:
+        assert hint in node.refusal(text(line))

@@ -35,6 +35,8 @@ pub enum WarningKind {
     AllFiltered,
     /// Most removals match no row.
     UnmatchedRemovals,
+    /// The keys of records, by which tombstones remove, are not those of their rows.
+    KeyMismatch,
     /// Different records have the same key, and overwrite each other.
     KeyCollapses,
     /// Rows have moved or returned, and lack their rolling features or labels.

@@ -82,7 +82,7 @@ impl Decoder {
         {
             debezium::refuse_delete(&deleted.field()?)?;
         }
-        let write = self.mapping.write(metadata, &Row { datum, mapping: &self.mapping })?;
+        let write = self.mapping.write_record(metadata, &Row { datum, mapping: &self.mapping }, &[])?;
         Ok(Writes::of_write(Ok(write)))
     }
 

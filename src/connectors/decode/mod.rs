@@ -40,6 +40,7 @@ mod testing;
 mod tests;
 mod text;
 pub(crate) mod tree;
+mod watch;
 
 pub use self::probe::Probe;
 use self::{
@@ -55,6 +56,7 @@ pub(crate) use self::{
     mapping::{Change, Mapping, Old, Writes},
     metadata::Metadata,
     path::Input,
+    watch::FieldWatch,
 };
 use crate::{
     definition::SourceDefinition,

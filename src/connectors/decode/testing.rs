@@ -53,6 +53,7 @@ impl SourceDefinition {
             options: Arc::default(),
             cluster: catalog.cluster,
             partition_count: 1,
+            watch: Arc::default(),
         }
     }
 }

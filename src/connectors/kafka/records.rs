@@ -1,6 +1,10 @@
 //! From Kafka records to the items of a source.
 
-use std::{collections::HashMap, mem, sync::Arc};
+use std::{
+    collections::HashMap,
+    mem,
+    sync::{Arc, atomic::Ordering},
+};
 
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
@@ -12,7 +16,7 @@ use super::{
     registry::{Registry, SchemaId},
 };
 use crate::{
-    decode::{Decoder, Fields, Metadata, Writes},
+    decode::{Decoder, FieldWatch, Fields, Metadata, Writes},
     definition::SourceDefinition,
     source::{
         Context, Item,
@@ -27,6 +31,8 @@ use embergrid_base::types::{Error, Offset, Result};
 
 /// The header that has the schema id of a value without a prefix.
 const SCHEMA_HEADER: &str = "__value_schema_id";
+/// The keys of the first so many records, and then of one in so many, are compared with those of their rows.
+const KEY_SAMPLE: u64 = 127;
 
 /// Decodes the records of one source.
 pub(super) struct RecordDecoder {
@@ -40,6 +46,7 @@ pub(super) struct RecordDecoder {
     /// The subject whose defaults complete old values. An update has none: it sets only the fields that its record has.
     subject: Option<String>,
     tombstones: TombstoneRule,
+    watch: Arc<FieldWatch>,
 }
 
 /// The tombstones that remove a row.
@@ -66,6 +73,7 @@ impl RecordDecoder {
             keys: KeyDecoder::new(source, connection)?,
             reads_keys: spec.envelope.is_some() || decoder.mapping().reads_key(),
             decoder,
+            watch: source.watch.clone(),
             registry,
             subject: (spec.write == WriteMode::Put).then(|| format!("{}-value", spec.location())),
             tombstones: match (spec.envelope, spec.tombstones) {
@@ -119,7 +127,13 @@ impl RecordDecoder {
 
     async fn writes(&mut self, split: &str, record: &Record) -> Result<Writes> {
         let (value, header) = (record.value.as_deref(), record.headers.last(SCHEMA_HEADER).flatten());
-        let key = if self.reads_keys || value.is_none() { self.keys.decode(record).await? } else { None };
+        let checks_key = matches!(self.tombstones, TombstoneRule::Always)
+            && (record.offset < KEY_SAMPLE || record.offset.is_multiple_of(KEY_SAMPLE));
+        let key = if self.reads_keys || checks_key || value.is_none() {
+            self.keys.decode(record).await?
+        } else {
+            None
+        };
         let avro = match (&mut self.registry, value) {
             (Some(registry), Some(value)) => {
                 Some(registry.decode(header, value, self.subject.as_deref()).await?)
@@ -136,7 +150,7 @@ impl RecordDecoder {
             id: Some(&id),
         };
         let decoder = &mut self.decoder;
-        Ok(match (avro, value) {
+        let writes = match (avro, value) {
             _ if decoder.is_void_delete(&metadata) => Writes { removal: None, write: None },
             (Some(tree), _) => decoder.tree_writes(&metadata, tree),
             (None, Some(value)) => match header.and_then(SchemaId::parse) {
@@ -146,7 +160,15 @@ impl RecordDecoder {
                 _ => decoder.writes(&metadata, value),
             },
             (None, None) => Writes::of_removal(decoder.tombstone(&metadata)),
-        })
+        };
+        if checks_key
+            && let (Some(Ok(Some(written))), Ok(Some(removal))) =
+                (&writes.write, decoder.tombstone(&metadata))
+            && written.key != removal.key
+        {
+            self.watch.has_key_mismatch.store(true, Ordering::Relaxed);
+        }
+        Ok(writes)
     }
 }
 

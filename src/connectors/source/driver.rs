@@ -224,7 +224,7 @@ impl Driver {
 
     fn count_effects(&self, replies: &Replies) {
         self.status.update(|observed| {
-            observed.excuse_absent(|column| self.is_set_by_another(column));
+            observed.watch.excuse(|column| self.is_set_by_another(column));
             for (_, reply) in replies {
                 let Ok(BatchReply::Taken { too_late, counts, .. }) = reply else { continue };
                 observed.has_too_late_event |= too_late;

@@ -57,7 +57,7 @@ pub(crate) struct Positions {
 pub(crate) async fn run(
     grid: &Grid,
     catalog: &Catalog,
-    definition: SourceDefinition,
+    mut definition: SourceDefinition,
     is_home: bool,
     status: &Arc<TaskStatus>,
 ) -> Fallible<()> {
@@ -73,7 +73,7 @@ pub(crate) async fn run(
         1.0
     };
     let rate = source.spec.max_rate.map(|rate| RateLimit::new(f64::from(rate) * share));
-    status.update(|observed| observed.stopped_fields.watch(&definition.map.map, &source.spec));
+    status.update(|observed| definition.watch = observed.watch.clone());
     let letters = DeadLetters::new(grid, &source.connector, status);
     let driver = Arc::new(Driver::new(grid, &definition, rate, letters, status));
     // A task of its own, so that records are decoded while partitions take the earlier ones.

@@ -234,8 +234,7 @@ impl<'a> SourceRetry<'a> {
         Decoded { key, op, absent, .. }: Decoded,
         expected: KeyVersion,
     ) -> Result<Outcome> {
-        let (partition, absent) =
-            (self.grid.partition_of(&key), absent.iter().map(|(column, _)| *column).collect());
+        let partition = self.grid.partition_of(&key);
         let record =
             SourceRecord { absent, ..SourceRecord::new(SplitId(place.split), place.offset, key, op) };
         // The source may have failed or opened splits since the call began.

@@ -24,10 +24,12 @@ pub(crate) struct Decoded {
     /// With the affinity, and of the map's key type.
     pub(crate) key: Key,
     pub(crate) op: RecordOp,
-    /// The fields that it lacks, each with its column: of those that `columns` or `set` name, and of those that a put sets to null.
-    pub(crate) absent: Vec<(u16, Arc<str>)>,
+    /// See [`SourceRecord::absent`].
+    pub(crate) absent: Vec<u16>,
     /// Whether one of its times suggests that its expression has the wrong unit.
     pub(crate) has_time_in_1970: bool,
+    /// See [`SourceRecord::is_filtered`].
+    pub(crate) is_filtered: bool,
 }
 
 /// One record of a split.
@@ -140,22 +142,20 @@ impl Driver {
             {
                 let original = Original { record: payload, context };
                 match decoded {
-                    Ok(Some(Decoded { key, op, absent, has_time_in_1970 })) => {
+                    Ok(Some(Decoded { key, op, absent, has_time_in_1970, is_filtered })) => {
                         observed.has_time_in_1970 |= has_time_in_1970;
-                        if !matches!(op, RecordOp::Remove | RecordOp::Keep) {
-                            observed.note_absent(&absent);
-                            observed.stopped_fields.note(&map.map, &op);
-                        }
+                        observed.has_row |= !matches!(op, RecordOp::Remove | RecordOp::Keep);
                         if let Some(entity) = key.affinity().filter(|_| *samples_entities) {
                             observed.sample_entity(xxh3_64(entity), split);
                         }
-                        let absent = absent.iter().map(|(column, _)| *column).collect();
-                        let record = SourceRecord { absent, ..SourceRecord::new(split, offset, key, op) };
+                        let record =
+                            SourceRecord { absent, is_filtered, ..SourceRecord::new(split, offset, key, op) };
                         let (partition, event) =
                             (grid.partition_of(&record.key), RecordEvent::of(map, &record));
                         let is_new = state.reader.push(partition, record, event, original);
                         queued += usize::from(is_new);
                         observed.repeats += u64::from(!is_new);
+                        observed.filtered += u64::from(is_new && is_filtered);
                     }
                     Ok(None) => observed.filtered += u64::from(state.reader.skip(split, offset)),
                     Err(error) if state.reader.reject(split, offset) => {

@@ -71,7 +71,13 @@ impl Debezium {
                 return Err(Error::invalid("the change has no row in `after`")
                     .hint("for MongoDB, add Debezium's transformation `ExtractNewDocumentState`"));
             }
-            (Op::Insert | Op::Read, _, Some(new)) => change(Change::Insert(new)),
+            (Op::Insert, _, Some(new)) => change(Change::Insert(new)),
+            (Op::Read, _, Some(new)) => match change(Change::Insert(new)) {
+                Writes { write: Some(Ok(None)), .. } => {
+                    Writes::of_removal(Ok(mapping.superseded(metadata, new)))
+                }
+                writes => writes,
+            },
             (Op::Update, _, Some(new)) => {
                 let whole = before.as_ref().filter(|old| old.width() >= new.width());
                 change(Change::Update { old: whole.map_or(Old::Unknown, |old| Old::Row(old)), new })

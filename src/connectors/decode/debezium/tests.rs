@@ -82,3 +82,27 @@ fn a_new_primary_key_removes_no_row_that_keeps_its_key() {
         assert_eq!(decoder.is_void_delete(&metadata), is_void);
     }
 }
+
+#[test]
+fn only_the_values_of_its_row_make_a_dropped_change_remove_it() {
+    for (filter, op, is_removed) in [
+        ("n > 0", "u", true),
+        ("n > 0", "r", true),
+        ("n > 0", "c", false),
+        ("gone IS NULL AND __table = 'a' AND n > 0", "u", true),
+        ("n > 0 AND __table = 'b'", "u", false),
+        ("__op = 'c'", "u", false),
+        ("after.n = 0", "u", false),
+        ("after.n IS NOT NULL", "r", false),
+    ] {
+        let event = json!({"op": op, "after": {"id": 1, "shop": 2, "n": 0}, "source": {"table": "a"}});
+        let written = writes(&format!("where = {filter:?}"), json!({"id": 1}), event).single().unwrap();
+        assert_eq!(written.map(|removal| removal.is_filtered), is_removed.then_some(true), "{op}: {filter}");
+    }
+}
+
+#[test]
+fn a_member_that_a_document_lacks_is_null() {
+    let written = writes("columns.n = 'doc.n'", json!(1), json!({"id": 1, "shop": 2, "doc": "{}"}));
+    assert!(written.single().unwrap().unwrap().absent.is_empty());
+}

@@ -100,19 +100,27 @@ impl Mapping {
 
     /// The removal of the row that `@key` identifies, for a record without a value. None if its metadata alone fails `where`.
     pub(crate) fn tombstone(&self, metadata: &Metadata<'_>) -> Result<Option<Decoded>> {
+        self.read_key(metadata, |key| key.delete()).map_err(|error| error.hint(TOMBSTONE_HINT))
+    }
+
+    /// Reads a record's key in place of its value.
+    pub(super) fn read_key<T>(
+        &self,
+        metadata: &Metadata<'_>,
+        read: impl Fn(&Record<'_>) -> Result<T>,
+    ) -> Result<T> {
         check_size(metadata.key.unwrap_or_default())?;
-        let delete = |fields: &dyn Fields| Record::partial(self, metadata, fields).delete();
+        let read = |fields: &dyn Fields| read(&Record::partial(self, metadata, fields));
         let mut inputs = self.inputs_of(&self.key);
-        let removal = match (inputs.next(), inputs.next()) {
-            _ if metadata.has_key_fields() => delete(&KeyFields(metadata)),
-            (Some(only), None) => delete(&SingleKey {
+        match (inputs.next(), inputs.next()) {
+            _ if metadata.has_key_fields() => read(&KeyFields(metadata)),
+            (Some(only), None) => read(&SingleKey {
                 metadata,
                 input: only.index,
                 is_bytes: self.key_kind == Some(KeyKind::Bytes),
             }),
-            _ => delete(&NoFields),
-        };
-        removal.map_err(|error| error.hint(TOMBSTONE_HINT))
+            _ => read(&NoFields),
+        }
     }
 
     /// The outcome of a record whose value cannot be decoded: a dead letter, unless its metadata alone fails `where`.
@@ -136,7 +144,15 @@ impl Mapping {
         // An old row without a valid key never was in the map.
         let removal = if matches!(old, Old::Unknown) { None } else { before.removal().ok() };
         let removal = match &write {
-            Ok(None) => return Writes::of_removal(Ok(removal.or_else(|| after.removal().ok()))),
+            Ok(None) if had_passed.is_none() && !self.excludes(metadata, new) => {
+                return Writes::of_write(Ok(None));
+            }
+            Ok(None) => {
+                let removal = removal.or_else(|| after.removal().ok());
+                return Writes::of_removal(Ok(
+                    removal.map(|removal| Decoded { is_filtered: true, ..removal })
+                ));
+            }
             Ok(Some(written)) => removal.filter(|old| old.key != written.key),
             Err(_) => removal.filter(|old| !after.removal().is_ok_and(|new| new.key == old.key)),
         };

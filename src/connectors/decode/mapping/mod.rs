@@ -6,9 +6,11 @@
 //! | `origin` | the value of a path or an expression in one record |
 //! | `write` | from those values to a put, an update or a removal |
 //! | `change` | the writes that follow an insert, an update or a delete at the origin |
+//! | `dropped` | whether a record that `where` drops removes its row |
 //! | `time_hint` | the expression that would read a refused time |
 
 mod change;
+mod dropped;
 mod origin;
 mod plan;
 #[cfg(test)]
@@ -45,7 +47,20 @@ pub(crate) struct Mapping {
     nested_files: Option<String>,
     /// Whether the windows may count rows that have expired.
     pub(super) events_outlive_rows: bool,
+    stream: Stream,
     target: Target,
+}
+
+/// The nature of a source's records.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Stream {
+    Records,
+    /// Each record supersedes the last one of its `@key`.
+    Upserts,
+    /// The changes of a table, in an envelope.
+    Changes,
+    /// The rows of a table whose columns were checked.
+    Table,
 }
 
 /// The write that a record becomes.
@@ -73,7 +88,7 @@ impl Mapping {
 
     #[cfg(feature = "kafka")]
     pub(crate) fn reads_key(&self) -> bool {
-        self.reader_of(Part::Key).is_some()
+        self.reader_of(Part::Key).is_some() || (self.stream == Stream::Upserts && self.filter.is_some())
     }
 
     /// The name of the key or of a column that reads this part of records, or else `where` if that does.

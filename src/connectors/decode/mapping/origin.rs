@@ -3,7 +3,10 @@
 use std::{slice, sync::Arc};
 
 use super::Mapping;
-use crate::decode::{Field, Fields, Input, Metadata, Part, hive};
+use crate::decode::{
+    Field, Fields, Input, Metadata, Part, hive,
+    watch::{Gaps, Presence},
+};
 use embergrid_base::{
     row::Scalar,
     types::{Error, Result, shown_name},
@@ -21,6 +24,8 @@ pub(super) enum Origin {
 pub(super) struct Formula {
     pub(super) expr: RecordExpr,
     pub(super) operands: Vec<Operand>,
+    /// See [`RecordExpr::field_groups`].
+    pub(super) groups: Vec<usize>,
     /// Whether it gives the key or the affinity. Without one of their parts, different records would share a row.
     pub(super) is_key: bool,
 }
@@ -32,6 +37,8 @@ pub(super) struct Operand {
     pub(super) place: Place,
     /// Whether its expression provides for its absence.
     pub(super) is_optional: bool,
+    /// Present if it is watched.
+    pub(super) gaps: Option<Arc<Gaps>>,
 }
 
 /// The place of an operand in a record.
@@ -57,12 +64,57 @@ pub(super) struct Record<'a> {
     pub(super) mapping: &'a Mapping,
     pub(super) metadata: &'a Metadata<'a>,
     pub(super) fields: &'a dyn Fields,
-    /// Whether it has only the key of a row. Absent and null fields then say nothing about that row.
-    is_partial: bool,
+    role: Role,
     steps: StepBudget,
 }
 
+/// The purpose for which a record is read.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Role {
+    /// The row to write. Its fields are watched.
+    Written,
+    /// Any other reading of a whole row.
+    Whole,
+    /// A reading in which an absent field decides nothing: it may be misspelt or renamed.
+    Strict,
+    /// Only the key of a row. Absent and null fields say nothing about that row.
+    Partial,
+}
+
+impl Formula {
+    /// Notes the fields that an evaluation has read. Those of one `COALESCE` count as the best of them.
+    fn watch(
+        &self,
+        fields: &[Option<Field<'_>>],
+        read: impl Iterator<Item = usize> + Clone,
+        value: &Value<'_>,
+    ) {
+        let presence = |at: usize| Presence::of(fields[at].as_ref());
+        for at in read.clone() {
+            let Operand { gaps: Some(gaps), is_optional, .. } = &self.operands[at] else { continue };
+            if presence(at) == Presence::Value {
+                gaps.note(Presence::Value);
+                continue;
+            }
+            // Other fields have decided the condition, so the record may be of another kind.
+            let is_needless = matches!(value, Value::Bool(_))
+                && read.clone().any(|other| presence(other) == Presence::Value);
+            if *is_optional || !is_needless {
+                let group = read.clone().filter(|other| self.groups[*other] == self.groups[at]);
+                gaps.note(group.map(presence).fold(Presence::Absent, Presence::max));
+            }
+        }
+    }
+}
+
 impl Origin {
+    pub(super) fn operands_mut(&mut self) -> &mut [Operand] {
+        match self {
+            Origin::Path(operand) => slice::from_mut(operand),
+            Origin::Formula(formula) => &mut formula.operands,
+        }
+    }
+
     pub(super) fn operands(&self) -> &[Operand] {
         match self {
             Origin::Path(operand) => slice::from_ref(operand),
@@ -87,12 +139,24 @@ impl Operand {
 
 impl<'a> Record<'a> {
     pub(super) fn new(mapping: &'a Mapping, metadata: &'a Metadata<'a>, fields: &'a dyn Fields) -> Self {
-        Record { mapping, metadata, fields, is_partial: false, steps: StepBudget::for_row() }
+        Record { mapping, metadata, fields, role: Role::Whole, steps: StepBudget::for_row() }
     }
 
     /// A record that has only the key of a row.
     pub(super) fn partial(mapping: &'a Mapping, metadata: &'a Metadata<'a>, fields: &'a dyn Fields) -> Self {
-        Record { is_partial: true, ..Record::new(mapping, metadata, fields) }
+        Record::new(mapping, metadata, fields).with_role(Role::Partial)
+    }
+
+    pub(super) fn with_role(self, role: Role) -> Self {
+        Record { role, ..self }
+    }
+
+    /// Notes the state of a bare path.
+    #[inline]
+    pub(super) fn watch(&self, operand: &Operand, presence: impl FnOnce() -> Presence) {
+        if let (Some(gaps), Role::Written) = (&operand.gaps, self.role) {
+            gaps.note(presence());
+        }
     }
 
     /// Whether the source's `where` is true. Fails also if the record does not have enough of its row to tell.
@@ -131,8 +195,9 @@ impl<'a> Record<'a> {
             formula.operands.iter().map(|operand| Ok(self.get(operand, false)?.map(Field::flattened)));
         let fields = fields.collect::<Result<Vec<_>>>()?;
         let arguments = Vec::from_iter(fields.iter().map(|field| {
-            let value = field.as_ref().map_or(Some(Scalar::Null), Field::as_scalar);
-            Argument::new(value.filter(|value| !(self.is_partial && value.is_null())))
+            let value =
+                field.as_ref().map_or((self.role != Role::Strict).then_some(Scalar::Null), Field::as_scalar);
+            Argument::new(value.filter(|value| !(self.role == Role::Partial && value.is_null())))
         }));
         let Some(value) = formula.expr.eval(&arguments, &self.steps)? else {
             let is_unchanged = fields.iter().all(|field| matches!(field, Some(Field::Unchanged)));
@@ -143,6 +208,9 @@ impl<'a> Record<'a> {
             };
         };
         let read = || (0..fields.len()).filter(|at| arguments[*at].is_read());
+        if self.role == Role::Written {
+            formula.watch(&fields, read(), &value);
+        }
         let is_null = |at: &usize| fields[*at].as_ref().is_none_or(Field::is_null);
         if formula.is_key
             && value != Value::Null

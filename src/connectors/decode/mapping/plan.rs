@@ -1,14 +1,14 @@
 //! Compiles a source's `where`, `columns` and `set` against its map.
 
 use super::{
-    Mapping, Target,
+    Mapping, Stream, Target,
     origin::{Formula, Operand, Origin, Place},
 };
 use crate::{
-    decode::{Input, Part},
+    decode::{Input, Part, watch::Watched},
     definition::SourceDefinition,
 };
-use embergrid_api::resource::source::{SourceSpec, WriteMode};
+use embergrid_api::resource::source::{SourceSpec, Tombstones, WriteMode};
 use embergrid_base::{
     row::{Column, Kind, Patcher},
     types::{Error, KeyKind, Result, nearest, shown_name},
@@ -59,13 +59,14 @@ impl Mapping {
         let is_computed_time = |at: &usize| {
             written[*at].kind == Kind::Timestamp && matches!(columns[*at], Some(Origin::Formula(_)))
         };
-        Ok(Mapping {
+        let mut mapping = Mapping {
             filter: filter.map(|filter| planner.formula(filter)),
             is_expected: written.iter().map(|column| planner.is_expected(map, &column.name)).collect(),
             inputs: planner.inputs,
             key,
             key_name: key_name.to_owned(),
             key_kind: map.key_kind,
+            stream: Stream::of(spec),
             computed_times: (0..columns.len()).filter(is_computed_time).collect(),
             columns,
             model_inputs,
@@ -75,7 +76,35 @@ impl Mapping {
             nested_files: spec.path.clone().filter(|pattern| pattern.contains('/') || pattern.contains("**")),
             events_outlive_rows: map.rolling.is_some() && map.may_have_lost_rows(),
             target: Target::new(map, spec.write)?,
-        })
+        };
+        mapping.watch(source);
+        Ok(mapping)
+    }
+
+    /// Watches each field whose lack need not make a dead letter.
+    fn watch(&mut self, source: &SourceDefinition) {
+        let add = |operand: &mut Operand, column, is_expected, may_stop| {
+            operand.gaps =
+                Some(source.watch.add(Watched { name: operand.name.clone(), column, is_expected, may_stop }));
+        };
+        for operand in self.filter.iter_mut().flat_map(|filter| &mut filter.operands) {
+            // No record need have the field of `deleted_at IS NULL`.
+            let is_expected = !operand.is_optional;
+            add(operand, None, is_expected, false);
+        }
+        for operand in self.key.operands_mut().iter_mut().filter(|operand| operand.is_optional) {
+            add(operand, None, true, false);
+        }
+        let (map, is_put) = (&source.map.map, source.entry.spec.write == WriteMode::Put);
+        let Some(schema) = map.schema() else { return };
+        for (at, (column, origin)) in schema.columns().iter().zip(&mut self.columns).enumerate() {
+            let may_lack = column.nullable || !(is_put || column.is_affinity);
+            let may_stop = is_put && map.enrichment.label_of(schema, &column.name).is_some();
+            let origin = origin.iter_mut().filter(|origin| may_lack || origin.formula().is_some());
+            for operand in origin.flat_map(Origin::operands_mut) {
+                add(operand, Some(at), self.is_expected[at], may_stop);
+            }
+        }
     }
 }
 
@@ -124,7 +153,7 @@ impl Planner<'_> {
         for index in expr.numeric_fields().into_iter().filter_map(|at| operands[at].input()) {
             self.inputs[index].is_number = true;
         }
-        Formula { expr, operands, is_key: false }
+        Formula { groups: expr.field_groups(), expr, operands, is_key: false }
     }
 
     fn operand(&mut self, path: &FieldPath, is_required: bool) -> Operand {
@@ -136,7 +165,7 @@ impl Planner<'_> {
                 Place::Metadata(part, input),
             ),
         };
-        Operand { name: name.into(), place, is_optional: !is_required }
+        Operand { name: name.into(), place, is_optional: !is_required, gaps: None }
     }
 
     /// Adds an input, unless one has its name already. Returns the index.
@@ -151,6 +180,17 @@ impl Planner<'_> {
             known.path = input.path;
         }
         known.index
+    }
+}
+
+impl Stream {
+    fn of(spec: &SourceSpec) -> Self {
+        match spec {
+            SourceSpec { table: Some(_), .. } => Stream::Table,
+            SourceSpec { envelope: Some(_), .. } => Stream::Changes,
+            SourceSpec { tombstones: Tombstones::Remove, .. } => Stream::Upserts,
+            _ => Stream::Records,
+        }
     }
 }
 

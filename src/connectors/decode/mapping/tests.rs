@@ -191,3 +191,28 @@ fn a_key_has_all_its_parts_and_digits() {
         );
     }
 }
+
+#[test]
+fn a_field_warns_where_its_lack_matters() {
+    for (spec, expected) in [
+        ("where = 'old = 1'", Some("used to have `old`")),
+        ("where = 'odl = 1'", Some("has had `odl`")),
+        ("where = 'old = 1 AND id = 1'", None),
+        ("where = 'gone IS NULL'", None),
+        ("columns.n = 'coalesce(old, 0) + coalesce(id, 0)'", Some("used to have `old`")),
+        ("columns.n = 'coalesce(old, n)'", None),
+        ("columns.n = 'CASE WHEN id = 1 THEN old END'", None),
+    ] {
+        let source = SourceDefinition::from_toml(MAP, spec);
+        let mapping = Mapping::new(&source).unwrap();
+        for at in 0..300 {
+            let row = if at < 50 { json!({"id": 1, "n": 1, "old": 1}) } else { json!({"id": 2, "n": 1}) };
+            mapping.write(&Metadata::of("t"), &Row(row)).unwrap();
+        }
+        match (&source.watch.warnings()[..], expected) {
+            ([], None) => {}
+            ([warning], Some(text)) if warning.text.contains(text) => {}
+            (warnings, _) => panic!("{spec}: {warnings:?}"),
+        }
+    }
+}

@@ -1,14 +1,17 @@
 //! From the values of a record to a put, an update or a removal.
 
-use std::{ops::Range, sync::Arc};
+use std::ops::Range;
 
 use super::{
-    Mapping, Target,
-    origin::{Basis, Operand, Origin, Record},
+    Mapping, Stream, Target,
+    origin::{Basis, Operand, Origin, Record, Role},
     time_hint::with_time_hint,
 };
 use crate::{
-    decode::{Field, Fields, Metadata, hive},
+    decode::{
+        Field, Fields, Metadata, hive,
+        watch::{Presence, naming_hint},
+    },
     source::Decoded,
 };
 use embergrid_base::{
@@ -24,22 +27,22 @@ impl Mapping {
     /// The put or the update, as the source says, that a record stands for; none if `where` drops it. It has passed all checks of
     /// a client's write.
     pub(crate) fn write(&self, metadata: &Metadata<'_>, fields: &dyn Fields) -> Result<Option<Decoded>> {
-        let record = Record::new(self, metadata, fields);
+        let record = Record::new(self, metadata, fields).with_role(Role::Written);
         record.passes()?.then(|| record.write()).transpose()
     }
 
-    /// As [`Mapping::write`]; the value in a plain map is `bytes`, the record itself.
+    /// As [`Mapping::write`]; the value in a plain map is `bytes`, the record itself. A dropped upsert removes its row.
     pub(in crate::decode) fn write_record(
         &self,
         metadata: &Metadata<'_>,
         fields: &dyn Fields,
         bytes: &[u8],
     ) -> Result<Option<Decoded>> {
-        let record = Record::new(self, metadata, fields);
-        record
-            .passes()?
-            .then(|| if self.is_plain() { record.plain(bytes) } else { record.write() })
-            .transpose()
+        let record = Record::new(self, metadata, fields).with_role(Role::Written);
+        if !record.passes()? {
+            return Ok((self.stream == Stream::Upserts).then(|| self.superseded(metadata, fields)).flatten());
+        }
+        if self.is_plain() { record.plain(bytes) } else { record.write() }.map(Some)
     }
 
     /// The record's key and its value of the column `time`, whatever `where` says; none if either is invalid.
@@ -86,7 +89,13 @@ impl<'a> Record<'a> {
             self.set(&mut builder, at, origin)?;
             key = with_affinity(key, RowRef::trusted(schema, &builder.finish_partial()?)?)?;
         }
-        Ok(Decoded { key, op: RecordOp::Remove, absent: Vec::new(), has_time_in_1970: false })
+        Ok(Decoded {
+            key,
+            op: RecordOp::Remove,
+            absent: Vec::new(),
+            has_time_in_1970: false,
+            is_filtered: false,
+        })
     }
 
     /// The `bool` labels that are true in this record, and not in the packed row that follows it.
@@ -111,7 +120,7 @@ impl<'a> Record<'a> {
             )));
         }
         let op = RecordOp::Put(bytes.to_vec().into());
-        Ok(Decoded { key: self.key()?, op, absent: Vec::new(), has_time_in_1970: false })
+        Ok(Decoded { key: self.key()?, op, absent: Vec::new(), has_time_in_1970: false, is_filtered: false })
     }
 
     /// A row with unchanged columns can only replace a stored one.
@@ -124,7 +133,9 @@ impl<'a> Record<'a> {
                 Basis::Unchanged => unchanged.push(at as u16),
                 basis @ (Basis::Default(lacked) | Basis::Absent(lacked)) => {
                     self.check_lack(schema, at, basis)?;
-                    self.note_absent(at, lacked, &mut absent);
+                    if self.mapping.is_expected[at] && !self.is_in_document(lacked) {
+                        absent.push(at as u16);
+                    }
                 }
             }
         }
@@ -137,7 +148,7 @@ impl<'a> Record<'a> {
                 RecordOp::Replace(Box::new(Replacement { row: row.into(), unchanged, ..Default::default() }))
             }
         };
-        Ok(Decoded { key, op, absent, has_time_in_1970 })
+        Ok(Decoded { key, op, absent, has_time_in_1970, is_filtered: false })
     }
 
     /// Refuses a put that lacks the field of a column that cannot be null, or that a model reads. For a model, only a default
@@ -166,40 +177,45 @@ impl<'a> Record<'a> {
                 lacked.name,
                 reader.unwrap_or_default()
             ))
-            .hint("check the source's `columns`; `coalesce` gives a field a default")
+            .hint(
+                naming_hint(&lacked.name)
+                    .unwrap_or("check the source's `columns`; `coalesce` gives a field a default"),
+            )
         })
     }
 
     fn update(&self, schema: &Schema, patcher: &Patcher) -> Result<Decoded> {
         let (key, mut builder) = (self.key()?, Builder::new(patcher.schema()));
-        let (mut assigned, mut absent) = (Vec::new(), Vec::new());
+        let mut assigned = Vec::new();
         for (at, origin) in self.origins() {
             match self.set(&mut builder, at, origin)? {
                 Basis::Given => assigned.push(at),
                 Basis::Default(_) if schema.affinity() == Some(at) => assigned.push(at),
-                Basis::Default(lacked) => {
-                    builder.set(at, Scalar::Null)?;
-                    self.note_absent(at, lacked, &mut absent);
-                }
-                Basis::Absent(lacked) => self.note_absent(at, lacked, &mut absent),
-                Basis::Unchanged => {}
+                Basis::Default(_) => builder.set(at, Scalar::Null)?,
+                Basis::Absent(_) | Basis::Unchanged => {}
             }
         }
         let (key, patch) = patcher.patch(key, &assigned, builder.finish()?)?;
         require_affinity(schema, &key)
             .map_err(|error| error.hint("an update needs the key and the affinity"))?;
         let has_time_in_1970 = self.has_time_in_1970(RowRef::trusted(schema, &patch.values)?);
-        Ok(Decoded { key, op: RecordOp::Update(Box::new(patch)), absent, has_time_in_1970 })
+        Ok(Decoded {
+            key,
+            op: RecordOp::Update(Box::new(patch)),
+            absent: Vec::new(),
+            has_time_in_1970,
+            is_filtered: false,
+        })
     }
 
     fn origins(&self) -> impl Iterator<Item = (usize, &'a Origin)> {
         self.mapping.columns.iter().enumerate().filter_map(|(at, origin)| Some((at, origin.as_ref()?)))
     }
 
-    fn note_absent(&self, column: usize, lacked: &Operand, absent: &mut Vec<(u16, Arc<str>)>) {
-        if self.mapping.is_expected[column] {
-            absent.push((column as u16, lacked.name.clone()));
-        }
+    /// Whether a field lies within a table's column. The table then has the value, and its absence means null.
+    fn is_in_document(&self, operand: &Operand) -> bool {
+        matches!(self.mapping.stream, Stream::Table | Stream::Changes)
+            && operand.input().is_some_and(|index| self.mapping.inputs[index].path.len() > 1)
     }
 
     /// A unit that is too fine moves present times into January 1970. Zero is a common placeholder.
@@ -211,7 +227,7 @@ impl<'a> Record<'a> {
     }
 
     /// The key, without its affinity.
-    fn key(&self) -> Result<Key> {
+    pub(super) fn key(&self) -> Result<Key> {
         let Mapping { key, key_name, key_kind, .. } = self.mapping;
         let missing = |lacked: &Operand| {
             Error::invalid(format!("the key is missing: the record has no `{}`", lacked.name)).hint(format!(
@@ -244,6 +260,7 @@ impl<'a> Record<'a> {
             Origin::Path(operand) => match self.get(operand, column.kind == Kind::Bytes)? {
                 Some(Field::Unchanged) => Ok(Basis::Unchanged),
                 Some(field) => {
+                    self.watch(operand, || Presence::of(Some(&field)));
                     if let Err(error) = field.set(builder, at) {
                         let day = hive::date(self.metadata.topic, &operand.name, &field)
                             .filter(|_| column.kind == Kind::Timestamp);
@@ -253,8 +270,10 @@ impl<'a> Record<'a> {
                     Ok(Basis::Given)
                 }
                 None => {
-                    match operand.input().and_then(|index| self.fields.elements(&self.mapping.inputs[index]))
-                    {
+                    let cells =
+                        operand.input().and_then(|index| self.fields.elements(&self.mapping.inputs[index]));
+                    self.watch(operand, || if cells.is_some() { Presence::Value } else { Presence::Absent });
+                    match cells {
                         Some(cells) => set_elements(builder, at, cells).map(|()| Basis::Given),
                         None => Ok(Basis::Absent(operand)),
                     }

@@ -217,8 +217,13 @@ impl<'a> Changes<'a> {
                 break;
             }
             if let Some((change, key)) = self.deletes.pop().map_err(spill_failed)? {
-                let removal =
-                    Decoded { key, op: RecordOp::Remove, absent: Vec::new(), has_time_in_1970: false };
+                let removal = Decoded {
+                    key,
+                    op: RecordOp::Remove,
+                    absent: Vec::new(),
+                    has_time_in_1970: false,
+                    is_filtered: false,
+                };
                 let offset = position::held_offset(commit_lsn, change);
                 self.push(Item {
                     offset,

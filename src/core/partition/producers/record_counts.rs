@@ -3,7 +3,7 @@
 use embergrid_base::row::RowRef;
 
 use crate::{
-    partition::{Change, MapView, RecordCounts, RecordOp, ReplacementKind},
+    partition::{Change, MapView, RecordCounts, RecordOp, ReplacementKind, SourceRecord},
     store::Record,
 };
 
@@ -11,7 +11,7 @@ impl RecordCounts {
     /// Counts a record, given the changes that it is about to append. `has_row` tells whether its key has a row.
     pub(super) fn note(
         &mut self,
-        op: &RecordOp,
+        record: &SourceRecord,
         changes: &[Change],
         map: &MapView,
         has_row: impl FnOnce() -> bool,
@@ -22,11 +22,12 @@ impl RecordCounts {
             && new.is_some()
             && !changes.iter().any(|change| matches!(change, Change::Window { .. }))
         {
-            let loses_labels =
-                op.replacement_kind() == Some(ReplacementKind::Move) && !map.map.enrichment.labels.is_empty();
+            let loses_labels = record.op.replacement_kind() == Some(ReplacementKind::Move)
+                && !map.map.enrichment.labels.is_empty();
             self.recreated += u32::from(loses_labels || map.counts_events());
         }
-        match (op, &map.rolling) {
+        match (&record.op, &map.rolling) {
+            (RecordOp::Remove, _) if record.is_filtered => self.markers += u32::from(old.is_none()),
             (RecordOp::Remove, _) => {
                 self.removals += 1;
                 self.unmatched += u32::from(old.is_none() && !has_row());
@@ -47,7 +48,7 @@ impl RecordCounts {
                 let time = |row: &Record| RowRef::trusted(&plan.schema, row.value()).ok()?.i64(plan.time);
                 self.overwrites += u32::from(time(old) != time(new));
             }
-            _ => self.markers += u32::from(op.is_marker()),
+            _ => self.markers += u32::from(record.op.is_marker()),
         }
     }
 }

@@ -56,6 +56,8 @@ pub struct SourceRecord {
     pub op: RecordOp,
     /// The columns whose fields it lacks, by their indices in the schema that has packed its row.
     pub absent: Vec<u16>,
+    /// Whether it is a removal for a record that the source's `where` has dropped. Most of those have no row.
+    pub is_filtered: bool,
     /// The record's turns in its round, which the reader fills in (rule 93).
     pub turns: Vec<Turn>,
     /// Set if it is a dead letter that is sent again.
@@ -96,7 +98,16 @@ impl SourceBatch {
 impl SourceRecord {
     /// A record that has all of its fields, and no turns yet.
     pub fn new(split: SplitId, offset: Offset, key: Key, op: RecordOp) -> Self {
-        SourceRecord { split, offset, key, op, absent: Vec::new(), turns: Vec::new(), guard: None }
+        SourceRecord {
+            split,
+            offset,
+            key,
+            op,
+            absent: Vec::new(),
+            is_filtered: false,
+            turns: Vec::new(),
+            guard: None,
+        }
     }
 }
 
@@ -239,7 +250,7 @@ pub struct RecordCounts {
     pub skipped: u32,
     /// The puts over an event of another time, which were therefore not counted.
     pub overwrites: u32,
-    /// The [markers](RecordOp::is_marker).
+    /// The [markers](RecordOp::is_marker), and the [filtered](SourceRecord::is_filtered) removals that found no row.
     pub markers: u32,
 }
 

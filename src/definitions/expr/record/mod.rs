@@ -105,6 +105,20 @@ impl RecordExpr {
         optional
     }
 
+    /// A number for each field. The fields of one `COALESCE`, which stand in for each other, have the same.
+    pub fn field_groups(&self) -> Vec<usize> {
+        let mut groups = Vec::from_iter(0..self.fields.len());
+        for coalesce in nodes(self.expr.node()).into_iter().filter(|node| matches!(node, Node::Coalesce(_))) {
+            let mut group = None;
+            for node in nodes(coalesce) {
+                if let Node::Slot(slot) = *node {
+                    groups[slot] = *group.get_or_insert(groups[slot]);
+                }
+            }
+        }
+        groups
+    }
+
     /// The indices of the fields that become numbers without a cast.
     pub fn numeric_fields(&self) -> Vec<usize> {
         let numeric = |node: &Node| match node {

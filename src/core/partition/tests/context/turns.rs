@@ -159,6 +159,7 @@ impl Payments {
                 key,
                 op: RecordOp::Put(value),
                 absent: Vec::new(),
+                is_filtered: false,
                 guard: None,
                 turns,
             }

@@ -36,6 +36,7 @@ fn batch(after: u64, upto: u64, requests: Vec<Request>) -> Input {
             op,
             guard: None,
             absent: Vec::new(),
+            is_filtered: false,
             turns: request.turns,
         }
     };

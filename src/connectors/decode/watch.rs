@@ -1,0 +1,198 @@
+//! Finds the fields that records never have, or no longer have.
+//!
+//! A field counts only where it is read. So in a topic of several kinds of records, those that `where` drops, or that take
+//! another branch of a `CASE`, leave no gap in it.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::{
+        Arc,
+        atomic::{AtomicBool, AtomicU64, Ordering::Relaxed},
+    },
+};
+
+use parking_lot::Mutex;
+
+use super::Field;
+use embergrid_api::resource::warning::{Warning, WarningKind};
+
+/// The statistics that all decoders of one task, or of one dry run, share.
+#[derive(Debug, Default)]
+pub(crate) struct FieldWatch {
+    fields: Mutex<BTreeMap<Watched, Arc<Gaps>>>,
+    /// Whether the key of a record has named another row than its value.
+    pub(crate) has_key_mismatch: AtomicBool,
+}
+
+/// A field, as one expression reads it.
+#[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Watched {
+    pub(super) name: Arc<str>,
+    /// None for the key and for `where`.
+    pub(super) column: Option<usize>,
+    /// Whether some record should have it.
+    pub(super) is_expected: bool,
+    /// Whether the latest records may lack it, as they lack their labels.
+    pub(super) may_stop: bool,
+}
+
+impl FieldWatch {
+    pub(super) fn add(&self, field: Watched) -> Arc<Gaps> {
+        self.fields.lock().entry(field).or_default().clone()
+    }
+
+    /// Stops expecting the fields of some columns.
+    pub(crate) fn excuse(&self, is_excused: impl Fn(usize) -> bool) {
+        for (field, gaps) in &*self.fields.lock() {
+            if field.is_expected && gaps.is_missing() && field.column.is_some_and(&is_excused) {
+                gaps.was_present.store(true, Relaxed);
+            }
+        }
+    }
+
+    pub(crate) fn warnings(&self) -> Vec<Warning> {
+        let mut warnings = Vec::new();
+        if let Some(names) = self.names(|field, gaps| field.is_expected && gaps.is_missing()) {
+            let remedy =
+                naming_hint(&names).unwrap_or("if a field has another name, give it in `columns` or `where`");
+            let text = format!("no record so far has had `{names}`: {remedy}");
+            warnings.push(Warning::new(WarningKind::FieldMissing, text));
+        }
+        if let Some(names) = self.names(|field, gaps| !field.may_stop && gaps.has_stopped()) {
+            let text = format!(
+                "records used to have `{names}`, but in the latest ones it is absent or null: if a field was \
+                 renamed, give its new name in `columns` or `where`"
+            );
+            warnings.push(Warning::new(WarningKind::FieldStopped, text));
+        }
+        if self.has_key_mismatch.load(Relaxed) {
+            let text = "a record's key is not the key of its row, so tombstones remove the wrong row or none: \
+                        take the map's key from `@key`, or leave out `tombstones`";
+            warnings.push(Warning::new(WarningKind::KeyMismatch, text));
+        }
+        warnings
+    }
+
+    fn names(&self, is_listed: impl Fn(&Watched, &Gaps) -> bool) -> Option<String> {
+        let fields = self.fields.lock();
+        let listed = fields.iter().filter(|(field, gaps)| is_listed(field, gaps));
+        let names = BTreeSet::from_iter(listed.map(|(field, _)| &*field.name));
+        (!names.is_empty()).then(|| Vec::from_iter(names).join("`, `"))
+    }
+}
+
+/// The remedy for a missing field, if it begins like a part of the metadata or of Debezium's envelope.
+pub(super) fn naming_hint(name: &str) -> Option<&'static str> {
+    match name.split('.').next()? {
+        "after" | "before" | "source" | "op" => Some(
+            "with an `envelope`, write a column without `after.`, and `__op`, `__table` or `__source_NAME` for the event",
+        ),
+        "@header" | "@partition" | "@offset" | "@value" => {
+            Some("the metadata are `@key`, `@headers.NAME`, `@time`, `@topic` and `@id`")
+        }
+        _ => None,
+    }
+}
+
+/// The state of a field in one record.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Presence {
+    Absent,
+    Null,
+    Value,
+}
+
+impl Presence {
+    #[inline]
+    pub(super) fn of(field: Option<&Field<'_>>) -> Self {
+        match field {
+            None => Presence::Absent,
+            Some(field) if field.is_null() => Presence::Null,
+            Some(_) => Presence::Value,
+        }
+    }
+}
+
+/// The runs of records without a value for one field. Decoders seldom run at once, and a lost count does no harm, so they use
+/// plain loads and stores.
+#[derive(Debug, Default)]
+pub(super) struct Gaps {
+    values: AtomicU64,
+    /// The records without a value between the first value and the last.
+    closed: AtomicU64,
+    longest: AtomicU64,
+    /// The records since the last value.
+    open: AtomicU64,
+    /// Whether a record has had the field, although without a value.
+    was_present: AtomicBool,
+}
+
+impl Gaps {
+    /// Fewer values say too little about their frequency.
+    const MIN_VALUES: u64 = 20;
+    const MIN_GAP: u64 = 200;
+    /// Values that come at random leave a gap of so many mean distances with a probability of e^-50.
+    const MEAN_DISTANCES: u64 = 50;
+
+    #[inline]
+    pub(super) fn note(&self, presence: Presence) {
+        let (values, open) = (self.values.load(Relaxed), self.open.load(Relaxed));
+        if presence == Presence::Null {
+            self.was_present.store(true, Relaxed);
+        }
+        if presence != Presence::Value {
+            return self.open.store(open + 1, Relaxed);
+        }
+        if open > 0 && values > 0 {
+            self.closed.store(self.closed.load(Relaxed) + open, Relaxed);
+            self.longest.store(self.longest.load(Relaxed).max(open), Relaxed);
+        }
+        self.values.store(values + 1, Relaxed);
+        self.open.store(0, Relaxed);
+    }
+
+    fn is_missing(&self) -> bool {
+        self.values.load(Relaxed) == 0 && self.open.load(Relaxed) > 0 && !self.was_present.load(Relaxed)
+    }
+
+    /// Whether the open gap is too long for a sparse field, and for one that comes in bursts.
+    fn has_stopped(&self) -> bool {
+        let [values, closed, longest, open] =
+            [&self.values, &self.closed, &self.longest, &self.open].map(|count| count.load(Relaxed));
+        values >= Self::MIN_VALUES
+            && open >= Self::MIN_GAP.max(Self::MEAN_DISTANCES * (values + closed) / values).max(2 * longest)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The numbers of the records after which a field counts as stopped.
+    fn alarms(records: u64, mut has_value: impl FnMut(u64) -> bool) -> Vec<u64> {
+        let gaps = Gaps::default();
+        Vec::from_iter((0..records).filter(|at| {
+            gaps.note(if has_value(*at) { Presence::Value } else { Presence::Null });
+            gaps.has_stopped()
+        }))
+    }
+
+    #[test]
+    fn a_field_has_stopped_until_it_returns() {
+        assert_eq!(alarms(500, |at| !(100..302).contains(&at)), [299, 300, 301]);
+    }
+
+    #[test]
+    fn a_sparse_field_has_stopped_only_after_its_last_value() {
+        for one_in in [2, 30, 1000] {
+            let mut random = fastrand::Rng::with_seed(1);
+            let alarms = alarms(300_000, |at| at < 200_000 && random.u32(..one_in) == 0);
+            assert!(alarms[0] > 200_000, "one in {one_in}");
+        }
+    }
+
+    #[test]
+    fn only_the_first_pause_between_bursts_is_an_alarm() {
+        assert_eq!(alarms(20_000, |at| at % 2000 < 500).last(), Some(&1999));
+    }
+}
