@@ -206,7 +206,8 @@ pub(super) fn remember_files(source: &mut Source, forget: &[u64], finish: &[(u64
         finished.remove(file);
     }
     finished.extend(finish.iter().cloned());
-    if finished.len() > MAX_FINISHED_FILES {
+    // One further entry holds the time of the source's start.
+    if finished.len() > MAX_FINISHED_FILES + 1 {
         return Err(Error::invalid(format!(
             "a source remembers at most {MAX_FINISHED_FILES} finished files"
         ))
