@@ -91,6 +91,16 @@ def test_unsorted_files_give_the_features_of_a_load(node):
     assert [(id, int(note.split(":")[-1])) for id, note in values(node, "unsorted", "note")] == numbers.fetchall()
 
 
+@pytest.mark.long
+def test_many_unsorted_files_go_on_after_their_samples(node):
+    for part in range(20):
+        write(node, f"sampled{part}", f"from ({shuffled(2_000)}) where id % 20 = {part}")
+    node.apply(readings("loaded") + readings("sampled") + source("sampled"))
+    node.run("map", "load", "loaded", write(node, "loaded", shuffled(2_000)))
+    node.until_size("sampled", 2_000)
+    assert values(node, "sampled", "n") == values(node, "loaded", "n")
+
+
 def test_many_overlapping_files_are_read_ahead(node):
     # The first file is longer than one read-ahead.
     for part, (rows, filler) in enumerate([(1_500, 20_000)] + [(1_100, 1)] * 17):
