@@ -360,7 +360,7 @@ def test_rotations_keep_their_order_in_a_merge(source):
 @pytest.mark.long
 def test_many_overlapping_zstd_files_warn(source):
     for at in range(260):
-        (source / f"{at}.json").write_bytes(lines(range(at, 260 * 150, 260)))
+        (source / f"{at}.json").write_bytes(lines(range(at, 260 * 20, 260)).replace(b"\n", b" " * 4_000 + b"\n"))
     subprocess.run(["/usr/bin/zstd", "--quiet", "--rm", *source.directory.iterdir()], check=True)
-    source.apply("*", "max_rate = 2000", is_rolling=True)
+    source.apply("*", "max_rate = 500", is_rolling=True)
     eventually(lambda: "zstd files overlap" in str(source.node.status(source.name)["warnings"]))
