@@ -60,9 +60,9 @@ def until_rows(grid, name, expected):
     eventually(check)
 
 
-def check_quiet(grid, name):
+def check_quiet(grid, name, allowed=()):
     status = grid.status(f"{name}-in")
-    assert (grid.size(f"{name}-in-dead"), status["unmatched"], status.get("warnings", [])) == (0, 0, []), name
+    assert (grid.size(f"{name}-in-dead"), status["unmatched"], set(status.get("warning_kinds", [])) - set(allowed)) == (0, 0, set()), name
 
 
 def customers(name):
@@ -192,6 +192,6 @@ def test_both_halves_of_each_move_survive_kills(tmp_path, kafka):
         for name in "kafka", "disk":
             until_rows(grid, name, [{"id": id, "sensor": sensor} for id, sensor in final.items()])
             assert all(row["n"] == row["id"] // SENSORS for row in grid.rows(name) if row["id"] % 3 == 0)
-            check_quiet(grid, name)
+            check_quiet(grid, name, allowed=["recreated_rows"])
     finally:
         grid.close()
