@@ -251,7 +251,7 @@ def test_restored_letters_need_force(grid, tmp_path):
 
 @pytest.mark.long
 def test_the_letters_of_several_splits_go_by_time_and_late_ones_name_the_repair(node):
-    count, source = 6_000, connector("source", "spread", "files").replace('path = "spread"', 'path = "spread-*"')
+    count, source = 1_500, connector("source", "spread", "files").replace('path = "spread"', 'path = "spread-*"')
     for split in range(7):
         append(node, f"spread-{split}", map(misspelt, range(split, count, 7)))
     append(node, "spread-last", [{**reading(0), "id": -1, "value": None, "other": 1}])

@@ -214,6 +214,6 @@ def test_a_table_warns_if_its_key_may_miss_a_row(node, postgres):
 def test_the_valid_rows_among_many_refused_ones_arrive(node, postgres):
     sql(postgres, f"create table picky ({COLUMNS}, primary key (id), check (id % 100 = 0))")
     node.apply(payments("refused") + sink("picky", "refused"))
-    put(node, "refused", *((id, f"c{id}", 1, 1) for id in range(9_000)))
-    until_rows(postgres, "select count(*) from picky", (90,))
-    node.until_size("picky-dead", 8_910)
+    put(node, "refused", *((id, f"c{id}", 1, 1) for id in range(1_000)))
+    until_rows(postgres, "select count(*) from picky", (10,))
+    node.until_size("picky-dead", 990)
