@@ -94,13 +94,13 @@ impl<'a> SourceRetry<'a> {
         for letter in letters {
             for record in self.decode(&letter).await?.unwrap_or_default() {
                 let state = self.read(&record.key).await?;
-                effects.entry(letter.id.clone()).or_default().push(self.effect(&letter, record, &state));
+                effects.entry(letter.id.clone()).or_default().push(self.effect(record, &state));
             }
         }
         Ok(effects)
     }
 
-    fn effect(&self, letter: &Letter, Decoded { key, op, .. }: Decoded, state: &KeyState) -> RowEffect {
+    fn effect(&self, Decoded { key, op, .. }: Decoded, state: &KeyState) -> RowEffect {
         let map = &self.source.map;
         let time = (map.rolling.as_ref().zip(op.row()))
             .and_then(|(plan, row)| RowRef::trusted(&plan.schema, row).ok()?.i64(plan.time));
@@ -110,10 +110,8 @@ impl<'a> SourceRetry<'a> {
             }
             _ => Vec::new(),
         };
-        let is_present = match &state.row {
-            Some(row) => holds(map, &op, row),
-            None => op == RecordOp::Remove && state.removed_at >= Some(letter.envelope.postmark.time),
-        };
+        // Removals are remembered for groups of keys, so an absent row proves nothing.
+        let is_present = state.row.as_ref().is_some_and(|row| holds(map, &op, row));
         let event = time.map(|ms| SortKey { time: Timestamp(ms), key: key.clone() });
         RowEffect { key, event, columns, is_present }
     }
@@ -249,6 +247,10 @@ impl<'a> SourceRetry<'a> {
             calls::ingest(self.grid.clone(), self.grid.primary_of(partition), vec![(partition, batch)]).await
         {
             let BatchReply::Taken { too_late, counts, .. } = reply? else { continue };
+            if counts.skipped > 0 {
+                let error = Error::conflict("rows of its age have expired, so it could count twice");
+                return Ok(Outcome::Failed(error.hint("if it is new, write it with `embergrid map load`")));
+            }
             is_late |= too_late || counts.late > 0;
             self.status.update(|observed| {
                 observed.records += 1;
