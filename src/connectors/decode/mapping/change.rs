@@ -163,7 +163,11 @@ impl Mapping {
             written.op.mark_as(match removal {
                 Some(_) => ReplacementKind::Move,
                 None if had_passed.is_none() || was_invalid() => ReplacementKind::Upsert,
-                None if matches!(old, Old::Unknown) && before.removal().is_err() => {
+                // PostgreSQL sends the old key whenever it changes.
+                None if self.stream != super::Stream::Table
+                    && matches!(old, Old::Unknown)
+                    && before.removal().is_err() =>
+                {
                     ReplacementKind::UpdateOrMove
                 }
                 None => ReplacementKind::Update,
