@@ -46,7 +46,7 @@
 //! | | `sandbox` | WebAssembly for entry processors: imports, fuel and memory | base, api, store, catalog, binding, partition, budget |
 //! | | `runtime` | the only owner of a node's threads and tasks | base, api, core, engine, telemetry, net, control, node |
 //! | `service` | `service` | what a client can ask of a node, with access checks and audit; no protocol | base, api, core, engine, wire, telemetry, net, control, node |
-//! | | `row_files` | readers and writers of CSV, JSONL and Parquet | types, row, load, client, runtime |
+//! | | `row_files` | readers and writers of CSV, JSONL and Parquet | types, row, load, expr, client, runtime |
 //! | | `row_json` | the JSON form of rows, scores and lineage | types, row, store, partition, client, service |
 //! | `connectors` | `connectors` | sources and sinks: the I/O with files, Kafka, PostgreSQL, Parquet and MQTT | base, api, core, wire, client, telemetry, net, node, service, row_files, row_json |
 //! | `endpoints` | `endpoints` | the administrative calls as JSON and boxed futures | base, api, node, service |

@@ -132,7 +132,7 @@ impl ParquetFile {
         }
     }
 
-    /// Whether it holds sorted rows for which the disk has ample space. Opening it anew would sort them again.
+    /// Whether it holds sorted rows for which the disk has ample space. Opening it again would repeat the sort.
     pub(crate) fn is_worth_keeping(&self) -> bool {
         self.offset.minor != 0
             && spill::capacity(&self.shared.directory).is_ok_and(|bytes| bytes >= SPARE_BYTES)
