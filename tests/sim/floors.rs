@@ -104,7 +104,7 @@ const CONTEXT: [(&str, u64); 21] = [
 ];
 
 /// The same with connectors. The first is for runs without disks, and the last for those with disks.
-const CONNECTORS: [(&str, u64); 20] = [
+const CONNECTORS: [(&str, u64); 21] = [
     ("reread_after_reset", 15_000),
     ("promotions", 250),
     ("handed_over", 300),
@@ -117,6 +117,7 @@ const CONNECTORS: [(&str, u64); 20] = [
     ("refused_records", 2_000),
     ("rejected_records", 2_000),
     ("swept_rows", 2_000),
+    ("retried_letters", 500),
     ("gaps", 1),
     ("sink_changes", 250_000),
     ("sink_overruns", 150),

@@ -174,7 +174,7 @@ fn plans_for(mutant: Mutant) -> fn(u64) -> Plan {
     if breaks(92) || breaks(93) || breaks(94) {
         return context;
     }
-    if breaks(97) || breaks(98) {
+    if (97..=100).any(breaks) {
         return connectors;
     }
     if breaks(90) {
