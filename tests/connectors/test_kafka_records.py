@@ -110,7 +110,8 @@ def test_avro_has_logical_types_paths_references_and_the_defaults_of_later_schem
 
 
 def test_an_update_from_a_sink_is_no_event(grid, kafka):
-    records = [{"value": json.dumps(reading(at * SENSORS)), "headers": {"op": op}} for at, op in enumerate(["snapshot", "update", "insert"])]
+    changes = enumerate(["snapshot", "update", "insert"])
+    records = [{"value": json.dumps(reading(at * SENSORS)), "headers": {"op": op, "position": str(at)}} for at, op in changes]
     read(grid, kafka, "relayed", readings("relayed"), "", records)
     grid.until_size("relayed", 3)
     assert max(grid.rows("relayed"), key=lambda row: row["id"])["n"] == 1

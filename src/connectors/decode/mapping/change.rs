@@ -156,21 +156,14 @@ impl Mapping {
             Ok(Some(written)) => removal.filter(|old| old.key != written.key),
             Err(_) => removal.filter(|old| !after.removal().is_ok_and(|new| new.key == old.key)),
         };
-        // The update may mend a row that was a dead letter. Where rows never expire, the partition finds that out by itself.
-        let was_invalid =
-            || self.events_outlive_rows && matches!(old, Old::Row(_)) && before.write().is_err();
+        // The update may mend a row that was a dead letter.
+        let was_invalid = || self.has_events && matches!(old, Old::Row(_)) && before.write().is_err();
         if let Ok(Some(written)) = &mut write {
             written.op.mark_as(match removal {
                 Some(_) => ReplacementKind::Move,
                 None if had_passed.is_none() || was_invalid() => ReplacementKind::Upsert,
-                // PostgreSQL sends the old key whenever it changes.
-                None if self.stream != super::Stream::Table
-                    && matches!(old, Old::Unknown)
-                    && before.removal().is_err() =>
-                {
-                    ReplacementKind::UpdateOrMove
-                }
-                None => ReplacementKind::Update,
+                None if self.sees_all_rows => ReplacementKind::Update,
+                None => ReplacementKind::UpdateOrMove,
             });
             if let (Old::Row(_), RecordOp::Replace(replacement)) = (old, &mut written.op) {
                 replacement.revoked = before.labels_revoked_by(&replacement.row);

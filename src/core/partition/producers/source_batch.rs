@@ -149,7 +149,7 @@ pub enum ReplacementKind {
     Update,
     /// The row had another key or affinity before.
     Move,
-    /// One of those two: the origin has not disclosed the old key and affinity.
+    /// One of those two: the source may have missed the row, or its old key and affinity.
     UpdateOrMove,
     /// The source cannot tell whether the row is new to the map.
     Upsert,
