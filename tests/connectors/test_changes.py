@@ -76,7 +76,7 @@ def test_no_window_counts_a_moved_row_again_and_an_update_takes_a_label_back(sha
     sql(postgres, "alter table relabelled add faulty bool default false")
     windows = """
 [map.relabelled.context]
-deadline_ms = 5000
+deadline_ms = 60000
 [[map.relabelled.context.windows]]
 entity = "note"
 features = [{ name = "noted", agg = "count", over = "30d" }]
@@ -91,6 +91,8 @@ features = [{ name = "faults", agg = "count", over = "30d" }]
         sql(postgres, f"insert into relabelled values ({number}, 's', now() + interval '{number} s', 1, 'x')")
 
     add(1)
+    # Only a row in the map shows that the snapshot cannot see the next statements.
+    shared.until_size("relabelled", 1)
     add(2)
     sql(postgres, "update relabelled set faulty = true")
     sql(postgres, "update relabelled set faulty = false where id = 1")
@@ -161,6 +163,7 @@ def test_a_row_that_enters_the_filter_twice_counts_once(shared, postgres, follow
     create(postgres, "flapping")
     follow("flapping", readings("flapping"), 'where = "value >= 0"\n')
     insert(postgres, "flapping", 0, 1)
+    shared.until_size("flapping", 1)
     sql(postgres, "update flapping set value = -1")
     sql(postgres, "update flapping set value = 1")
     insert(postgres, "flapping", 50, 51)

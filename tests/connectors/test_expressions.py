@@ -83,7 +83,7 @@ def test_an_expression_means_the_same_in_every_encoding(node, postgres):
     node.apply(text)
     for name in "of_table", "of_json", "of_csv", "of_parquet":
         until_rows(node, name, expected)
-        assert (node.status(name)["filtered"], node.status(name)["dead_letters"]) == (1, 0)
+        eventually(lambda: (node.status(name)["filtered"], node.status(name)["dead_letters"]) == (1, 0))
 
     sql(postgres, "UPDATE mixed SET type = 'void' WHERE id < 3")
     sql(postgres, "UPDATE mixed SET type = 'payment' WHERE id = 2")
@@ -180,7 +180,7 @@ def test_absent_fields_and_failures_are_not_hidden(node):
     append(node, "base.log", [{"id": 1, "cents": 100, "age": 1}, {"id": 2, "cents": "free", "age": 1}, {"id": 3, "age": "old"}])
     node.apply(pipe("base", {"amount": ("f64", "cents / 100"), "tip": ("f64", "coalesce(tpi, 0)")}, path="base.log", where="age < 5"))
     until_rows(node, "base", [(1, 1.0, 0.0)])
-    assert "`tpi`" in str(node.status("base")["warnings"])
+    eventually(lambda: "`tpi`" in str(node.status("base")["warnings"]))
     node.until_size("base-dead", 2)
     errors = sorted(letter["error"] for letter in node.rows("base-dead"))
     assert errors[0].startswith("`columns.amount`: in `cents / 100`") and errors[1].startswith("`where`: in `age < 5`")

@@ -95,10 +95,10 @@ def test_unsorted_files_give_the_features_of_a_load(node):
 def test_many_unsorted_files_go_on_after_their_samples(node):
     for part in range(20):
         write(node, f"sampled{part}", f"from ({shuffled(2_000)}) where id % 20 = {part}")
-    node.apply(readings("loaded") + readings("sampled") + source("sampled"))
-    node.run("map", "load", "loaded", write(node, "loaded", shuffled(2_000)))
+    node.apply(readings("whole") + readings("sampled") + source("sampled"))
+    node.run("map", "load", "whole", write(node, "whole", shuffled(2_000)))
     node.until_size("sampled", 2_000)
-    assert values(node, "sampled", "n") == values(node, "loaded", "n")
+    assert values(node, "sampled", "n") == values(node, "whole", "n")
 
 
 def test_many_overlapping_files_are_read_ahead(node):

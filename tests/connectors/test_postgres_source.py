@@ -274,10 +274,10 @@ def test_the_events_of_old_and_new_children_count_once(pipe):
     pipe.until_counts({1: 0, 2: 1, 3: 2})
     pipe.expire(1)
     pipe.sql("insert into one select * from only t where id = 2; delete from only t where id = 2")
-    pipe.sql(child("two"))
     with pipe.connect() as writer:
         # This row is neither in the stream, nor in a snapshot that is taken when the child is published.
-        writer.execute("begin; insert into two values (4)")
+        # One message leaves the source no time to publish the child before the insert.
+        writer.execute(f"begin; {child('two')}; commit; begin; insert into two values (4)")
         eventually(lambda: slot_of(pipe.postgres, f"{pipe.name}.two"))
         pipe.sql("insert into two values (5)")
         writer.execute("commit")
@@ -419,7 +419,7 @@ def test_a_paused_source_unpublishes_a_table_that_loses_its_identity(pipe):
 
 
 def test_a_snapshot_gives_way_to_ddl_and_holds_no_lock_while_it_is_throttled(pipe):
-    pipe.sql(f"{PARTITIONED}; create table rest partition of t default; insert into t select generate_series(30, 5000)")
+    pipe.sql(f"{PARTITIONED}; create table rest partition of t default with (autovacuum_enabled = off); insert into t select generate_series(30, 5000)")
     pipe.apply("max_rate = 1")
     eventually(lambda: pipe.grid.size(pipe.name) > 0)
     pipe.sql("begin; lock table t nowait; commit")

@@ -8,7 +8,7 @@ import pytest
 from clients import consume, create_topic, sql
 from confluent_kafka.admin import AdminClient, AlterConfigOpType, ConfigEntry, ConfigResource
 from harness import Cluster, Server, eventually
-from test_postgres import connection
+from test_postgres import connection, ids
 
 COLUMNS = "id bigint, card text, time timestamptz, amount float8"
 MIRROR = 'removals = "delete"\nsnapshot = true'
@@ -74,6 +74,7 @@ def test_a_row_moves_between_partitions_and_one_without_a_partition_is_a_dead_le
     node.run("map", "remove", "moving", 3, "--affinity", "b")
     query = "select id, tableoid::regclass::text, amount, remark from monthly"
     until_rows(postgres, query, (1, "month2", 10, "seen"), (2, "month1", 2, "seen"))
+    node.until_size("monthly-dead", 2)
     assert ["no partition" in letter["error"] for letter in node.rows("monthly-dead")] == [True, True]
     sql(postgres, "create table rest partition of monthly default")
     node.run("connector", "retry", "monthly")
@@ -94,7 +95,10 @@ def test_a_table_keeps_one_row_for_each_key_of_its_own(node, postgres):
         + sink("by_amount", "keyed", 'key = ["id", "amount"]')
         + sink("by_time", "keyed", 'key = ["time"]')
     )
-    put(node, "keyed", (1, "a", 1, 1), (2, "a", 3, 2), (3, "a", 2, 3), (3, "a", 2, 4), (4, "b", 1, ""))
+    # Payments 4 and 1 share a row of `by_time`, and different cards have no order.
+    put(node, "keyed", (4, "b", 1, ""))
+    eventually(lambda: ids(postgres, "by_time") == [4])
+    put(node, "keyed", (1, "a", 1, 1), (2, "a", 3, 2), (3, "a", 2, 3), (3, "a", 2, 4))
     until_rows(postgres, "select card, id from by_card", ("a", 2), ("b", 4))
     # Neither the update nor the removal of an older payment touches the latest one.
     put(node, "keyed", (1, "a", 1, 5))
@@ -104,6 +108,7 @@ def test_a_table_keeps_one_row_for_each_key_of_its_own(node, postgres):
     until_rows(postgres, "select id, amount from by_id", (1, 5), (2, 2), (3, 4), (4, None))
     until_rows(postgres, "select id, amount from by_amount", (1, 1), (1, 5), (2, 2), (3, 3), (3, 4))
     until_rows(postgres, "select extract(month from time), amount from by_time", (1, 5), (2, 4), (3, 2))
+    node.until_size("by_amount-dead", 1)
     assert ["`amount` is null" in letter["error"] for letter in node.rows("by_amount-dead")] == [True]
 
 
