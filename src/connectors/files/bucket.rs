@@ -230,6 +230,10 @@ impl Bucket {
             (object_store::Error::Precondition { .. }, _) => {
                 Error::conflict(format!("{what}: it has changed"))
             }
+            (object_store::Error::InvalidPath { .. }, _) => Error::invalid(format!(
+                "{what}: the name of an object has a control character, or an empty or relative segment"
+            ))
+            .hint("rename or delete that object, or narrow the directory of `path`"),
             (_, Some((_, cause, remedy))) => Error::invalid(format!("{what}: {cause}")).hint(*remedy),
             (object_store::Error::NotFound { .. }, _) => {
                 Error::not_found(format!("{what}: it does not exist"))
