@@ -211,8 +211,8 @@ impl Observed {
                 self.has_recreated_row,
                 WarningKind::RecreatedRows,
                 "rows got another key or affinity, or returned after their removal. They were not counted again, \
-                 and have lost their rolling features and the labels of other writers: recompute the features, \
-                 and set the labels again",
+                 have lost their rolling features and the labels of other writers, and were scored and decided without them: \
+                 recompute the features, set the labels again, and review the decisions",
             ),
             (
                 self.has_skipped_row,
