@@ -172,6 +172,18 @@ def test_an_event_has_the_values_that_its_transaction_commits(pipe):
 
 
 @pytest.mark.long
+def test_a_filter_judges_the_rows_that_a_transaction_commits(pipe):
+    pipe.sql(f"{EVENTS}; alter table t replica identity full; alter table t add primary key (id); insert into t values (1)")
+    pipe.grid.apply(readings(pipe.name) + pipe.source() + 'where = "value > 0"')
+    pipe.until_counts({1: 0})
+    pipe.sql("update t set value = 0; update t set value = 2")
+    pipe.sql("insert into t values (2); update t set value = 0 where id = 2")
+    pipe.sql("insert into t values (3, 's', '2001-01-01', 0); update t set value = 1 where id = 3; update t set time = now() where id = 3")
+    pipe.sql("insert into t values (4)")
+    pipe.until_counts({1: 0, 3: 1, 4: 2})
+
+
+@pytest.mark.long
 def test_a_resync_repeats_no_letter_and_restores_no_erased_row_in_silence(pipe):
     pipe.sql(f"{EVENTS}; alter table t replica identity full; insert into t values (1, 'ida'), (2, 'tom'), (3, null)")
     text = readings(pipe.name) + pipe.source()

@@ -6,7 +6,7 @@ use bytes::{Buf, Bytes};
 use pg_walstream::protocol::{LogicalReplicationMessage as Message, LogicalReplicationParser, TupleData};
 
 use super::{
-    deletes::Deletes,
+    deletes::{Cause, Deletes},
     events::HeldEvents,
     position::{self, Step},
     reading::Reading,
@@ -216,13 +216,13 @@ impl<'a> Changes<'a> {
                 self.reach(Offset::new(end_lsn));
                 break;
             }
-            if let Some((change, key)) = self.deletes.pop().map_err(spill_failed)? {
+            if let Some((Cause { change, is_filtered }, key)) = self.deletes.pop().map_err(spill_failed)? {
                 let removal = Decoded {
                     key,
                     op: RecordOp::Remove,
                     absent: Vec::new(),
                     has_time_in_1970: false,
-                    is_filtered: false,
+                    is_filtered,
                 };
                 let offset = position::held_offset(commit_lsn, change);
                 self.push(Item {
@@ -263,12 +263,25 @@ impl<'a> Changes<'a> {
             Tuples::Update { old, new } => (old, new),
             Tuples::Delete(old) => (None, old),
         };
-        if let Some(Decoded { key, .. }) = written(removal.as_ref()).filter(|_| role.is_applied()) {
+        if let Some(&Decoded { ref key, is_filtered, .. }) =
+            written(removal.as_ref()).filter(|_| role.is_applied())
+        {
             let row = relation.row_id(table, old.unwrap_or(new), None);
+            let is_superseded = self.deletes.is_superseded(key, row).map_err(spill_failed)?;
+            // No commit has shown this row within `where`.
+            if is_filtered
+                && !is_superseded
+                && let Some(event) = self.held_event(key)
+            {
+                self.items[event].decoded = Ok(None);
+            }
             self.events.forget(key);
-            if matches!(tuples, Tuples::Delete(_)) {
-                return self.deletes.hold(key, row, at.change).map_err(spill_failed);
-            } else if self.deletes.is_superseded(key, row).map_err(spill_failed)? {
+            if is_filtered || matches!(tuples, Tuples::Delete(_)) {
+                return self
+                    .deletes
+                    .hold(key, row, Cause { change: at.change, is_filtered })
+                    .map_err(spill_failed);
+            } else if is_superseded {
                 removal = None;
             }
         }
@@ -283,9 +296,10 @@ impl<'a> Changes<'a> {
             // An insert that a snapshot applies cancels a delete too, which would remove the snapshot's row.
             let was_deleted =
                 self.deletes.cancel(&key, relation.row_id(table, new, old), change).map_err(spill_failed)?;
-            if !is_insert {
+            let enters_filter = written(write.as_ref()).is_some_and(|new| matches!(new.op, RecordOp::Put(_)));
+            if !is_insert && !enters_filter {
                 self.amend_event(&key, table, new, old)?;
-            } else if was_deleted {
+            } else if is_insert && was_deleted {
                 [removal, write] = self.decode(relation, at, Tuples::Update { old: None, new });
             } else if self.holds_events {
                 self.events.hold(key, at.offset(Step::Write));
@@ -307,10 +321,14 @@ impl<'a> Changes<'a> {
         self.reading.mapping.remove(&self.metadata(), row).ok().map(|removal| removal.key)
     }
 
+    /// The index among the items of the held event of a key.
+    fn held_event(&self, key: &Key) -> Option<usize> {
+        self.items.binary_search_by_key(&self.events.find(key)?, |item| item.offset).ok()
+    }
+
     /// Gives the values of an update to the held insert of its key, if they make a whole row.
     fn amend_event(&mut self, key: &Key, table: u32, new: &TupleData, old: Option<&TupleData>) -> Result<()> {
-        let position = |offset| self.items.binary_search_by_key(&offset, |item| item.offset).ok();
-        let Some(at) = self.events.find(key).and_then(position) else { return Ok(()) };
+        let Some(at) = self.held_event(key) else { return Ok(()) };
         let relation = self.relations.get(table)?;
         let amended = self.reading.mapping.write(&self.metadata(), &relation.layout.tuple(new, old));
         if relation.renamed.is_none() && matches!(amended, Ok(Some(Decoded { op: RecordOp::Put(_), .. }))) {

@@ -14,10 +14,19 @@ use embergrid_base::types::Key;
 const FANOUT: usize = 4;
 /// The position of [`Entry::row`] in an entry.
 const ROW_AT: usize = 8 * FANOUT;
-const HEADER_BYTES: usize = ROW_AT + 28;
+const HEADER_BYTES: usize = ROW_AT + 29;
 
 /// A hash that tells apart the table's rows that have one key of the map, as while a row is copied and then deleted.
 pub(super) type RowId = NonZeroU64;
+
+/// The change that has first touched a key.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Cause {
+    /// Its number in the transaction.
+    pub(super) change: u64,
+    /// Whether it is an update whose row fails `where`.
+    pub(super) is_filtered: bool,
+}
 
 /// The keys that one transaction has deleted.
 #[derive(Default)]
@@ -33,8 +42,7 @@ struct Entry {
     children: [u64; FANOUT],
     /// The row that was last written with the key; none if it is deleted.
     row: Option<RowId>,
-    /// The number of the change that added the entry.
-    change: u64,
+    cause: Cause,
     hash: u64,
     key_bytes: u32,
 }
@@ -52,11 +60,11 @@ enum Lookup {
 
 impl Deletes {
     /// Holds back the delete of a row, unless that is [superseded](Self::is_superseded).
-    pub(super) fn hold(&mut self, key: &Key, old: RowId, change: u64) -> io::Result<()> {
+    pub(super) fn hold(&mut self, key: &Key, old: RowId, cause: Cause) -> io::Result<()> {
         match self.find(key)? {
             Lookup::Found { at, row } if row == Some(old) => self.set_row(at, None),
             Lookup::Found { .. } => Ok(()),
-            Lookup::Vacant { link } => self.add(link, key, None, change),
+            Lookup::Vacant { link } => self.add(link, key, None, cause),
         }
     }
 
@@ -70,7 +78,9 @@ impl Deletes {
     pub(super) fn cancel(&mut self, key: &Key, new: RowId, change: Option<u64>) -> io::Result<bool> {
         match (self.find(key)?, change) {
             (Lookup::Found { at, row }, _) => self.set_row(at, Some(new)).map(|()| row.is_none()),
-            (Lookup::Vacant { link }, Some(change)) => self.add(link, key, Some(new), change).map(|()| false),
+            (Lookup::Vacant { link }, Some(change)) => {
+                self.add(link, key, Some(new), Cause { change, is_filtered: false }).map(|()| false)
+            }
             (Lookup::Vacant { .. }, None) => Ok(false),
         }
     }
@@ -80,11 +90,11 @@ impl Deletes {
         self.popped == self.entries.end()
     }
 
-    /// Passes the next entry. Returns the number of its change and its key, if the key stays deleted.
-    pub(super) fn pop(&mut self) -> io::Result<Option<(u64, Key)>> {
+    /// Passes the next entry. Returns its cause and its key, if the key stays deleted.
+    pub(super) fn pop(&mut self) -> io::Result<Option<(Cause, Key)>> {
         let (at, entry) = (self.popped, self.entry(self.popped)?);
         self.popped += HEADER_BYTES as u64 + u64::from(entry.key_bytes);
-        entry.row.is_none().then(|| Ok((entry.change, self.key(at, &entry)?))).transpose()
+        entry.row.is_none().then(|| Ok((entry.cause, self.key(at, &entry)?))).transpose()
     }
 
     fn find(&self, key: &Key) -> io::Result<Lookup> {
@@ -105,12 +115,13 @@ impl Deletes {
         }
     }
 
-    fn add(&mut self, link: Option<u64>, key: &Key, row: Option<RowId>, change: u64) -> io::Result<()> {
+    fn add(&mut self, link: Option<u64>, key: &Key, row: Option<RowId>, cause: Cause) -> io::Result<()> {
         let (at, key) = (self.entries.end(), key.packed());
         let mut entry = Vec::with_capacity(HEADER_BYTES + key.len());
         entry.put_bytes(0, ROW_AT);
         entry.put_u64(row.map_or(0, RowId::get));
-        entry.put_u64(change);
+        entry.put_u64(cause.change);
+        entry.put_u8(cause.is_filtered.into());
         entry.put_u64(xxh3_64(key));
         entry.put_u32(key.len() as u32);
         entry.put_slice(key);
@@ -129,7 +140,7 @@ impl Deletes {
         Ok(Entry {
             children: std::array::from_fn(|_| header.get_u64()),
             row: RowId::new(header.get_u64()),
-            change: header.get_u64(),
+            cause: Cause { change: header.get_u64(), is_filtered: header.get_u8() != 0 },
             hash: header.get_u64(),
             key_bytes: header.get_u32(),
         })
@@ -146,7 +157,11 @@ impl Deletes {
 mod tests {
     use super::*;
 
-    fn drain(mut deletes: Deletes) -> Vec<(u64, Key)> {
+    fn cause(change: u64) -> Cause {
+        Cause { change, is_filtered: change.is_multiple_of(2) }
+    }
+
+    fn drain(mut deletes: Deletes) -> Vec<(Cause, Key)> {
         std::iter::from_fn(|| (!deletes.is_drained()).then(|| deletes.pop().unwrap())).flatten().collect()
     }
 
@@ -154,7 +169,7 @@ mod tests {
     fn deletes_that_are_not_cancelled_come_in_order_from_memory_and_disk() {
         let (mut deletes, numbers) = (Deletes::default(), 0..50_000_i64);
         for number in numbers.clone() {
-            deletes.hold(&Key::from(number), RowId::MIN, number as u64).unwrap();
+            deletes.hold(&Key::from(number), RowId::MIN, cause(number as u64)).unwrap();
         }
         for number in (0..51_000_i64).step_by(7) {
             assert_eq!(
@@ -162,7 +177,8 @@ mod tests {
                 numbers.contains(&number)
             );
         }
-        let left = numbers.filter(|number| number % 7 != 0).map(|number| (number as u64, Key::from(number)));
+        let left =
+            numbers.filter(|number| number % 7 != 0).map(|number| (cause(number as u64), Key::from(number)));
         assert!(drain(deletes).into_iter().eq(left));
     }
 
@@ -172,10 +188,10 @@ mod tests {
         let (old, new) = (RowId::MIN, RowId::MAX);
         deletes.cancel(&moved, new, Some(0)).unwrap();
         assert_eq!([old, new].map(|row| deletes.is_superseded(&moved, row).unwrap()), [true, false]);
-        deletes.hold(&moved, old, 1).unwrap();
-        deletes.hold(&gone, old, 2).unwrap();
+        deletes.hold(&moved, old, cause(1)).unwrap();
+        deletes.hold(&gone, old, cause(2)).unwrap();
         assert!(deletes.cancel(&gone, new, None).unwrap() && !deletes.cancel(&gone, new, None).unwrap());
-        deletes.hold(&gone, new, 5).unwrap();
-        assert_eq!(drain(deletes), [(2, gone)]);
+        deletes.hold(&gone, new, cause(5)).unwrap();
+        assert_eq!(drain(deletes), [(cause(2), gone)]);
     }
 }
