@@ -176,6 +176,8 @@ mod tests {
                 r#"embergrid_connector_state{connector="in",state="failed"} 1"#,
                 r#"embergrid_connector_records_total{connector="in"} 7"#,
                 r#"embergrid_connector_repeats_total{connector="in"} 0"#,
+                r#"embergrid_connector_filtered_total{connector="in"} 0"#,
+                r#"embergrid_connector_unmatched_total{connector="in"} 0"#,
                 r#"embergrid_connector_dead_letters_total{connector="in"} 0"#,
                 r#"embergrid_connector_overruns_total{connector="in"} 0"#,
                 r#"embergrid_connector_lag_seconds{connector="in"} 3"#,
