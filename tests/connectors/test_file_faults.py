@@ -267,16 +267,34 @@ def test_tables_are_refused_by_name(node, source):
     assert "Delta table" in node.until_state(source.name, "failed")["error"]
 
 
-def test_an_s3_bucket_has_compressed_files_and_tables(node, source, s3):
+@pytest.fixture
+def put(node, source, s3):
+    """Writes an object below the source's directory, for the connection `s3`."""
+
     def put(name, content):
         client.put_object("faults", f"{source.map}/{name}", io.BytesIO(content), len(content))
 
     client = Minio(s3.address, access_key="grid", secret_key=PASSWORD, secure=False)
-    eventually(lambda: client.make_bucket("faults"), Exception)
+    eventually(lambda: client.bucket_exists("faults") or client.make_bucket("faults"), Exception)
     node.apply(
         f'[connection.s3]\ntype = "s3"\nbucket = "faults"\nendpoint = "http://{s3.address}"\n'
         'access_key_id = "grid"\nsecret_access_key = { secret = "password" }\n'
     )
+    return put
+
+
+@pytest.mark.long
+def test_an_object_whose_last_value_grows_has_changed(source, put):
+    put("a", b"id,value\n1,1")
+    source.apply("*", 'encoding = "csv"', "s3")
+    source.until(1)
+    put("a", b"id,value\n1,1\n2,1")
+    source.until(2)
+    put("a", b"id,value\n1,1\n2,15")
+    source.until(2, "a` has changed")
+
+
+def test_an_s3_bucket_has_compressed_files_and_tables(node, source, put):
     for name, marker in TABLES.items():
         put(f"{name}/data/a.parquet", b"PAR1")
         put(f"{name}/{marker}", b"{}")

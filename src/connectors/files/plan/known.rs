@@ -1,9 +1,14 @@
 //! Finds the file of each entry.
 
-use std::{cmp::Reverse, collections::BTreeSet, sync::Arc};
+use std::{
+    cmp::{Ordering, Reverse},
+    collections::BTreeSet,
+    sync::Arc,
+};
 
 use super::{Losses, Planner};
 use crate::files::{
+    framing::Checksum,
     listing::{File, Place, tag},
     mark::{Extent, Mark},
     registry::{Entry, Registry},
@@ -100,14 +105,34 @@ impl<'a> Planner<'a> {
     }
 
     fn continues(&mut self, entry: &Entry, file: &Arc<File>, from: Offset) -> Option<bool> {
-        if entry.is_superseded && file.place == Place::Listed && tag(&file.path) == entry.mark.path {
-            return Some(false);
-        }
+        let is_at_path = file.place == Place::Listed && tag(&file.path) == entry.mark.path;
         let position = entry.position();
-        if file.is_lake() && position == Offset::ZERO || self.contents.length(file)? < position.major {
+        if entry.is_superseded && is_at_path || file.is_lake() && position == Offset::ZERO {
             return Some(false);
         }
-        Some(self.contents.offset(file, from, position.major)? == position)
+        match self.contents.length(file)?.cmp(&position.major) {
+            Ordering::Less => Some(false),
+            Ordering::Greater if is_at_path && !file.is_plain() && position > Offset::ZERO => {
+                self.has_line_break(file, position)
+            }
+            _ => Some(self.contents.offset(file, from, position.major)? == position),
+        }
+    }
+
+    /// Whether a file has the content up to an offset, with a line break just before or after it. The last record of an
+    /// object or a compressed file needs none, so a longer version may have changed that record.
+    fn has_line_break(&mut self, file: &Arc<File>, position: Offset) -> Option<bool> {
+        let append = |offset, byte| {
+            let mut checksum = Checksum::at(offset);
+            checksum.update(&[byte]);
+            checksum.offset()
+        };
+        let mut offset_at = |upto| self.contents.offset(file, Offset::ZERO, upto);
+        Some(
+            append(offset_at(position.major.saturating_sub(1))?, b'\n') == position
+                || [append(position, b'\n'), append(position, b'\r')]
+                    .contains(&offset_at(position.major + 1)?),
+        )
     }
 
     /// The free files with the entry's fingerprint, likeliest first.

@@ -203,7 +203,9 @@ fn files_are_remembered_while_none_matches() {
 
 #[test]
 fn a_lake_file_may_grow_or_return_but_not_change() {
-    check(&[&[("a", 0, "ab")], &[("a", 0, "abc")]], "abc", &[]);
+    for (first, second) in [("a\n", "a\nb"), ("a", "a\nb"), ("a", "a\r\nb")] {
+        check(&[&[("a", 0, first)], &[("a", 0, second)]], second, &[]);
+    }
     check(&[&[("a", 0, "ab")], &[], &[("a", 0, "ab")]], "ab", &[]);
     let mut world = World::default();
     world.see(&[("a", 0, "ab")], Losses::Report);
@@ -216,6 +218,18 @@ fn a_lake_file_may_grow_or_return_but_not_change() {
         world.see(files, Losses::Report);
     }
     assert_eq!(world.read, "aby");
+}
+
+#[test]
+fn a_longer_last_line_is_a_change() {
+    for (inode, read, finding) in
+        [(0, "ab", Finding::Changed("a.gz".into())), (1, "ababc", Finding::Replaced("a.gz".into()))]
+    {
+        let mut world = World::default();
+        world.see(&[("a.gz", inode, "ab")], Losses::Report);
+        world.see(&[("a.gz", inode, "abc")], Losses::Report);
+        assert_eq!((&*world.read, world.findings.contains(&finding)), (read, true));
+    }
 }
 
 #[test]
