@@ -294,6 +294,16 @@ def test_an_object_whose_last_value_grows_has_changed(source, put):
     source.until(2, "a` has changed")
 
 
+@pytest.mark.long
+def test_invalid_keys_hold_back_no_other_object(source, put):
+    for name in "", "Icon\r", "b\t.json", "d\r/1.json", "d\r/2.json", "z\x7f":
+        put(name, b"")
+    for name in "a", "b", "c", "d/1", "e":
+        put(f"{name}.json", source.take())
+    source.apply("**/*.json", connection="s3")
+    source.until(50, r"b\t.json` is set aside", r"d\r/` is set aside")
+
+
 def test_an_s3_bucket_has_compressed_files_and_tables(node, source, put):
     for name, marker in TABLES.items():
         put(f"{name}/data/a.parquet", b"PAR1")

@@ -3,16 +3,22 @@
 use std::{collections::BTreeSet, error::Error as _, ops::Range, time::Duration};
 
 use bytes::Bytes;
-use futures_util::{StreamExt, TryStreamExt};
+use futures_util::{
+    StreamExt, TryStreamExt,
+    stream::{self, BoxStream},
+};
 use object_store::{
     Certificate, ClientOptions, GetOptions, ObjectMeta, ObjectStore, ObjectStoreExt, PutMode, RetryConfig,
     aws::{AmazonS3, AmazonS3Builder},
+    list::PaginatedListStore,
     path::Path,
 };
 
 use super::{
     Object,
     directory::optional,
+    listing::Listing,
+    pager::Pager,
     tables::{FORMATS, MAX_NAMES, Table},
 };
 use crate::Options;
@@ -56,6 +62,13 @@ const DIAGNOSES: [(&str, &str, &str); 11] = [
 pub(super) struct Bucket {
     client: AmazonS3,
     name: String,
+}
+
+/// An entry of a listing.
+enum Listed {
+    Object(ObjectMeta),
+    /// A key that the client cannot read, or a directory of such keys.
+    Invalid(String),
 }
 
 impl Bucket {
@@ -113,23 +126,53 @@ impl Bucket {
 
     /// Checks host, key and bucket. A policy may allow listing only under the prefixes of the connectors.
     pub(super) async fn check(&self) -> Result<()> {
-        match self.client.list(None).try_next().await {
+        match self.entries("").try_next().await {
             Err(error) if !is_denied(&error) => Err(self.failed("list", "", &error)),
             _ => Ok(()),
         }
     }
 
-    pub(super) async fn list(&self, pattern: &Pattern) -> Result<(Vec<Object>, BTreeSet<Table>)> {
-        let mut tables = BTreeSet::new();
-        let (mut listing, mut objects) = (self.client.list(Some(&key(&pattern.prefix)?)), Vec::new());
-        while let Some(meta) =
-            listing.try_next().await.map_err(|error| self.failed("list", &pattern.prefix, &error))?
-        {
-            tables.extend(Table::of_metadata(meta.location.as_ref()));
-            if pattern.matches(meta.location.as_ref()) {
-                objects.push(self.object(meta)?);
-                pattern.check_count(objects.len())?;
+    /// All entries below a directory, which is empty or ends with `/`.
+    fn entries<'a>(&'a self, prefix: &'a str) -> BoxStream<'a, object_store::Result<Listed>> {
+        let pages = stream::try_unfold(Some(Pager::new()), move |pager| self.page(prefix, pager));
+        pages.map_ok(|page| stream::iter(page).map(Ok)).try_flatten().boxed()
+    }
+
+    async fn page(
+        &self,
+        prefix: &str,
+        pager: Option<Pager>,
+    ) -> object_store::Result<Option<(Vec<Listed>, Option<Pager>)>> {
+        let Some(mut pager) = pager else { return Ok(None) };
+        let page = self.client.list_paginated((!prefix.is_empty()).then_some(prefix), pager.options(prefix));
+        Ok(Some(match page.await {
+            Ok(page) => (
+                page.result.objects.into_iter().map(Listed::Object).collect(),
+                page.page_token.filter(|token| !token.is_empty()).map(|token| pager.advance(token)),
+            ),
+            Err(error) => (Vec::from_iter(pager.recover(error)?.map(Listed::Invalid)), Some(pager)),
+        }))
+    }
+
+    pub(super) async fn list(
+        &self,
+        pattern: &Pattern,
+        listing: &mut Listing,
+    ) -> Result<(Vec<Object>, BTreeSet<Table>)> {
+        key(&pattern.prefix)?;
+        let (mut entries, mut objects, mut tables) =
+            (self.entries(&pattern.prefix), Vec::new(), BTreeSet::new());
+        while let Some(entry) = entries.next().await {
+            match entry.map_err(|error| self.failed("list", &pattern.prefix, &error))? {
+                Listed::Object(meta) => {
+                    tables.extend(Table::of_metadata(meta.location.as_ref()));
+                    if pattern.matches(meta.location.as_ref()) {
+                        objects.push(self.object(meta)?);
+                    }
+                }
+                Listed::Invalid(name) => listing.pass_over(pattern, name, invalid_key()),
             }
+            pattern.check_count(objects.len() + listing.faults.len())?;
         }
         objects.sort_unstable_by(|a, b| a.path.cmp(&b.path));
         Ok((objects, tables))
@@ -139,7 +182,8 @@ impl Bucket {
     pub(super) async fn find_table(&self, directories: &[String]) -> Result<Option<Table>> {
         for directory in directories {
             for (_, metadata, _) in FORMATS {
-                if let Some(table) = self.find_metadata(&format!("{directory}{metadata}"), directory).await? {
+                if let Some(table) = self.find_metadata(&format!("{directory}{metadata}/"), directory).await?
+                {
                     return Ok(Some(table));
                 }
             }
@@ -148,10 +192,15 @@ impl Bucket {
     }
 
     async fn find_metadata(&self, path: &str, directory: &str) -> Result<Option<Table>> {
-        let mut listing = self.client.list(Some(&key(path)?)).take(MAX_NAMES);
-        while let Some(meta) = listing.next().await {
-            match meta.map(|meta| Table::of_metadata(meta.location.as_ref())) {
-                Ok(Some(table)) if table.directory == directory => return Ok(Some(table)),
+        let mut entries = self.entries(path).take(MAX_NAMES);
+        while let Some(entry) = entries.next().await {
+            match entry {
+                Ok(Listed::Object(meta))
+                    if let Some(table) = Table::of_metadata(meta.location.as_ref())
+                        && table.directory == directory =>
+                {
+                    return Ok(Some(table));
+                }
                 Ok(_) => {}
                 Err(error) if is_denied(&error) => break,
                 Err(error) => return Err(self.failed("list", path, &error)),
@@ -230,10 +279,7 @@ impl Bucket {
             (object_store::Error::Precondition { .. }, _) => {
                 Error::conflict(format!("{what}: it has changed"))
             }
-            (object_store::Error::InvalidPath { .. }, _) => Error::invalid(format!(
-                "{what}: the name of an object has a control character, or an empty or relative segment"
-            ))
-            .hint("rename or delete that object, or narrow the directory of `path`"),
+            (object_store::Error::InvalidPath { .. }, _) => invalid_key().within(&what),
             (_, Some((_, cause, remedy))) => Error::invalid(format!("{what}: {cause}")).hint(*remedy),
             (object_store::Error::NotFound { .. }, _) => {
                 Error::not_found(format!("{what}: it does not exist"))
@@ -246,6 +292,11 @@ impl Bucket {
             }
         }
     }
+}
+
+fn invalid_key() -> Error {
+    Error::invalid("the name of an object has a control character, `//`, or a segment `.` or `..`")
+        .hint("rename or delete that object")
 }
 
 fn is_denied(error: &object_store::Error) -> bool {

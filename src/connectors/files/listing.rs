@@ -10,6 +10,7 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use super::{Object, content::LogBytes};
 use embergrid_base::types::Error;
+use embergrid_core::catalog::Pattern;
 
 /// The files of one listing.
 #[derive(Default)]
@@ -31,6 +32,13 @@ pub(super) struct Listing {
 }
 
 impl Listing {
+    /// Notes a file that cannot be read, if it matches; or a directory, whose path ends with `/`.
+    pub(super) fn pass_over(&mut self, pattern: &Pattern, path: String, error: Error) {
+        if path.ends_with('/') || pattern.matches(&path) {
+            self.faults.push((path, error));
+        }
+    }
+
     /// The path of the matching log that a file is, or by its name may be a rotation of; and the [infix](infixes), if it has one.
     pub(super) fn log_of<'a>(&'a self, file: &'a File) -> Option<(&'a str, Option<&'a str>)> {
         let matching = |path: &str| self.paths.get(&tag(path)).map(|(path, _)| path.as_str());

@@ -22,6 +22,8 @@ mod inspector;
 mod listing;
 mod logs;
 mod mark;
+#[cfg(feature = "s3")]
+mod pager;
 mod plan;
 mod probe;
 mod reader;

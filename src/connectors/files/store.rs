@@ -63,7 +63,8 @@ impl Store {
     pub(crate) async fn list(&self, pattern: Pattern) -> Result<Vec<Object>> {
         let mut listing = Listing::default();
         let (objects, _) = self.survey(&pattern, &mut listing).await?;
-        listing.faults.pop().map_or(Ok(objects), |(path, error)| Err(error.within(&path)))
+        let fault = listing.faults.into_iter().find(|(path, _)| pattern.matches(path));
+        fault.map_or(Ok(objects), |(path, error)| Err(error.within(&path)))
     }
 
     /// Like [`list`](Self::list), but adds the paths that it passes over to a listing. A bucket also shows the tables under the
@@ -84,7 +85,7 @@ impl Store {
                 ))
             }
             #[cfg(feature = "s3")]
-            Backend::Bucket(bucket) => bucket.list(pattern).await,
+            Backend::Bucket(bucket) => bucket.list(pattern, listing).await,
         }
     }
 

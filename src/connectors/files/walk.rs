@@ -35,9 +35,7 @@ impl Walk {
     /// Adds the faults that concern a pattern to a listing, and returns the files.
     pub(super) fn report(self, pattern: &Pattern, listing: &mut Listing) -> Vec<Found> {
         listing.is_partial |= self.is_partial;
-        listing
-            .faults
-            .extend(self.faults.into_iter().filter(|(path, _)| path.ends_with('/') || pattern.matches(path)));
+        self.faults.into_iter().for_each(|(path, error)| listing.pass_over(pattern, path, error));
         self.files
     }
 }

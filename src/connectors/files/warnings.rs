@@ -56,7 +56,7 @@ pub(super) enum Finding {
 
 impl Finding {
     pub(super) fn bad(name: &str, error: &Error) -> Self {
-        Finding::Bad(name.to_owned(), error.to_string())
+        Finding::Bad(name.escape_debug().to_string(), error.to_string())
     }
 
     fn is_event(&self) -> bool {
