@@ -253,6 +253,19 @@ def test_a_loss_outlasts_restarts_until_the_file_is_restored_or_skipped(node, so
     source.until(10)
 
 
+@pytest.mark.long
+def test_a_finished_log_that_is_deleted_during_a_pause_is_reported(node, source):
+    (source / "a").write_bytes(source.take())
+    source.apply("*", 'start = "latest"')
+    source.until(0)
+    node.run("connector", "pause", source.name)
+    eventually(lambda: source.descriptors() == [])
+    (source / "a").unlink()
+    (source / "b").write_bytes(source.take())
+    node.run("connector", "resume", source.name)
+    source.until(10, "vanished while the source was stopped")
+
+
 def test_tables_are_refused_by_name(node, source):
     for name, marker in TABLES.items():
         write_parquet(source / f"{name}/data/day=1/a.parquet", 0, 10)

@@ -32,6 +32,11 @@ pub(super) struct Listing {
 }
 
 impl Listing {
+    /// Whether missing files may only be out of sight, as behind an empty mount point.
+    pub(super) fn is_blind(&self) -> bool {
+        !self.has_match || self.is_partial
+    }
+
     /// Notes a file that cannot be read, if it matches; or a directory, whose path ends with `/`.
     pub(super) fn pass_over(&mut self, pattern: &Pattern, path: String, error: Error) {
         if path.ends_with('/') || pattern.matches(&path) {
@@ -82,6 +87,8 @@ pub(super) struct File {
     pub(super) is_wanted: bool,
     /// Whether no more writes are expected, so that its last record needs no line break.
     pub(super) is_complete: bool,
+    /// Whether it is a log that is neither rotated nor compressed, and so may get further lines.
+    pub(super) is_active: bool,
     pub(super) body: Body,
 }
 
@@ -117,6 +124,7 @@ impl File {
             place: Place::Listed,
             is_wanted: true,
             is_complete: true,
+            is_active: false,
             body: Body::Lake(object),
         }
     }

@@ -159,11 +159,12 @@ impl Logs {
         let is_rotated =
             log.place != Place::Listed || !matches(&log.path) || stem != log.path && matches(stem);
         let is_complete = !bytes.is_plain || is_rotated && now_us >= log.changed_us + QUIET_US;
+        let is_active = bytes.is_plain && !is_rotated;
         match (hash, tail.filter(|_| !is_complete)) {
             (_, Some(start)) => listing.tails.extend(is_reported.then(|| (log.name.clone(), start))),
             (Some(head), None) => {
                 let bytes = LogBytes { handle: log.handle.clone(), ..bytes };
-                listing.files.push(Arc::new(File { head, is_complete, ..log.file(bytes) }));
+                listing.files.push(Arc::new(File { head, is_complete, is_active, ..log.file(bytes) }));
             }
             (None, None) => {}
         }
@@ -266,6 +267,7 @@ impl Log {
             place: self.place,
             is_wanted: self.is_wanted,
             is_complete: false,
+            is_active: false,
             body: Body::Log(bytes),
         }
     }

@@ -28,14 +28,15 @@ pub(super) struct Mark {
     /// The offset of the last record that was read.
     pub(super) end: Offset,
     pub(super) extent: Extent,
+    pub(super) is_active: bool,
     /// Whether it has left the listings.
     pub(super) is_absent: bool,
 }
 
 impl Mark {
     pub(super) fn new(file: &File, end: Offset, extent: Extent) -> Self {
-        let File { head, inode, version, .. } = *file;
-        Mark { head, inode, path: tag(&file.path), version, end, extent, is_absent: false }
+        let File { head, inode, version, is_active, .. } = *file;
+        Mark { head, inode, path: tag(&file.path), version, end, extent, is_active, is_absent: false }
     }
 
     /// Compact text: one command must hold the marks of all files that `start = "latest"` skips.
@@ -48,6 +49,7 @@ impl Mark {
         bytes.put_u64(self.end.major);
         bytes.put_u32(self.end.minor as u32);
         bytes.put_u8(self.extent as u8);
+        bytes.put_u8(self.is_active.into());
         bytes.put_u8(self.is_absent.into());
         STANDARD_NO_PAD.encode(bytes)
     }
@@ -63,6 +65,7 @@ impl Mark {
             version: bytes.try_get_u64().ok()?,
             end: Offset { major: bytes.try_get_u64().ok()?, minor: bytes.try_get_u32().ok()?.into() },
             extent: *extents.get(usize::from(bytes.try_get_u8().ok()?))?,
+            is_active: bytes.try_get_u8().ok()? != 0,
             is_absent: bytes.try_get_u8().ok()? != 0,
         })
     }

@@ -32,6 +32,8 @@ pub(super) struct Entry {
     pub(super) missing_us: Option<u64>,
     /// Whether another file has had its path since it went. If its content returns there, that is a new version.
     pub(super) is_superseded: bool,
+    /// Whether it is a log of an earlier task that this one has neither found nor reported.
+    pub(super) is_unaccounted: bool,
     /// An offset shortly before the mark's, from which a long file is verified after an append.
     pub(super) anchor: Offset,
     pub(super) split: Option<OpenSplit>,
@@ -56,7 +58,16 @@ pub(super) struct OpenSplit {
 
 impl Entry {
     fn new(mark: Mark) -> Self {
-        Entry { mark, file: None, missing_us: None, is_superseded: false, anchor: Offset::ZERO, split: None }
+        let is_unaccounted = mark.inode != 0 && !mark.is_absent;
+        Entry {
+            mark,
+            file: None,
+            missing_us: None,
+            is_superseded: false,
+            is_unaccounted,
+            anchor: Offset::ZERO,
+            split: None,
+        }
     }
 
     /// The offset up to which any task has read.
@@ -117,8 +128,8 @@ impl Registry {
         while key == START_KEY || self.entries.contains_key(&key) {
             key = key.wrapping_add(1);
         }
-        self.entries
-            .insert(key, Entry { file: Some(file.clone()), ..Entry::new(Mark::new(file, end, extent)) });
+        let entry = Entry::new(Mark::new(file, end, extent));
+        self.entries.insert(key, Entry { file: Some(file.clone()), is_unaccounted: false, ..entry });
         key
     }
 

@@ -42,6 +42,8 @@ pub(super) enum Finding {
     Crowded,
     /// It has gone while it waited for a split.
     Vanished(String),
+    /// A log has gone while the source was stopped. Marks do not keep its name.
+    Gap,
     /// Its path has other content now, and no file has the former.
     Replaced(String),
     /// It is read as new, although it begins like another file.
@@ -63,6 +65,7 @@ impl Finding {
         matches!(
             self,
             Self::Vanished(_)
+                | Self::Gap
                 | Self::Replaced(_)
                 | Self::Alike(_)
                 | Self::Continued(..)
@@ -80,7 +83,7 @@ impl Finding {
             Self::NoMatch => WarningKind::NoFiles,
             Self::Tail(..) => WarningKind::IncompleteRecord,
             Self::Bad(..) => WarningKind::BadFile,
-            Self::Lost(_) | Self::Vanished(_) => WarningKind::LostRecords,
+            Self::Lost(_) | Self::Vanished(_) | Self::Gap => WarningKind::LostRecords,
             Self::Changed(_) | Self::Replaced(_) => WarningKind::RewrittenFile,
             Self::Copy(_) | Self::Alike(_) | Self::Continued(..) => WarningKind::DuplicateFile,
             Self::Crowded | Self::Overtaken | Self::ManyDecoders => WarningKind::TooManyFiles,
@@ -123,9 +126,14 @@ impl Finding {
             Self::Vanished(name) => {
                 format!("the file `{name}` vanished before its turn, and its records are lost: restore it")
             }
+            Self::Gap => format!(
+                "a log of `{}` vanished while the source was stopped, and any lines written to it meanwhile are lost: \
+                 keep logs for longer than a stop lasts",
+                source.spec.location()
+            ),
             Self::Replaced(name) => format!(
                 "the file `{name}` was rewritten, truncated or replaced, and no copy was found: it is read from its start, so \
-                 records may repeat, and the last ones before that may be missing"
+                 records may repeat, and those written since the source last read it may be missing"
             ),
             Self::Alike(name) => format!(
                 "the file `{name}` begins like an earlier file and then differs: it is read from its start, so the same \

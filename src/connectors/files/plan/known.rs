@@ -35,9 +35,11 @@ impl<'a> Planner<'a> {
         entries.sort_by_key(|entry| {
             (entry.file.is_none(), entry.mark.is_absent, Reverse(entry.split.as_ref().map(|split| split.id)))
         });
+        let known = entries.len();
         entries.retain_mut(|entry| !self.find_same(entry));
         entries.sort_by_key(|entry| Reverse(entry.position()));
         entries.retain_mut(|entry| !self.find_successor(entry));
+        let are_all_gone = entries.len() == known;
         for entry in entries {
             if entry.missing_us.is_none() && !entry.mark.is_absent {
                 self.undecided.insert(entry.mark.head);
@@ -46,6 +48,7 @@ impl<'a> Planner<'a> {
                 continue;
             } else {
                 self.miss(entry);
+                self.report_gap(entry, are_all_gone);
             }
             entry.missing_us.get_or_insert(self.now_us);
         }
@@ -218,6 +221,7 @@ impl<'a> Planner<'a> {
             extent => extent,
         };
         (entry.mark, entry.file, entry.missing_us) = (Mark::new(file, end, extent), Some(file.clone()), None);
+        entry.is_unaccounted = false;
         if file.place == Place::Moved {
             entry.mark.path = 0;
         }
@@ -247,6 +251,7 @@ impl<'a> Planner<'a> {
             let replaced = self.listing.paths.get(&path).map(|(path, _)| path);
             let replaced =
                 replaced.or(new_version.map(|file| &file.name).filter(|_| entry.position() > Offset::ZERO));
+            entry.is_unaccounted &= replaced.is_none();
             self.plan.findings.extend(replaced.cloned().map(Finding::Replaced));
         }
         entry.mark.is_absent = true;
@@ -264,10 +269,22 @@ impl<'a> Planner<'a> {
         }
     }
 
-    /// Forgets the files that have gone, unless they may only be out of sight, as behind an empty mount point.
+    /// Reports a finished log that went while no task held it. Retention deletes the oldest rotations first, so a rotation
+    /// counts only if no known file is left.
+    fn report_gap(&mut self, entry: &mut Entry, are_all_gone: bool) {
+        if !self.listing.is_blind()
+            && std::mem::take(&mut entry.is_unaccounted)
+            && entry.split.is_none()
+            && (entry.mark.is_active || are_all_gone)
+        {
+            self.plan.findings.push(Finding::Gap);
+        }
+    }
+
+    /// Forgets the files that have gone, unless they may only be out of sight.
     pub(super) fn forget(&self, registry: &mut Registry) {
         let is_crowded = registry.entries.len() > MAX_FINISHED_FILES;
-        let is_blind = !self.listing.has_match || self.listing.is_partial;
+        let is_blind = self.listing.is_blind();
         registry.entries.retain(|_, entry| {
             let is_gone = entry.mark.is_absent && entry.split.is_none();
             let is_recent = entry.missing_us.is_none_or(|since_us| self.now_us < since_us + MEMORY_US);

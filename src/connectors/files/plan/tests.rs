@@ -49,6 +49,7 @@ impl World {
             if inode > 0 {
                 let body = Body::Log(LogBytes { is_plain: !path.ends_with(".gz"), ..LogBytes::default() });
                 file = File { id: inode.into(), inode, head: xxh3_64(&text.as_bytes()[..1]), body, ..file };
+                file.is_active = !path.contains('.');
                 listing.paths.insert(tag(path), (path.into(), inode));
             }
             self.contents.insert(file.version, text);
@@ -189,6 +190,29 @@ fn a_loss_is_reported_until_it_is_accepted() {
     world.restart();
     world.see(&[], Losses::Report);
     assert_eq!((&*world.read, world.findings.len(), world.splits.len()), ("abcx", 0, 0));
+}
+
+#[test]
+fn a_log_that_goes_during_a_stop_is_reported() {
+    let (active, rotated, new) = (("a", 1, "a"), ("a.1", 2, "b"), ("c", 3, "c"));
+    for (before, after, is_gap) in [
+        (&[active, rotated][..], rotated, true),
+        (&[active, rotated], active, false),
+        (&[rotated], new, true),
+        (&[("lake", 0, "a")], new, false),
+    ] {
+        for stops in [true, false] {
+            let mut world = World { releases: true, ..World::default() };
+            world.see(before, Losses::Report);
+            if stops {
+                world.restart();
+            }
+            world.see(&[], Losses::Report);
+            assert!(world.findings.is_empty());
+            world.see(&[after], Losses::Report);
+            assert_eq!(world.findings.contains(&Finding::Gap), is_gap && stops, "{before:?} {after:?}");
+        }
+    }
 }
 
 #[test]
