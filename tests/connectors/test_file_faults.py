@@ -399,9 +399,20 @@ def test_rotations_keep_their_order_in_a_merge(source):
 
 
 @pytest.mark.long
-def test_many_overlapping_zstd_files_warn(source):
-    for at in range(260):
-        (source / f"{at}.json").write_bytes(lines(range(at, 260 * 20, 260)).replace(b"\n", b" " * 4_000 + b"\n"))
+def test_many_overlapping_zstd_files_take_little_memory(node, source):
+    def peak_mib():
+        return int((process / "status").read_text().split("VmHWM:")[1].split()[0]) >> 10
+
+    # Each file fills a window of 2 MiB. Random notes keep its temporary file from staying in memory.
+    files, count = 100, 5_000
+    for at in range(files):
+        records = (json.dumps({**reading(number), "note": os.urandom(500).hex()}) for number in range(at, count, files))
+        (source / f"{at}.json").write_text("".join(record.ljust(42_000) + "\n" for record in records))
     subprocess.run(["/usr/bin/zstd", "--quiet", "--rm", *source.directory.iterdir()], check=True)
-    source.apply("*", "max_rate = 500", is_rolling=True)
-    eventually(lambda: "zstd files overlap" in str(source.node.status(source.name)["warnings"]))
+    process = Path(f"/proc/{node.nodes[0].process.pid}")
+    (process / "clear_refs").write_text("5")
+    before = peak_mib()
+    source.apply("*", is_rolling=True)
+    source.until(count)
+    assert peak_mib() - before < 2 * files
+    check_readings(node.rows(source.map), count)

@@ -67,7 +67,7 @@ pub enum WarningKind {
     DuplicateFile,
     /// A file was truncated or removed before it was read to its end.
     LostRecords,
-    /// Files wait, since the source has as many open splits as it may; or a merge of many takes much memory.
+    /// Files wait, since the source has as many open splits as it may.
     TooManyFiles,
 
     /// A publication, a replica identity or a setting of PostgreSQL does not fit the source.

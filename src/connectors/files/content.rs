@@ -1,17 +1,17 @@
 //! The content of a text file: its bytes, decompressed and without a leading hole. All calls block.
 
 use std::{
-    io::{self, BufRead, BufReader, Read},
+    io::{self, BufRead, BufReader, Read, Seek, Write},
     sync::Arc,
 };
 
-use flate2::bufread::GzDecoder;
+use flate2::{Compression, bufread::GzDecoder, write::GzEncoder};
 use tokio::runtime::Handle;
 use tokio_util::sync::CancellationToken;
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::{
-    Store,
+    Scratch, Store,
     directory::OpenFile,
     framing::Checksum,
     listing::{Body, File},
@@ -224,6 +224,24 @@ impl Content {
         self.skip_to(position)?;
         self.scan(position + length as u64, |more| bytes.extend_from_slice(more))?;
         Ok(bytes)
+    }
+
+    /// Recompresses the rest into a temporary file with gzip, whose decoder has a window of only 32 KiB. Drop the reader
+    /// after an error.
+    pub(super) fn spill(&mut self, scratch: &Scratch) -> Result<()> {
+        let (start, capacity) = (self.position, scratch.capacity().map_err(Scratch::failed)?);
+        let mut encoder = GzEncoder::new(scratch.file(), Compression::fast());
+        while let bytes @ [_, ..] = &self.read(self.position, SMALL_BUFFER_BYTES)?[..] {
+            let written = encoder.write_all(bytes).and_then(|()| encoder.get_mut().stream_position());
+            if written.map_err(Scratch::failed)? > capacity {
+                return Err(Scratch::failed(io::ErrorKind::StorageFull.into()));
+            }
+        }
+        let mut file = encoder.finish().map_err(Scratch::failed)?;
+        file.rewind().map_err(Scratch::failed)?;
+        self.stream = Stream::Compressed(BufReader::new(Box::new(GzDecoder::new(BufReader::new(file)))));
+        (self.position, self.is_zstd) = (start, false);
+        Ok(())
     }
 
     /// The offset at `upto`, or at an earlier end, given that at `from`.

@@ -20,11 +20,11 @@ use embergrid_base::{
 };
 use embergrid_core::ingest::Tail;
 
-/// In a merge of more files, a reader is opened only when a sample of its records has passed. With more readers, those of Parquet keep
-/// no pages between their turns.
+/// In a merge of more files, a reader is opened only when a sample of its records has passed. With more readers, each is
+/// [released](Reader::release) after its turn, so only this many keep pages or zstd windows.
 const FEW_FILES: usize = 16;
-/// So many readers are a burden if each has a temporary file, or the window of a zstd decoder.
-pub(super) const MANY_READERS: usize = 256;
+/// So many readers are a burden if each has a temporary file.
+const MANY_READERS: usize = 256;
 
 /// The open splits.
 #[derive(Default)]
@@ -49,6 +49,14 @@ struct Cursor {
     reader: Option<Reader>,
     /// Whether the merge has got a sample.
     has_begun: bool,
+}
+
+/// The parameters of one read.
+#[derive(Clone, Copy)]
+struct Turn {
+    chunk_bytes: usize,
+    /// Whether the reader is [released](Reader::release) afterwards.
+    releases: bool,
 }
 
 /// The result of one read.
@@ -133,12 +141,6 @@ impl Feed {
         self.merge.as_ref().is_some_and(|merge| self.cursors.keys().any(|id| merge.holds(*id)))
     }
 
-    /// Whether the windows of zstd decoders may take much memory.
-    pub(super) fn has_many_decoders(&self) -> bool {
-        self.cursors.values().filter(|cursor| cursor.reader.as_ref().is_some_and(Reader::is_zstd)).count()
-            > MANY_READERS
-    }
-
     /// The stored bytes that are yet to be read.
     pub(super) fn lag(&self, registry: &Registry, input: &Input) -> u64 {
         let unread = |cursor: &Cursor| {
@@ -165,7 +167,9 @@ impl Feed {
         let mut has_read = false;
         while let Some(&id) = self.pass.front().filter(|_| round.task.mono_us() < round.until_us) {
             let step = match self.cursors.get_mut(&id) {
-                Some(cursor) => cursor.step(round, CHUNK_BYTES).await?,
+                Some(cursor) => {
+                    cursor.step(round, Turn { chunk_bytes: CHUNK_BYTES, releases: false }).await?
+                }
                 None => Step::End,
             };
             match step {
@@ -206,7 +210,8 @@ impl Feed {
             };
             let is_sample = is_crowded && !cursor.has_begun;
             let chunk_bytes = if is_sample { SAMPLE_BYTES } else { merge.chunk_bytes() };
-            match cursor.step(round, chunk_bytes).await? {
+            let releases = !is_sample && readers + usize::from(cursor.reader.is_none()) > FEW_FILES;
+            match cursor.step(round, Turn { chunk_bytes, releases }).await? {
                 Step::Records(mut items, mut end) => {
                     // The merge ranks the first event of a split once it has seen the second.
                     let second = (0..items.len()).filter(|at| merge.sort_key(&items[*at]).is_some()).nth(1);
@@ -221,7 +226,6 @@ impl Feed {
                             parquet.rewind(end)
                         }
                         reader if is_sample => *reader = None,
-                        Some(Reader::Parquet(parquet)) if readers > FEW_FILES => parquet.release(),
                         _ => {}
                     }
                     cursor.has_begun = true;
@@ -255,12 +259,12 @@ impl Cursor {
         }
     }
 
-    async fn step(&mut self, round: &mut Round<'_>, chunk_bytes: usize) -> Result<Step> {
+    async fn step(&mut self, round: &mut Round<'_>, turn: Turn) -> Result<Step> {
         self.aim(round);
         let (Some(file), Some(entry)) = (self.goal.clone(), round.registry.entries.get_mut(&self.key)) else {
             return Ok(Step::End);
         };
-        let step = match self.next(&file, entry, round.input, chunk_bytes).await {
+        let step = match self.next(&file, entry, round.input, turn).await {
             Ok(Some((items, end))) => {
                 round.input.inspector.clear(&file);
                 return Ok(Step::Records(items, end));
@@ -282,18 +286,22 @@ impl Cursor {
         file: &Arc<File>,
         entry: &Entry,
         input: &Input,
-        chunk_bytes: usize,
+        turn: Turn,
     ) -> Result<Option<(Vec<Item>, Offset)>> {
         let reader = match &mut self.reader {
             Some(reader) => reader,
             empty => {
                 let name = entry.split.as_ref().map_or(&file.name, |split| &split.name);
-                let reader = empty.insert(input.open(file, name, chunk_bytes).await?);
+                let reader = empty.insert(input.open(file, name, turn.chunk_bytes).await?);
                 reader.resume(entry.mark.end, entry.position());
                 reader
             }
         };
-        Ok(reader.next().await?.map(|items| (items, reader.end())))
+        let Some(items) = reader.next().await? else { return Ok(None) };
+        if turn.releases {
+            reader.release(&input.scratch).await?;
+        }
+        Ok(Some((items, reader.end())))
     }
 }
 

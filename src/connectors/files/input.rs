@@ -6,7 +6,7 @@ use parking_lot::Mutex;
 use tokio_util::sync::{CancellationToken, DropGuard};
 
 use super::{
-    Store, blocking,
+    Scratch, Store, blocking,
     content::{Access, Content},
     framing::Checksum,
     inspector::Inspector,
@@ -35,6 +35,7 @@ const TABLE_CHECK_US: u64 = 60_000_000;
 /// Lists and opens the files of a source.
 pub(super) struct Input {
     pub(super) inspector: Inspector,
+    pub(super) scratch: Scratch,
     source: SourceDefinition,
     access: Access,
     pattern: Pattern,
@@ -59,6 +60,7 @@ impl Input {
         let (source, inspector) = (source.clone(), Inspector::new(text.is_some().then(|| access.clone())));
         Ok(Input {
             inspector,
+            scratch: Scratch::new(&source.options),
             source,
             access,
             pattern,

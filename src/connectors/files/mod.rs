@@ -29,6 +29,7 @@ mod probe;
 mod reader;
 mod records;
 mod registry;
+mod scratch;
 mod store;
 mod tables;
 mod task;
@@ -41,6 +42,7 @@ use self::task::FileTask;
 pub(crate) use self::{
     check::check_source,
     records::retry_decoder,
+    scratch::Scratch,
     store::{Object, Store},
 };
 use crate::{Options, fault::Fallible, source::SourceTask};

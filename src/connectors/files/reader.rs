@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 
-use super::{blocking, content::Content, listing::File, records::Records};
+use super::{Scratch, blocking, content::Content, listing::File, records::Records};
 use crate::{parquet::ParquetFile, source::Item};
 use embergrid_base::types::{Offset, Result};
 
@@ -86,8 +86,17 @@ impl Reader {
         matches!(self, Reader::Text(text) if text.content.lock().is_compressed())
     }
 
-    pub(super) fn is_zstd(&self) -> bool {
-        matches!(self, Reader::Text(text) if text.content.lock().is_zstd)
+    /// Frees the pages of Parquet, or the window of zstd, in exchange for a temporary file.
+    pub(super) async fn release(&mut self, scratch: &Scratch) -> Result<()> {
+        match self {
+            Reader::Text(text) if text.content.lock().is_zstd => {
+                let (content, scratch) = (text.content.clone(), scratch.clone());
+                blocking(move || content.lock().spill(&scratch)).await?;
+            }
+            Reader::Text(_) => {}
+            Reader::Parquet(parquet) => parquet.release(),
+        }
+        Ok(())
     }
 
     /// Fails if the header of a CSV file does not fit the map. It may consume records.

@@ -77,7 +77,6 @@ impl<'a> FileTask<'a> {
             let Plan { waiting, mut findings, .. } = self.survey(Losses::Report).await?;
             self.task.status.connected();
             findings.extend(self.vanished());
-            findings.extend(self.feed.has_many_decoders().then_some(Finding::ManyDecoders));
             self.waiting = waiting;
             self.waiting.retain(|waiting| !self.input.inspector.is_set_aside(&waiting.file));
             self.choose_order().await?;

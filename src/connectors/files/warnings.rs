@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 
-use super::feed::MANY_READERS;
 use embergrid_api::resource::{source::Encoding, warning::WarningKind};
 use embergrid_base::types::Error;
 use embergrid_core::catalog::{MAX_SPLITS, Source};
@@ -52,8 +51,6 @@ pub(super) enum Finding {
     Continued(String, u64),
     /// A merge has gone on without the files that wait for a split.
     Overtaken,
-    /// A merge decompresses many zstd files at once.
-    ManyDecoders,
 }
 
 impl Finding {
@@ -70,7 +67,6 @@ impl Finding {
                 | Self::Alike(_)
                 | Self::Continued(..)
                 | Self::Overtaken
-                | Self::ManyDecoders
         )
     }
 
@@ -86,7 +82,7 @@ impl Finding {
             Self::Lost(_) | Self::Vanished(_) | Self::Gap => WarningKind::LostRecords,
             Self::Changed(_) | Self::Replaced(_) => WarningKind::RewrittenFile,
             Self::Copy(_) | Self::Alike(_) | Self::Continued(..) => WarningKind::DuplicateFile,
-            Self::Crowded | Self::Overtaken | Self::ManyDecoders => WarningKind::TooManyFiles,
+            Self::Crowded | Self::Overtaken => WarningKind::TooManyFiles,
         }
     }
 
@@ -144,10 +140,6 @@ impl Finding {
                     "the file `{name}` is taken for a copy of an earlier file: its first {bytes} bytes are not read again"
                 )
             }
-            Self::ManyDecoders => format!(
-                "more than {MANY_READERS} zstd files overlap in time, and each takes up to 8 MiB of memory: combine the files, \
-                 or compress them with gzip"
-            ),
             Self::Overtaken => format!(
                 "more than {MAX_SPLITS} files overlap in time, so some events are read out of order: combine the files, or \
                  use `map load`"

@@ -1,14 +1,14 @@
 //! Sorts the rows of a file by event time and key, as `map load` does.
 
-use std::{io, path::PathBuf};
+use std::io;
 
 use tokio_util::sync::CancellationToken;
 
 use super::{
     row::RowDecoder,
-    spill::{self, Spill, SpillWriter, pack},
+    spill::{Spill, SpillWriter, pack},
 };
-use crate::definition::SourceDefinition;
+use crate::{definition::SourceDefinition, files::Scratch};
 use embergrid_base::{
     row::{EventOrder, SortKey},
     types::{Error, Key, Result, Timestamp},
@@ -32,7 +32,7 @@ pub(super) struct Sort {
     time: usize,
     /// Whether the rows of different entities meet in context windows.
     spans_entities: bool,
-    directory: PathBuf,
+    scratch: Scratch,
     cancelled: CancellationToken,
 }
 
@@ -45,7 +45,7 @@ impl Sort {
             order: EventOrder::new(map.schema()?, time),
             time,
             spans_entities: map.enrichment.windows().next().is_some(),
-            directory: spill::directory(&source.options),
+            scratch: Scratch::new(&source.options),
             cancelled,
         })
     }
@@ -67,9 +67,9 @@ impl Sort {
     /// come first. Fails with `invalid` if the disk lacks the space.
     pub(super) fn run(&self, footer: &Footer, decoder: &RowDecoder) -> Result<Spill> {
         let mut reader = footer.select(decoder.fields())?;
-        let mut sorter = EventSorter::new(RUN_BYTES, &self.directory);
+        let mut sorter = EventSorter::new(RUN_BYTES, &self.scratch.0);
         let (capacity, mut bytes, mut largest) =
-            (spill::capacity(&self.directory).map_err(|error| self.failed(error))?, 0, 0);
+            (self.scratch.capacity().map_err(|error| self.failed(error))?, 0, 0);
         while let Some(batch) = self.next_batch(&mut reader)? {
             for row in batch.rows().map(|index| decoder.row(&batch, index)) {
                 let first = || SortKey { time: Timestamp(i64::MIN), key: Key::from(i64::MIN) };
@@ -89,7 +89,7 @@ impl Sort {
     }
 
     fn write(&self, sorter: EventSorter) -> io::Result<Spill> {
-        let mut spill = SpillWriter::new(0, &self.directory);
+        let mut spill = SpillWriter::new(0, &self.scratch);
         for row in sorter.finish()? {
             let (number, packed) = row?;
             spill.push(number, &packed)?;
@@ -108,7 +108,7 @@ impl Sort {
     fn failed(&self, why: impl std::fmt::Display) -> Error {
         Error::invalid(format!(
             "the file is not in the order of its events, and cannot be sorted in {}: {why}",
-            self.directory.display()
+            self.scratch.0.display()
         ))
         .hint("free some space there, write the file ordered by time and key, or use `embergrid map load`")
     }

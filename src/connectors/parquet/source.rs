@@ -1,6 +1,6 @@
 //! The rows of a Parquet file as records.
 
-use std::{io, path::PathBuf, sync::Arc};
+use std::{io, sync::Arc};
 
 use bytes::Bytes;
 use parking_lot::Mutex;
@@ -10,11 +10,11 @@ use super::{
     blocking, read_footer,
     row::{Row, RowDecoder},
     sort::Sort,
-    spill::{self, Spill, SpillWriter, pack, unpack},
+    spill::{Spill, SpillWriter, pack, unpack},
 };
 use crate::{
     definition::SourceDefinition,
-    files::{Object, Store},
+    files::{Object, Scratch, Store},
     source::{Context, Item},
 };
 use embergrid_base::types::{Error, Offset, Result};
@@ -51,8 +51,7 @@ struct Shared {
     footer: Footer,
     decoder: RowDecoder,
     sort: Option<Sort>,
-    /// The directory of spills.
-    directory: PathBuf,
+    scratch: Scratch,
     rows: Mutex<Rows>,
 }
 
@@ -85,7 +84,7 @@ impl ParquetFile {
             footer,
             decoder,
             sort: Sort::of(source, cancel.clone()),
-            directory: spill::directory(&source.options),
+            scratch: Scratch::new(&source.options),
             rows: rows.into(),
         });
         Ok(ParquetFile {
@@ -134,8 +133,7 @@ impl ParquetFile {
 
     /// Whether it holds sorted rows for which the disk has ample space. Opening it again would repeat the sort.
     pub(crate) fn is_worth_keeping(&self) -> bool {
-        self.offset.minor != 0
-            && spill::capacity(&self.shared.directory).is_ok_and(|bytes| bytes >= SPARE_BYTES)
+        self.offset.minor != 0 && self.shared.scratch.capacity().is_ok_and(|bytes| bytes >= SPARE_BYTES)
     }
 
     /// Goes back to the offset of a row that it has returned.
@@ -173,7 +171,7 @@ impl Shared {
                 Rows::ToSort(digest) => self.sort_again(*digest)?,
                 Rows::Stored(reader, batch) => return self.read_stored(reader, batch, position, step),
                 Rows::Spilled(spill) if spill.ranks.contains(&position) => {
-                    return self.read_spilled(spill, position, step).map_err(spill_failed);
+                    return self.read_spilled(spill, position, step).map_err(Scratch::failed);
                 }
                 Rows::Spilled(_) | Rows::Released => self.read_ahead(position)?,
             };
@@ -200,22 +198,22 @@ impl Shared {
     /// fallback on a full disk.
     fn read_ahead(&self, position: u64) -> Result<Rows> {
         let mut reader = self.footer.select(self.decoder.fields())?;
-        if !spill::capacity(&self.directory).is_ok_and(|capacity| capacity >= READ_AHEAD_BYTES) {
+        if !self.scratch.capacity().is_ok_and(|capacity| capacity >= READ_AHEAD_BYTES) {
             return Ok(Rows::Stored(reader, None));
         }
         reader.seek(position);
-        let (mut spill, mut bytes) = (SpillWriter::new(position, &self.directory), 0);
+        let (mut spill, mut bytes) = (SpillWriter::new(position, &self.scratch), 0);
         'rows: while let Some(batch) = reader.next_batch()? {
             for row in batch.rows().map(|index| self.decoder.row(&batch, index)) {
                 let packed = pack(row.values());
-                spill.push(row.number, &packed).map_err(spill_failed)?;
+                spill.push(row.number, &packed).map_err(Scratch::failed)?;
                 bytes += (size_of::<u64>() + packed.len()) as u64;
                 if bytes >= READ_AHEAD_BYTES {
                     break 'rows;
                 }
             }
         }
-        spill.finish().map(Rows::Spilled).map_err(spill_failed)
+        spill.finish().map(Rows::Spilled).map_err(Scratch::failed)
     }
 
     fn read_stored(
@@ -250,11 +248,6 @@ impl Shared {
         }
         Ok(())
     }
-}
-
-fn spill_failed(error: io::Error) -> Error {
-    Error::internal(format!("failed to use a temporary file: {error}"))
-        .hint("the node's data directory, or else TMPDIR, must be writable and have free space")
 }
 
 /// The records of one call.

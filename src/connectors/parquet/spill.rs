@@ -3,15 +3,14 @@
 use std::{
     io::{self, BufReader, BufWriter, Read, Seek, Write},
     ops::Range,
-    path::{Path, PathBuf},
 };
 
 use tempfile::SpooledTempFile;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use crate::{
-    Options,
     decode::{MAX_RECORD_BYTES, too_long},
+    files::Scratch,
 };
 use embergrid_base::{
     row::{Scalar, VectorRef},
@@ -19,24 +18,7 @@ use embergrid_base::{
 };
 use embergrid_service::row_files::parquet::Value;
 
-/// Rows up to this size stay in memory, and need no file descriptor.
-const MEMORY_BYTES: usize = 32 << 10;
-/// Spills leave this much of the disk free, or a tenth of a small one.
-const RESERVED_BYTES: u64 = 2 << 30;
-
-/// The directory of temporary files. In a container, only the data directory may be writable.
-pub(super) fn directory(options: &Options) -> PathBuf {
-    options.data_dir.clone().unwrap_or_else(std::env::temp_dir)
-}
-
-/// The bytes of rows that fit into a directory twice, as a sort needs.
-pub(super) fn capacity(directory: &Path) -> io::Result<u64> {
-    let disk = rustix::fs::statvfs(directory)?;
-    let [free, total] = [disk.f_bavail, disk.f_blocks].map(|blocks| blocks.saturating_mul(disk.f_frsize));
-    Ok(free.saturating_sub(RESERVED_BYTES.min(total / 10)) / 2)
-}
-
-/// [Packed](pack) rows with their numbers. The file has no name, and so does not outlast the process.
+/// [Packed](pack) rows with their numbers.
 pub(super) struct Spill {
     file: BufReader<SpooledTempFile>,
     /// The rank of the row at the file's cursor; none after an error.
@@ -56,12 +38,8 @@ pub(super) struct SpillWriter {
 
 impl SpillWriter {
     /// Begins with the row of this rank.
-    pub(super) fn new(first: u64, directory: &Path) -> Self {
-        SpillWriter {
-            file: BufWriter::new(SpooledTempFile::new_in(MEMORY_BYTES, directory)),
-            ranks: first..first,
-            hash: None,
-        }
+    pub(super) fn new(first: u64, scratch: &Scratch) -> Self {
+        SpillWriter { file: BufWriter::new(scratch.file()), ranks: first..first, hash: None }
     }
 
     pub(super) fn push(&mut self, number: u64, packed: &[u8]) -> io::Result<()> {
@@ -180,7 +158,7 @@ mod tests {
         ];
         let mut values = Vec::from(scalars.map(|scalar| Ok(Value::Scalar(scalar))));
         values.extend([Ok(Value::Text("1.50")), Err(Error::invalid("broken"))]);
-        let mut writer = SpillWriter::new(0, &std::env::temp_dir());
+        let mut writer = SpillWriter::new(0, &Scratch(std::env::temp_dir()));
         (0..1_000).for_each(|rank| writer.push(1_000 - rank, &pack(values.iter().cloned())).unwrap());
         let (mut spill, mut packed) = (writer.finish().unwrap(), Vec::new());
         for rank in [700, 701, 0, 999] {
