@@ -132,3 +132,14 @@ def test_the_changes_of_a_key_keep_their_order_when_a_file_is_sorted(node):
         (3, 4, 1, 'snapshot'), (3, 4, -1, 'update'), (4, 9, 1, 'insert')) t(id, ms, value, __op)""")
     node.apply(readings("changes") + source("changes", 'where = "value > 0"'))
     eventually(lambda: values(node, "changes", "value", "n") == [(1, 2, 2), (4, 1, 3)])
+
+
+@pytest.mark.long
+def test_a_correction_that_the_merge_puts_first_is_reported(node):
+    for value, ms in (1, 50_000), (2, 0):
+        time = f"epoch_ms({reading(0)['time'] + ms})"
+        last = write(node, f"corrected{value}", f"select 1 as id, 's' as sensor, {time} as time, {value} as value, '' as note")
+    node.apply(readings("corrected") + source("corrected"))
+    eventually(lambda: "load it again" in str(node.status("corrected")["warnings"]))
+    node.run("map", "load", "corrected", last)
+    assert values(node, "corrected", "value", "n") == [(1, 2, 0)]

@@ -42,6 +42,8 @@ pub(super) struct FileTask<'a> {
     interval_us: u64,
     /// The files that wait for a split, other than bad ones.
     waiting: Vec<Waiting>,
+    /// The status's count of overwritten events, as of the last round.
+    overwrites: u64,
 }
 
 impl<'a> FileTask<'a> {
@@ -60,6 +62,7 @@ impl<'a> FileTask<'a> {
             listing_us: 0,
             interval_us: 0,
             waiting: Vec::new(),
+            overwrites: task.status.observed().overwrites,
         })
     }
 
@@ -77,6 +80,7 @@ impl<'a> FileTask<'a> {
             let Plan { waiting, mut findings, .. } = self.survey(Losses::Report).await?;
             self.task.status.connected();
             findings.extend(self.vanished());
+            findings.extend(self.reordered());
             self.waiting = waiting;
             self.waiting.retain(|waiting| !self.input.inspector.is_set_aside(&waiting.file));
             self.choose_order().await?;
@@ -169,6 +173,14 @@ impl<'a> FileTask<'a> {
         let heads: BTreeSet<_> = self.listing.files.iter().map(|file| file.head).collect();
         let gone = self.waiting.iter().filter(|waiting| !heads.contains(&waiting.file.head));
         gone.map(|waiting| Finding::Vanished(waiting.file.name.clone())).collect()
+    }
+
+    /// Detects that the merge may have swapped two versions of a row. It cannot prevent that: records have no version, and the
+    /// names of files that are written side by side do not tell which is newer.
+    fn reordered(&mut self) -> Option<Finding> {
+        let merge = self.feed.merge.as_ref()?;
+        let before = std::mem::replace(&mut self.overwrites, self.task.status.observed().overwrites);
+        (merge.has_interleaved && self.overwrites > before).then_some(Finding::Reordered)
     }
 
     /// Begins to merge if the source does, unless its first readable file is a sink's: those are one log of changes.

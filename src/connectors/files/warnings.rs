@@ -14,7 +14,8 @@ const EVENT_US: u64 = 3_600_000_000;
 const MAX_EVENTS: usize = 1_000;
 /// The most files that the warnings of one kind name.
 const MAX_NAMED: usize = 5;
-const KINDS: [WarningKind; 7] = [
+const KINDS: [WarningKind; 8] = [
+    WarningKind::KeyCollapses,
     WarningKind::NoFiles,
     WarningKind::LostRecords,
     WarningKind::BadFile,
@@ -51,6 +52,8 @@ pub(super) enum Finding {
     Continued(String, u64),
     /// A merge has gone on without the files that wait for a split.
     Overtaken,
+    /// Files that a merge has interleaved give one row different event times.
+    Reordered,
 }
 
 impl Finding {
@@ -65,6 +68,7 @@ impl Finding {
                 | Self::Gap
                 | Self::Replaced(_)
                 | Self::Alike(_)
+                | Self::Reordered
                 | Self::Continued(..)
                 | Self::Overtaken
         )
@@ -77,6 +81,7 @@ impl Finding {
     fn kind(&self) -> WarningKind {
         match self {
             Self::NoMatch => WarningKind::NoFiles,
+            Self::Reordered => WarningKind::KeyCollapses,
             Self::Tail(..) => WarningKind::IncompleteRecord,
             Self::Bad(..) => WarningKind::BadFile,
             Self::Lost(_) | Self::Vanished(_) | Self::Gap => WarningKind::LostRecords,
@@ -140,6 +145,11 @@ impl Finding {
                     "the file `{name}` is taken for a copy of an earlier file: its first {bytes} bytes are not read again"
                 )
             }
+            Self::Reordered => format!(
+                "the files of `{}` have versions of a row with different event times. Between merged files the latest time wins, \
+                 not the latest file: if a file corrects rows to earlier times, load it again with `embergrid map load`",
+                source.spec.location()
+            ),
             Self::Overtaken => format!(
                 "more than {MAX_SPLITS} files overlap in time, so some events are read out of order: combine the files, or \
                  use `map load`"

@@ -21,11 +21,21 @@ pub(crate) struct MergeWriter {
     /// Each record with its offset. An offset by itself ends a chunk, so that no position passes a held record.
     merge: Merge<SortKey, (Offset, Option<Item>)>,
     writers: BTreeMap<SplitId, Arc<SplitWriter>>,
+    /// The split of the last record that has passed.
+    last: Option<SplitId>,
+    /// Whether a record has passed after one of a split that was opened later.
+    pub(crate) has_interleaved: bool,
 }
 
 impl MergeWriter {
     pub(super) fn new(driver: &Arc<Driver>, idle_wait_us: u64) -> Self {
-        MergeWriter { driver: driver.clone(), merge: Merge::new(idle_wait_us), writers: BTreeMap::new() }
+        MergeWriter {
+            driver: driver.clone(),
+            merge: Merge::new(idle_wait_us),
+            writers: BTreeMap::new(),
+            last: None,
+            has_interleaved: false,
+        }
     }
 
     /// Adds a split, which is [`Tail::Behind`]. Add all known splits before the next flush.
@@ -73,7 +83,10 @@ impl MergeWriter {
             let (mut items, mut ends) = (Vec::new(), Vec::new());
             for (id, (offset, item)) in std::iter::from_fn(|| self.merge.pop(as_of_us)).take(FLUSH_RECORDS) {
                 match item {
-                    Some(item) => items.push((id, item)),
+                    Some(item) => {
+                        self.has_interleaved |= self.last.replace(id) > Some(id);
+                        items.push((id, item));
+                    }
                     None => ends.extend(self.writers.get(&id).map(|writer| (writer, offset))),
                 }
             }
