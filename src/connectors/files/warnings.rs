@@ -1,6 +1,6 @@
 //! The warnings of a file source: the reasons why it runs, but does not read what its user may expect.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use embergrid_api::resource::{source::Encoding, warning::WarningKind};
 use embergrid_base::types::Error;
@@ -160,31 +160,23 @@ impl Finding {
 
 /// The findings to report, each with the time when it was first made, in microseconds.
 #[derive(Default)]
-pub(super) struct Warnings {
-    conditions: BTreeMap<Finding, u64>,
-    events: BTreeMap<Finding, u64>,
-}
+pub(super) struct Warnings(BTreeMap<Finding, u64>);
 
 impl Warnings {
     /// Takes the findings of a round. Returns the new events.
-    pub(super) fn observe(&mut self, findings: Vec<Finding>, now_us: u64) -> Vec<Finding> {
-        let (mut events, conditions): (Vec<_>, Vec<_>) = findings.into_iter().partition(Finding::is_event);
-        let earlier = std::mem::take(&mut self.conditions);
-        for condition in conditions {
-            let since_us = earlier.get(&condition).copied().unwrap_or(now_us);
-            self.conditions.insert(condition, since_us);
+    pub(super) fn observe(&mut self, findings: Vec<Finding>, now_us: u64) -> BTreeSet<Finding> {
+        let earlier: BTreeMap<_, _> = self.0.extract_if(.., |finding, _| !finding.is_event()).collect();
+        self.0.retain(|_, at_us| now_us < *at_us + EVENT_US);
+        let new = findings.into_iter().filter(|finding| !self.0.contains_key(finding));
+        let (events, conditions): (BTreeSet<_>, BTreeSet<_>) = new.partition(Finding::is_event);
+        for finding in events.iter().take(MAX_EVENTS - self.0.len()).chain(&conditions) {
+            self.0.insert(finding.clone(), earlier.get(finding).copied().unwrap_or(now_us));
         }
-        self.events.retain(|_, at_us| now_us < *at_us + EVENT_US);
-        events.retain(|event| !self.events.contains_key(event));
-        let room = MAX_EVENTS - self.events.len();
-        self.events.extend(events.iter().take(room).map(|event| (event.clone(), now_us)));
         events
     }
 
     fn due(&self, now_us: u64) -> impl Iterator<Item = &Finding> {
-        let all = self.conditions.iter().chain(&self.events);
-        all.filter(move |(finding, since_us)| now_us >= **since_us + finding.delay_us())
-            .map(|(finding, _)| finding)
+        self.0.keys().filter(move |finding| now_us >= self.0[*finding] + finding.delay_us())
     }
 
     /// The texts of every kind.
@@ -211,7 +203,7 @@ mod tests {
         let (mut warnings, tail) =
             (Warnings::default(), |name: &str, start| Finding::Tail(name.into(), start));
         let events = warnings.observe(vec![tail("busy", 10), tail("stuck", 10), Finding::Overtaken], 0);
-        assert_eq!(events, [Finding::Overtaken]);
+        assert_eq!(events, [Finding::Overtaken].into());
         warnings.observe(vec![tail("busy", 20), tail("stuck", 10)], SETTLED_US);
         assert_eq!(Vec::from_iter(warnings.due(SETTLED_US)), [&tail("stuck", 10), &Finding::Overtaken]);
         warnings.observe(Vec::new(), EVENT_US);
