@@ -223,7 +223,7 @@ impl Feed {
                         Some(Reader::Parquet(parquet))
                             if is_sample && readers < MANY_READERS && parquet.is_worth_keeping() =>
                         {
-                            parquet.rewind(end)
+                            parquet.seek(end)
                         }
                         reader if is_sample => *reader = None,
                         _ => {}

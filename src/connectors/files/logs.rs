@@ -31,6 +31,7 @@ const QUIET_US: u64 = 5_000_000;
 const MOVED_US: u64 = 300_000_000;
 
 /// A file, as it is remembered from one listing to the next.
+#[derive(Clone)]
 struct Log {
     name: String,
     path: String,
@@ -226,17 +227,7 @@ impl Log {
     fn unlisted(self, now_us: u64) -> Option<Log> {
         let metadata = self.handle.as_ref()?.metadata().ok()?;
         let place = if metadata.nlink() == 0 { Place::Deleted } else { Place::Moved };
-        let (name, path) = (self.name.clone(), self.path.clone());
-        let mut log = Log {
-            name,
-            path,
-            metadata,
-            place,
-            is_wanted: true,
-            changed_us: now_us,
-            handle: None,
-            head: None,
-        };
+        let mut log = Log { metadata, place, changed_us: now_us, head: None, ..self.clone() };
         log.inherit(self);
         Some(log)
     }

@@ -77,12 +77,9 @@ impl Store {
         match &self.0 {
             Backend::Directory(directory) => {
                 let owned = pattern.clone();
-                let files =
-                    directory.run(move |directory| directory.walk(&owned)).await?.report(pattern, listing);
-                Ok((
-                    files.into_iter().map(|file| object(file.path, &file.metadata)).collect(),
-                    BTreeSet::new(),
-                ))
+                let walk = directory.run(move |directory| directory.walk(&owned)).await?;
+                let files = walk.report(pattern, listing).into_iter();
+                Ok((files.map(|file| object(file.path, &file.metadata)).collect(), BTreeSet::new()))
             }
             #[cfg(feature = "s3")]
             Backend::Bucket(bucket) => bucket.list(pattern, listing).await,

@@ -61,7 +61,7 @@ impl Rereader<'_> {
         let OpenFile { file, rows, .. } = self.open.insert(open);
         while rows.pop_front_if(|row| row.offset != Offset::new(number)).is_some() {}
         if rows.is_empty() {
-            file.seek(number.saturating_sub(1));
+            file.seek(Offset::new(number.saturating_sub(1)));
             rows.extend(file.next().await?.into_iter().flatten());
         }
         rows.pop_front().ok_or_else(|| Error::invalid("the file has no such row"))

@@ -116,9 +116,9 @@ impl ParquetFile {
         self.shows_records = true;
     }
 
-    /// Skips the first rows.
-    pub(crate) fn seek(&mut self, rows: u64) {
-        self.offset = Offset::new(rows);
+    /// Goes on after the row with this offset.
+    pub(crate) fn seek(&mut self, offset: Offset) {
+        self.offset = offset;
     }
 
     /// Reads a newly opened file as a split with this least and this greatest watermark.
@@ -134,11 +134,6 @@ impl ParquetFile {
     /// Whether it holds sorted rows for which the disk has ample space. Opening it again would repeat the sort.
     pub(crate) fn is_worth_keeping(&self) -> bool {
         self.offset.minor != 0 && self.shared.scratch.capacity().is_ok_and(|bytes| bytes >= SPARE_BYTES)
-    }
-
-    /// Goes back to the offset of a row that it has returned.
-    pub(crate) fn rewind(&mut self, offset: Offset) {
-        self.offset = offset;
     }
 
     /// Frees its pages for good, in a merge of many files. Further rows are read ahead into a temporary file.
