@@ -1,6 +1,6 @@
 //! The bucket of an `s3` connection.
 
-use std::{collections::BTreeSet, error::Error as _, ops::Range, time::Duration};
+use std::{error::Error as _, ops::Range, time::Duration};
 
 use bytes::Bytes;
 use futures_util::{
@@ -154,28 +154,25 @@ impl Bucket {
         }))
     }
 
-    pub(super) async fn list(
-        &self,
-        pattern: &Pattern,
-        listing: &mut Listing,
-    ) -> Result<(Vec<Object>, BTreeSet<Table>)> {
+    pub(super) async fn list(&self, pattern: &Pattern) -> Result<(Vec<Object>, Listing)> {
         key(&pattern.prefix)?;
-        let (mut entries, mut objects, mut tables) =
-            (self.entries(&pattern.prefix), Vec::new(), BTreeSet::new());
+        let (mut entries, mut objects, mut listing) =
+            (self.entries(&pattern.prefix), Vec::new(), Listing::default());
         while let Some(entry) = entries.next().await {
             match entry.map_err(|error| self.failed("list", &pattern.prefix, &error))? {
                 Listed::Object(meta) => {
-                    tables.extend(Table::of_metadata(meta.location.as_ref()));
+                    listing.tables.extend(Table::of_metadata(meta.location.as_ref()));
                     if pattern.matches(meta.location.as_ref()) {
                         objects.push(self.object(meta)?);
                     }
                 }
-                Listed::Invalid(name) => listing.pass_over(pattern, name, invalid_key()),
+                Listed::Invalid(name) => listing.faults.push((name, invalid_key())),
             }
             pattern.check_count(objects.len() + listing.faults.len())?;
         }
         objects.sort_unstable_by(|a, b| a.path.cmp(&b.path));
-        Ok((objects, tables))
+        listing.narrow_faults(pattern);
+        Ok((objects, listing))
     }
 
     /// A table in one of these directories, as far as the bucket's policy allows listing them.

@@ -23,6 +23,7 @@ use xxhash_rust::xxh3::xxh3_64;
 use super::{
     Object, blocking,
     confine::{Confinement, failed},
+    listing::Listing,
     tables::Table,
 };
 use crate::Options;
@@ -97,6 +98,12 @@ impl Directory {
     pub(super) fn open(&self, path: &str) -> Result<OpenFile> {
         let path = self.join(path)?;
         Ok(OpenFile { file: self.for_reading()?.open_file(&path)?, path })
+    }
+
+    pub(super) fn list(&self, pattern: &Pattern) -> Result<(Vec<Object>, Listing)> {
+        let mut listing = Listing::default();
+        let files = self.walk(pattern, &mut listing)?;
+        Ok((files.into_iter().map(|file| object(file.path, &file.metadata)).collect(), listing))
     }
 
     pub(super) fn find(&self, path: &str) -> Result<Option<Object>> {
@@ -213,7 +220,7 @@ impl OpenFile {
     }
 }
 
-pub(super) fn object(path: String, metadata: &Metadata) -> Object {
+fn object(path: String, metadata: &Metadata) -> Object {
     Object { path, size: metadata.len(), version: version(metadata) }
 }
 
@@ -261,7 +268,7 @@ mod tests {
         assert!(whole.open("own/near/1").is_ok() && listed.open("own/1").is_ok());
         assert!(listed.create("own/new/1", b"x").unwrap());
         for refused in [
-            whole.walk(&Pattern::new("own/far/*").unwrap()).map(drop),
+            whole.list(&Pattern::new("own/far/*").unwrap()).map(drop),
             whole.open("own/far/1").map(drop),
             whole.open("own/far/missing").map(drop),
             listed.open("own/near/1").map(drop),
@@ -281,7 +288,7 @@ mod tests {
         assert_eq!(fs::read_dir(top.path()).unwrap().count(), 0);
         assert!(directory.create("a/b/1", b"first").unwrap());
         assert!(!directory.create("a/b/1", b"second").unwrap());
-        assert_eq!(directory.walk(&Pattern::new("a/**/*").unwrap()).unwrap().files[0].path, "a/b/1");
+        assert_eq!(directory.list(&Pattern::new("a/**/*").unwrap()).unwrap().0[0].path, "a/b/1");
         let found = directory.find("a/b/1").unwrap().unwrap();
         assert_eq!(directory.read(&found, 1..4).unwrap(), "irs");
         fs::write(top.path().join("a/b/1"), "changed").unwrap();

@@ -91,12 +91,11 @@ impl Input {
     }
 
     async fn list_lake(&mut self, now_us: u64) -> Fallible<Listing> {
-        let mut listing = Listing::default();
-        let (objects, mut tables) = self.access.store.survey(&self.pattern, &mut listing).await?;
+        let (objects, mut listing) = self.access.store.survey(self.pattern.clone()).await?;
         if self.text.is_none() {
             let paths = objects.iter().map(|object| &*object.path);
             let used = directories(paths.chain([&*self.pattern.prefix]));
-            tables.retain(|table| used.contains(&*table.directory));
+            listing.tables.retain(|table| used.contains(&*table.directory));
             let is_due =
                 |(at_us, files): (u64, usize)| now_us >= at_us + TABLE_CHECK_US || files != objects.len();
             if self.is_on_disk() || self.table_check.is_none_or(is_due) {
@@ -105,10 +104,10 @@ impl Input {
                     .into_iter()
                     .filter(|path| self.is_on_disk() || path.len() < self.pattern.prefix.len());
                 let unseen = unseen.map(str::to_owned).collect();
-                tables.extend(self.access.store.find_table(unseen).await?);
+                listing.tables.extend(self.access.store.find_table(unseen).await?);
                 self.table_check = Some((now_us, objects.len()));
             }
-            if let Some(table) = tables.first() {
+            if let Some(table) = listing.tables.first() {
                 return Err(Fault::Fatal(table.refusal()));
             }
         }

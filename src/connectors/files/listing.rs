@@ -8,7 +8,7 @@ use std::{
 
 use xxhash_rust::xxh3::xxh3_64;
 
-use super::{Object, content::LogBytes};
+use super::{Object, content::LogBytes, tables::Table};
 use embergrid_base::types::Error;
 use embergrid_core::catalog::Pattern;
 
@@ -23,25 +23,25 @@ pub(super) struct Listing {
     pub(super) has_match: bool,
     /// The matching log files whose first record is incomplete, with its position.
     pub(super) tails: Vec<(String, u64)>,
-    /// The matching files, links and directories that cannot be read.
+    /// The files, links and directories that cannot be read. The path of a directory ends with `/`.
     pub(super) faults: Vec<(String, Error)>,
     /// The inodes of the log files that cannot be read.
     pub(super) unreadable: BTreeSet<u32>,
     /// Whether a directory could not be listed.
     pub(super) is_partial: bool,
+    /// The tables below the pattern's prefix, in a bucket.
+    pub(super) tables: BTreeSet<Table>,
 }
 
 impl Listing {
+    /// Drops the faults of the files that do not match.
+    pub(super) fn narrow_faults(&mut self, pattern: &Pattern) {
+        self.faults.retain(|(path, _)| path.ends_with('/') || pattern.matches(path));
+    }
+
     /// Whether missing files may only be out of sight, as behind an empty mount point.
     pub(super) fn is_blind(&self) -> bool {
         !self.has_match || self.is_partial
-    }
-
-    /// Notes a file that cannot be read, if it matches; or a directory, whose path ends with `/`.
-    pub(super) fn pass_over(&mut self, pattern: &Pattern, path: String, error: Error) {
-        if path.ends_with('/') || pattern.matches(&path) {
-            self.faults.push((path, error));
-        }
     }
 
     /// The path of the matching log that a file is, or by its name may be a rotation of; and the [infix](infixes), if it has one.
@@ -87,7 +87,7 @@ pub(super) struct File {
     pub(super) is_wanted: bool,
     /// Whether no more writes are expected, so that its last record needs no line break.
     pub(super) is_complete: bool,
-    /// Whether it is a log that is neither rotated nor compressed, and so may get further lines.
+    /// Whether the file is a log that is neither rotated nor compressed, and so may get further lines.
     pub(super) is_active: bool,
     pub(super) body: Body,
 }

@@ -97,7 +97,8 @@ impl Logs {
     }
 
     fn find(&self, listing: &mut Listing, now_us: u64) -> Result<BTreeMap<u64, Log>> {
-        let mut found = self.directory.walk(&self.pattern.siblings()?)?.report(&self.pattern, listing);
+        let mut found = self.directory.walk(&self.pattern.siblings()?, listing)?;
+        listing.narrow_faults(&self.pattern);
         let links: BTreeMap<String, String> = (found.iter())
             .filter_map(|file| Some((file.target.clone()?, file.path.clone())))
             .filter(|(_, link)| self.pattern.matches(link))
@@ -106,8 +107,8 @@ impl Logs {
         for directory in
             links.keys().map(|target| target.trim_end_matches(|c| c != '/')).collect::<BTreeSet<_>>()
         {
-            match self.directory.walk(&Pattern::of_directory(directory)?) {
-                Ok(walk) => found.extend(walk.files),
+            match self.directory.walk(&Pattern::of_directory(directory)?, &mut Listing::default()) {
+                Ok(files) => found.extend(files),
                 Err(error) => listing.faults.push((directory.to_owned(), error)),
             }
             self.pattern.check_count(found.len())?;

@@ -32,7 +32,7 @@ pub(super) struct Entry {
     pub(super) missing_us: Option<u64>,
     /// Whether another file has had its path since it went. If its content returns there, that is a new version.
     pub(super) is_superseded: bool,
-    /// Whether it is a log of an earlier task that this one has neither found nor reported.
+    /// Whether an earlier task knew this log, and the present one has neither found it nor reported its loss.
     pub(super) is_unaccounted: bool,
     /// An offset shortly before the mark's, from which a long file is verified after an append.
     pub(super) anchor: Offset,

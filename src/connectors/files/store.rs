@@ -1,16 +1,12 @@
 //! A directory or a bucket, as a store of immutable files.
 
-use std::{collections::BTreeSet, ops::Range, sync::Arc};
+use std::{ops::Range, sync::Arc};
 
 use bytes::Bytes;
 
 #[cfg(feature = "s3")]
 use super::bucket::Bucket;
-use super::{
-    directory::{Directory, object},
-    listing::Listing,
-    tables::Table,
-};
+use super::{directory::Directory, listing::Listing, tables::Table};
 use crate::Options;
 use embergrid_api::resource::connection::ConnectionSpec;
 use embergrid_base::types::{Error, Result};
@@ -61,28 +57,17 @@ impl Store {
 
     /// The files that match a glob pattern, by path. Names that begin with `.` or `_` are hidden.
     pub(crate) async fn list(&self, pattern: Pattern) -> Result<Vec<Object>> {
-        let mut listing = Listing::default();
-        let (objects, _) = self.survey(&pattern, &mut listing).await?;
+        let (objects, listing) = self.survey(pattern.clone()).await?;
         let fault = listing.faults.into_iter().find(|(path, _)| pattern.matches(path));
         fault.map_or(Ok(objects), |(path, error)| Err(error.within(&path)))
     }
 
-    /// Like [`list`](Self::list), but adds the paths that it passes over to a listing. A bucket also shows the tables under the
-    /// pattern's prefix.
-    pub(super) async fn survey(
-        &self,
-        pattern: &Pattern,
-        listing: &mut Listing,
-    ) -> Result<(Vec<Object>, BTreeSet<Table>)> {
+    /// Like [`list`](Self::list), with a listing that has the faults and the tables, but no files yet.
+    pub(super) async fn survey(&self, pattern: Pattern) -> Result<(Vec<Object>, Listing)> {
         match &self.0 {
-            Backend::Directory(directory) => {
-                let owned = pattern.clone();
-                let walk = directory.run(move |directory| directory.walk(&owned)).await?;
-                let files = walk.report(pattern, listing).into_iter();
-                Ok((files.map(|file| object(file.path, &file.metadata)).collect(), BTreeSet::new()))
-            }
+            Backend::Directory(directory) => directory.run(move |directory| directory.list(&pattern)).await,
             #[cfg(feature = "s3")]
-            Backend::Bucket(bucket) => bucket.list(pattern, listing).await,
+            Backend::Bucket(bucket) => bucket.list(&pattern).await,
         }
     }
 

@@ -21,38 +21,20 @@ pub(super) struct Found {
     pub(super) metadata: Metadata,
 }
 
-/// The result of a walk.
-#[derive(Default)]
-pub(super) struct Walk {
-    /// By path.
-    pub(super) files: Vec<Found>,
-    /// The files and directories that were passed over. The path of a directory ends with `/`.
-    faults: Vec<(String, Error)>,
-    is_partial: bool,
-}
-
-impl Walk {
-    /// Adds the faults that concern a pattern to a listing, and returns the files.
-    pub(super) fn report(self, pattern: &Pattern, listing: &mut Listing) -> Vec<Found> {
-        listing.is_partial |= self.is_partial;
-        self.faults.into_iter().for_each(|(path, error)| listing.pass_over(pattern, path, error));
-        self.files
-    }
-}
-
 impl Directory {
-    /// The regular files that match. Wildcards follow links to files, but not to directories.
-    pub(super) fn walk(&self, pattern: &Pattern) -> Result<Walk> {
+    /// The regular files that match, by path. Wildcards follow links to files, but not to directories.
+    /// The paths that cannot be read are noted in `listing`.
+    pub(super) fn walk(&self, pattern: &Pattern, listing: &mut Listing) -> Result<Vec<Found>> {
         // A directory that is not mounted must not look like one whose files were deleted.
         self.check()?;
         let mut walker =
-            Walker { directory: self, confinement: self.for_reading()?, pattern, walk: Walk::default() };
+            Walker { directory: self, confinement: self.for_reading()?, pattern, listing, files: Vec::new() };
         if let Some(top) = optional(walker.confinement.resolve(&self.join(&pattern.prefix)?))? {
             walker.descend(&top, &pattern.prefix, pattern.depth)?;
         }
         walker.check_count()?;
-        walker.walk.files.sort_unstable_by(|a, b| a.path.cmp(&b.path));
-        Ok(walker.walk)
+        walker.files.sort_unstable_by(|a, b| a.path.cmp(&b.path));
+        Ok(walker.files)
     }
 }
 
@@ -60,12 +42,13 @@ struct Walker<'a> {
     directory: &'a Directory,
     confinement: Confinement,
     pattern: &'a Pattern,
-    walk: Walk,
+    listing: &'a mut Listing,
+    files: Vec<Found>,
 }
 
 impl Walker<'_> {
     fn check_count(&self) -> Result<()> {
-        self.pattern.check_count(self.walk.files.len() + self.walk.faults.len())
+        self.pattern.check_count(self.files.len() + self.listing.faults.len())
     }
 
     fn descend(&mut self, directory: &Path, prefix: &str, levels: usize) -> Result<()> {
@@ -88,16 +71,16 @@ impl Walker<'_> {
             if may_descend()
                 && let Err(error) = self.descend(&full, &format!("{path}/"), levels - 1)
             {
-                self.walk.is_partial = true;
-                self.walk.faults.push((path + "/", error));
+                self.listing.is_partial = true;
+                self.listing.faults.push((path + "/", error));
             }
         } else if kind.is_symlink() && may_descend() && full.is_dir() {
             let error = Error::invalid("wildcards follow no symbolic link to a directory");
-            self.walk.faults.push((path + "/", error.hint("name it in `path`, before any wildcard")));
+            self.listing.faults.push((path + "/", error.hint("name it in `path`, before any wildcard")));
         } else if self.pattern.matches(&path) {
             match self.file(&full, &path, kind.is_symlink()) {
-                Ok(found) => self.walk.files.extend(found),
-                Err(error) => self.walk.faults.push((path, error)),
+                Ok(found) => self.files.extend(found),
+                Err(error) => self.listing.faults.push((path, error)),
             }
         }
     }
