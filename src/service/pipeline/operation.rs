@@ -188,7 +188,7 @@ impl<'a> BatchEnv<'a> {
             Verb::Put(put) => {
                 let mode = put_mode(put.mode, put.expected_version)?;
                 check_value(map, &key, &put.value, mode)
-                    .map_err(|error| self.unless_behind(map, &put.value, error))?;
+                    .map_err(|error| self.no_schema_yet(map, &put.value).unwrap_or(error))?;
                 Op::Put { value: put.value, mode, want_old: put.want_old, ttl: ttl(put.ttl_ms) }
             }
             Verb::Remove(op) => remove(op)?,
@@ -199,7 +199,7 @@ impl<'a> BatchEnv<'a> {
                 let patch = Patch::from(op);
                 patch
                     .check(map.map.schema_to_update()?)
-                    .map_err(|error| self.unless_behind(map, &patch.values, error))?;
+                    .map_err(|error| self.no_schema_yet(map, &patch.values).unwrap_or(error))?;
                 Op::Patch(patch)
             }
             Verb::Invoke(op) => invoke(self.grid, op)?,
@@ -220,19 +220,18 @@ impl<'a> BatchEnv<'a> {
         Ok(Checked::Write { map, request })
     }
 
-    /// The refusal of a packed row, or `unavailable` if its client may have a new schema from another node. Ids ascend over all maps.
+    /// The retryable error for a packed row whose schema id is above all that this node knows; none for any other row.
+    /// Ids ascend over all maps, so the client may have that schema from a node with a newer catalog.
     #[cold]
-    fn unless_behind(&self, map: &MapView, row: &[u8], refusal: Error) -> Error {
+    fn no_schema_yet(&self, map: &MapView, row: &[u8]) -> Option<Error> {
         // Dropped maps leave gaps between ids. Bytes that are no row are mostly much further ahead.
         const MAX_AHEAD: u32 = 1 << 16;
-        let newest = self.view.maps.values().filter_map(|map| Some(map.map.schema()?.id().0)).max();
-        match map.map.schema().and(row::written_under(row)).zip(newest) {
-            Some((id, newest)) if (1..=MAX_AHEAD).contains(&id.0.saturating_sub(newest)) => {
-                Error::unavailable(format!("there is no schema with the id {id} here yet"))
-                    .hint("retry in a moment, or open the map by its name again")
-            }
-            _ => refusal,
-        }
+        let id = map.map.schema().and(row::written_under(row))?;
+        let newest = self.view.maps.values().filter_map(|map| Some(map.map.schema()?.id().0)).max()?;
+        (1..=MAX_AHEAD).contains(&id.0.saturating_sub(newest)).then(|| {
+            Error::unavailable(format!("there is no schema with the id {id} here yet"))
+                .hint("retry in a moment, or open the map by its name again")
+        })
     }
 }
 
