@@ -161,7 +161,7 @@ impl v1::PutOp {
         v1::PutOp { after: after.map_or(0, u64::from), token: token.map_or(0, u64::from), ..self }
     }
 
-    /// The row's turns in its batch.
+    /// The row's turns in its batch, one for each window state: a second would be neither taken nor skipped.
     ///
     /// # Errors
     /// `invalid` if there are too many, or one is malformed.
@@ -175,13 +175,15 @@ impl v1::PutOp {
                 rank: turn.rank.try_into().ok()?,
             })
         };
-        (self.turns.len() <= MAX_TURNS).then(|| self.turns.iter().map(turn).collect()).flatten().ok_or_else(
-            || {
-                Error::invalid("the `turns` of a put are malformed").hint(format!(
-                    "send at most {MAX_TURNS}, each with a `window`, and with `section` and `rank` below 256"
-                ))
-            },
-        )
+        let turns = (self.turns.len() <= MAX_TURNS).then(|| self.turns.iter().map(turn).collect()).flatten();
+        let mut turns: Vec<Turn> = turns.ok_or_else(|| {
+            Error::invalid("the `turns` of a put are malformed").hint(format!(
+                "send at most {MAX_TURNS}, each with a `window`, and with `section` and `rank` below 256"
+            ))
+        })?;
+        turns.sort_unstable();
+        turns.dedup_by_key(|turn| turn.window);
+        Ok(turns)
     }
 
     /// The same put with these turns.
@@ -265,6 +267,13 @@ mod tests {
 
     use super::*;
     use crate::wire::Packed;
+
+    #[test]
+    fn a_put_keeps_its_lowest_turn_for_each_window_state() {
+        let turn = |entity, rank| Turn { window: WindowKey { section: 0, entity }, batch: 7, rank };
+        let put = v1::PutOp::default().with_turns(&[turn(1, 3), turn(2, 0), turn(1, 2)]);
+        assert_eq!(put.checked_turns().unwrap(), [turn(1, 2), turn(2, 0)]);
+    }
 
     fn verb() -> impl Strategy<Value = Option<Verb>> {
         let value = || prop::collection::vec(any::<u8>(), 0..300).prop_map(Bytes::from);

@@ -24,10 +24,7 @@ pub(super) fn turns_of(grid: &Grid, map: &MapView, put: &v1::PutOp) -> Result<Ve
     let is_live = !matches!(put.mode(), v1::PutMode::DryRun | v1::PutMode::History);
     let most = if is_live { 2 * map.ordered_sections().count() } else { 0 };
     let decrypt = |turn: Turn| Some(Turn { window: translate(grid, map, turn.window, DECRYPT)?, ..turn });
-    let mut turns = Vec::from_iter(put.checked_turns()?.into_iter().filter_map(decrypt).take(most));
-    turns.sort_unstable_by_key(|turn| turn.window);
-    turns.dedup_by_key(|turn| turn.window);
-    Ok(turns)
+    Ok(put.checked_turns()?.into_iter().filter_map(decrypt).take(most).collect())
 }
 
 fn translate(grid: &Grid, map: &MapView, window: WindowKey, rounds: [u8; 4]) -> Option<WindowKey> {
