@@ -58,6 +58,17 @@ fn a_retry_leaves_the_turn_to_its_first_attempt() {
 }
 
 #[test]
+fn a_retry_in_another_batch_skips_its_turn_while_its_first_attempt_waits() {
+    let mut map = Payments::new(&[ROLLING, SALES]);
+    let [retry, _] = map.batch([("a1", "s"), ("b1", "s")]);
+    let (mut first, turn) = (retry.clone(), retry.turns[0]);
+    first.turns[0].batch += 1;
+    map.request(numbered(1, first));
+    map.request(numbered(1, retry));
+    assert!(matches!(map.sent[..], [Exchange::Read(_), Exchange::Skip(skipped)] if skipped == turn));
+}
+
+#[test]
 fn the_order_is_given_up_before_a_read_is_missed() {
     let mut map = Payments::new(&[ROLLING, SALES]);
     let [a, b, c] = map.batch([("a1", "s"), ("b1", "s"), ("c1", "s")]);
