@@ -1,6 +1,8 @@
 """Labels, lookups, windows of other entities and computed columns; and a history load, computed again by DuckDB."""
 
 import asyncio
+import itertools
+from concurrent.futures import ThreadPoolExecutor
 
 import duckdb
 import numpy as np
@@ -318,6 +320,21 @@ def test_an_erasure_returns_its_report(own_address):
         assert (job.kind, job.state, job.erasure.counts["rows"]) == ("erasure", "done", 3)
         assert "backups" in [place["kind"] for place in job.erasure.unreached]
         assert list(export(payments).index) == [3]
+
+
+def test_an_erasure_fails_if_its_entity_keeps_writing(own_address):
+    with embergrid.connect(own_address, timeout=120) as grid, ThreadPoolExecutor() as pool:
+        payments, ids = create(grid, "payments"), itertools.count()
+        # On a busy machine, no write may fall between the stages of one erasure.
+        erasures = pool.submit(lambda: [payments.erase(1) for _ in range(20)])
+        while not erasures.done():
+            payments.put(next(ids), payment(1, 1))
+        with pytest.raises(embergrid.JobError, match="have written meanwhile") as raised:
+            erasures.result()
+        assert raised.value.job.state == "done"
+        assert 0 < raised.value.job.erasure.counts["later_rows"] <= len(export(payments))
+        payments.erase(1)
+        assert export(payments).empty
 
 
 @pytest.mark.parametrize("start", [embergrid.Map.rebuild, embergrid.Map.erase])
