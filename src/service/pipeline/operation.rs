@@ -171,7 +171,7 @@ impl<'a> BatchEnv<'a> {
         }
         let precedence = if let Verb::Put(put) = &verb { put.precedence() } else { Precedence::default() };
         let turns = match &verb {
-            Verb::Put(put) if !put.turns.is_empty() => window_keys::turns_of(self.grid, map, put)?,
+            Verb::Put(put) if !put.turns.is_empty() => window_keys::turns_of(self.grid, map, &key, put)?,
             _ => Vec::new(),
         };
         let op = match verb {

@@ -1,11 +1,23 @@
 //! Bursts and batches count themselves in the windows of other entities (protocol rules 92 and 93).
 
-use embergrid_client::{Client, Map, Timestamp};
+use embergrid_base::types::{Key, KeyRef};
+use embergrid_client::{
+    Client, Map, Timestamp,
+    wire::{
+        ClientFrame,
+        v1::{self, op::Verb},
+    },
+};
 use serde_json::{Value, json};
 use tokio::task::JoinSet;
 
 use super::{numbers, start, status};
-use crate::{http::json_of, nodes::soon};
+use crate::{
+    http::json_of,
+    node,
+    nodes::soon,
+    raw::{packed, session, unpacked},
+};
 
 const TRANSFERS: &str = r#"format = 1
 map = "NAME"
@@ -104,4 +116,34 @@ async fn the_rows_of_a_batch_count_in_the_order_of_time_and_key() {
             );
         }
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_window_key_of_an_expression_cannot_be_reproduced_in_another_map() {
+    let node = node::start().await;
+    let (client, (sender, mut replies)) = (node.client().await, session(&node.address).await);
+    let (key, mut located) = (Key::new(KeyRef::I64(1), Some(b"1")).unwrap(), Vec::new());
+    let row = json!({ "sender": 1, "receiver": 2, "device": "d", "time": "2026-01-01T00:00:00Z" });
+    for name in ["withheld", "guess"] {
+        let map = create(&client, name, "lower(device)").await;
+        let op = v1::Op {
+            map: map.description().id.0,
+            key: key.packed().to_vec().into(),
+            verb: Some(Verb::Locate(v1::LocateOp { value: map.pack(&row).unwrap().to_vec().into() })),
+            ..Default::default()
+        };
+        sender.send(ClientFrame { ops: packed([op]), ..Default::default() }).await.unwrap();
+        let mut answers = Vec::new();
+        while answers.is_empty() {
+            answers.extend(unpacked(replies.message().await.unwrap().unwrap()));
+        }
+        match answers.remove(0).answer {
+            Some(v1::reply::Answer::Located(answer)) => located.push(answer.windows),
+            other => panic!("{other:?}"),
+        }
+    }
+    // The sender and the receiver are columns, whose hashes any client can compute.
+    let are_equal = located[0].iter().zip(&located[1]).map(|(one, other)| one == other);
+    assert_eq!(Vec::from_iter(are_equal), [false, true, true]);
+    node.stop().await;
 }
