@@ -267,7 +267,9 @@ impl<'a> Changes<'a> {
             written(removal.as_ref()).filter(|_| role.is_applied())
         {
             let row = relation.row_id(table, old.unwrap_or(new), None);
-            let is_superseded = self.deletes.is_superseded(key, row).map_err(spill_failed)?;
+            let is_held = is_filtered || matches!(tuples, Tuples::Delete(_));
+            let cause = is_held.then_some(Cause { change: at.change, is_filtered });
+            let is_superseded = !self.deletes.vacate(key, row, cause).map_err(spill_failed)?;
             // No commit has shown this row within `where`.
             if is_filtered
                 && !is_superseded
@@ -276,11 +278,8 @@ impl<'a> Changes<'a> {
                 self.items[event].decoded = Ok(None);
             }
             self.events.forget(key);
-            if is_filtered || matches!(tuples, Tuples::Delete(_)) {
-                return self
-                    .deletes
-                    .hold(key, row, Cause { change: at.change, is_filtered })
-                    .map_err(spill_failed);
+            if is_held {
+                return Ok(());
             } else if is_superseded {
                 removal = None;
             }

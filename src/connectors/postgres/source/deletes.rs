@@ -59,18 +59,16 @@ enum Lookup {
 }
 
 impl Deletes {
-    /// Holds back the delete of a row, unless that is [superseded](Self::is_superseded).
-    pub(super) fn hold(&mut self, key: &Key, old: RowId, cause: Cause) -> io::Result<()> {
-        match self.find(key)? {
-            Lookup::Found { at, row } if row == Some(old) => self.set_row(at, None),
-            Lookup::Found { .. } => Ok(()),
-            Lookup::Vacant { link } => self.add(link, key, None, cause),
+    /// Takes a key from a row, and with a `cause` holds back its delete. Returns false, and does nothing, if the transaction has
+    /// given the key to another row.
+    pub(super) fn vacate(&mut self, key: &Key, old: RowId, cause: Option<Cause>) -> io::Result<bool> {
+        match (self.find(key)?, cause) {
+            (Lookup::Found { row: Some(row), .. }, _) if row != old => return Ok(false),
+            (Lookup::Found { at, .. }, Some(_)) => self.set_row(at, None)?,
+            (Lookup::Vacant { link }, Some(cause)) => self.add(link, key, None, cause)?,
+            (_, None) => {}
         }
-    }
-
-    /// Whether the transaction has given the key of a row to another one.
-    pub(super) fn is_superseded(&self, key: &Key, old: RowId) -> io::Result<bool> {
-        Ok(matches!(self.find(key)?, Lookup::Found { row: Some(row), .. } if row != old))
+        Ok(true)
     }
 
     /// Cancels the delete of a key that is written, and returns whether there was one. With the number of its `change`, the write
@@ -169,7 +167,7 @@ mod tests {
     fn deletes_that_are_not_cancelled_come_in_order_from_memory_and_disk() {
         let (mut deletes, numbers) = (Deletes::default(), 0..50_000_i64);
         for number in numbers.clone() {
-            deletes.hold(&Key::from(number), RowId::MIN, cause(number as u64)).unwrap();
+            deletes.vacate(&Key::from(number), RowId::MIN, Some(cause(number as u64))).unwrap();
         }
         for number in (0..51_000_i64).step_by(7) {
             assert_eq!(
@@ -187,11 +185,11 @@ mod tests {
         let (mut deletes, [moved, gone]) = (Deletes::default(), [1_i64, 2].map(Key::from));
         let (old, new) = (RowId::MIN, RowId::MAX);
         deletes.cancel(&moved, new, Some(0)).unwrap();
-        assert_eq!([old, new].map(|row| deletes.is_superseded(&moved, row).unwrap()), [true, false]);
-        deletes.hold(&moved, old, cause(1)).unwrap();
-        deletes.hold(&gone, old, cause(2)).unwrap();
+        assert_eq!([old, new].map(|row| deletes.vacate(&moved, row, None).unwrap()), [false, true]);
+        deletes.vacate(&moved, old, Some(cause(1))).unwrap();
+        deletes.vacate(&gone, old, Some(cause(2))).unwrap();
         assert!(deletes.cancel(&gone, new, None).unwrap() && !deletes.cancel(&gone, new, None).unwrap());
-        deletes.hold(&gone, new, cause(5)).unwrap();
+        deletes.vacate(&gone, new, Some(cause(5))).unwrap();
         assert_eq!(drain(deletes), [(cause(2), gone)]);
     }
 }
