@@ -233,6 +233,18 @@ def test_a_source_that_is_applied_again_removes_the_rows_that_were_deleted_meanw
     pipe.until_equal()
 
 
+@pytest.mark.long
+def test_no_sink_gets_a_value_that_was_never_committed(pipe):
+    pipe.sql(f"{TABLE}; alter table t alter v type bigint; create table seen (id int, v int, primary key (id, v))")
+    sink = f'[sink.{pipe.name}-out]\nconnection = "db"\ntable = "{pipe.name}.seen"\nmap = "{pipe.name}"\nkey = ["id", "v"]\n'
+    pipe.apply(sink)
+    pipe.until_equal()
+    pipe.sql("update t set v = 0; update t set v = 1e12; update t set v = 99")
+    eventually(lambda: len(pipe.sql("select id from seen where v = 99")) == 20)
+    assert pipe.sql("select id from seen where v = 0") == [] and pipe.grid.size(f"{pipe.name}-dead") == 0
+    pipe.grid.run("delete", "sink", f"{pipe.name}-out", "--yes")
+
+
 def test_partitions_come_and_go(pipe):
     pipe.sql(PARTITIONED)
     pipe.apply()

@@ -6,14 +6,14 @@ use bytes::{Buf, Bytes};
 use pg_walstream::protocol::{LogicalReplicationMessage as Message, LogicalReplicationParser, TupleData};
 
 use super::{
-    deletes::{Cause, Deletes},
-    events::HeldEvents,
+    deletes::{Cause, Deletes, RowId},
     position::{self, Step},
     reading::Reading,
     relations::{Relation, Relations, Role, Scope},
     replication::Event,
     rows::Row,
     snapshot,
+    versions::{Transition, Versions},
 };
 use crate::{
     decode::{Change, Metadata, Old, Part, Writes, too_long},
@@ -35,9 +35,11 @@ pub(super) struct Changes<'a> {
     pub(super) relations: Relations<'a>,
     transaction: Option<Transaction>,
     deletes: Deletes,
-    events: HeldEvents,
-    /// Whether inserts are events that an update can amend.
-    holds_events: bool,
+    versions: Versions,
+    /// Whether an update supersedes the earlier versions of its row. With `@id`, each change stands for itself.
+    holds_updates: bool,
+    /// Whether inserts wait for such updates too, because windows count their values.
+    holds_inserts: bool,
     /// The tables that the transaction has truncated, if refilling them is an [`Obstacle::Reload`].
     truncated: Vec<u32>,
     /// The records that were decoded and not yet taken.
@@ -102,16 +104,16 @@ enum Tuples<'a> {
 impl<'a> Changes<'a> {
     /// Decodes the records after `start`.
     pub(super) fn new(reading: &'a Reading<'a>, start: Offset, scope: Scope) -> Self {
+        let holds_updates = reading.owns_rows() && reading.mapping.reader_of(Part::Id).is_none();
         Changes {
             reading,
             parser: LogicalReplicationParser::with_protocol_version(1),
             relations: Relations::new(reading, scope),
             transaction: None,
             deletes: Deletes::default(),
-            events: HeldEvents::default(),
-            holds_events: reading.owns_rows()
-                && reading.source.map.map.rolling.is_some()
-                && reading.mapping.reader_of(Part::Id).is_none(),
+            versions: Versions::default(),
+            holds_updates,
+            holds_inserts: holds_updates && reading.source.map.map.rolling.is_some(),
             truncated: Vec::new(),
             items: Vec::new(),
             begun: Vec::new(),
@@ -136,12 +138,14 @@ impl<'a> Changes<'a> {
 
     /// Takes the records that are final, and the offset up to which there are no others.
     pub(super) fn take(&mut self) -> (Vec<Item>, Offset) {
-        let goes_on = matches!(self.obstacle, None | Some(Obstacle::UnknownTable(_)));
-        let Some(first) = self.events.first().filter(|_| goes_on) else {
+        if !matches!(self.obstacle, None | Some(Obstacle::UnknownTable(_))) {
+            self.versions.release(&mut self.items);
+        }
+        let Some(first) = self.versions.first() else {
             return (std::mem::take(&mut self.items), self.reached);
         };
-        let held = self.items.split_off(self.items.partition_point(|item| item.offset < first));
-        (std::mem::replace(&mut self.items, held), self.start.max(Offset { minor: first.minor - 1, ..first }))
+        let ready = self.items.partition_point(|item| item.offset < first);
+        (self.items.drain(..ready).collect(), self.start.max(Offset { minor: first.minor - 1, ..first }))
     }
 
     pub(super) fn handle(&mut self, event: Event) -> Result<()> {
@@ -149,7 +153,7 @@ impl<'a> Changes<'a> {
             Event::Keepalive(lsn) if self.transaction.is_none() => self.reach(Offset::new(lsn)),
             Event::Keepalive(_) => {}
             Event::Oversized(payload) => {
-                self.events.release();
+                self.versions.release(&mut self.items);
                 let (at, table) = (self.next_change()?, payload.get(1..5).map_or(0, |mut id| id.get_u32()));
                 if self.role(table, at).is_applied() {
                     self.push(Item {
@@ -162,8 +166,8 @@ impl<'a> Changes<'a> {
             }
             Event::Data(data) => {
                 // Only changes count, since descriptions of tables differ from one connection to the next.
-                if matches!(data.first(), Some(b'I' | b'U' | b'D')) {
-                    self.events.count(data.len());
+                if matches!(data.first(), Some(b'I' | b'U' | b'D')) && self.versions.count(data.len()) {
+                    self.versions.release(&mut self.items);
                 }
                 // The parser's own error might quote a row.
                 let parsed = self.parser.parse_wal_message_bytes(data);
@@ -183,7 +187,7 @@ impl<'a> Changes<'a> {
                 self.truncated.clear();
             }
             Message::Commit { end_lsn, .. } => {
-                self.events.release();
+                self.versions.release(&mut self.items);
                 self.transaction = Some(Transaction { end_lsn: Some(end_lsn), ..self.next_change()? });
                 self.release_deletes()?;
             }
@@ -255,89 +259,119 @@ impl<'a> Changes<'a> {
         }
         self.is_stale |=
             matches!(role, Role::Unread | Role::Dropped) && at.offset(Step::Write) > self.reached;
-        let relation = self.relations.get(table)?;
-        let [mut removal, mut write] = self.decode(relation, at, tuples);
-        let has_removal = removal.is_some();
-        let (old, new) = match tuples {
-            Tuples::Insert(new) => (None, new),
-            Tuples::Update { old, new } => (old, new),
-            Tuples::Delete(old) => (None, old),
-        };
-        if let Some(&Decoded { ref key, is_filtered, .. }) =
-            written(removal.as_ref()).filter(|_| role.is_applied())
-        {
-            let row = relation.row_id(table, old.unwrap_or(new), None);
-            let is_held = is_filtered || matches!(tuples, Tuples::Delete(_));
-            let cause = is_held.then_some(Cause { change: at.change, is_filtered });
-            let is_superseded = !self.deletes.vacate(key, row, cause).map_err(spill_failed)?;
-            // No commit has shown this row within `where`.
-            if is_filtered
-                && !is_superseded
-                && let Some(event) = self.held_event(key)
-            {
-                self.items[event].decoded = Ok(None);
-            }
-            self.events.forget(key);
-            if is_held {
-                return Ok(());
-            } else if is_superseded {
-                removal = None;
-            }
+        match tuples {
+            Tuples::Insert(new) => self.insert(table, role, at, new),
+            Tuples::Update { old, new } => self.update(table, role, at, old, new),
+            Tuples::Delete(old) if role.is_applied() => self.delete(table, at, old),
+            Tuples::Delete(_) => Ok(()),
         }
-        let key = match write.as_ref().map(|item| &item.decoded) {
-            Some(Ok(Some(decoded))) => Some(decoded.key.clone()),
-            Some(Err(_)) => self.key_of(&relation.layout.tuple(new, old)),
-            _ => None,
+    }
+
+    fn insert(&mut self, table: u32, role: Role, at: Transaction, new: &TupleData) -> Result<()> {
+        let (relation, id, shares_keys) =
+            (self.relations.get(table)?, self.id(at), self.relations.shares_keys);
+        let row = relation.layout.tuple(new, None);
+        let decoded = match &relation.renamed {
+            Some(field) => Err(predates(field)),
+            None => self.reading.mapping.write(&self.metadata(&id), &row),
         };
-        if let Some(key) = key {
-            let is_insert = matches!(tuples, Tuples::Insert(_));
-            let change = (self.relations.shares_keys && (is_insert || has_removal)).then_some(at.change);
+        let item = row.item(Operation::Insert, self.time, id.offset, decoded);
+        if (self.holds_inserts || shares_keys || !self.deletes.is_drained())
+            && let Some(key) = self.key_of(&item, &row)
+        {
             // An insert that a snapshot applies cancels a delete too, which would remove the snapshot's row.
-            let was_deleted =
-                self.deletes.cancel(&key, relation.row_id(table, new, old), change).map_err(spill_failed)?;
-            let enters_filter = written(write.as_ref()).is_some_and(|new| matches!(new.op, RecordOp::Put(_)));
-            if !is_insert && !enters_filter {
-                self.amend_event(&key, table, new, old)?;
-            } else if is_insert && was_deleted {
-                [removal, write] = self.decode(relation, at, Tuples::Update { old: None, new });
-            } else if self.holds_events {
-                self.events.hold(key, at.offset(Step::Write));
+            let (row, change) = (relation.row_id(table, new, None), shares_keys.then_some(at.change));
+            if self.deletes.cancel(&key, row, change).map_err(spill_failed)? {
+                return self.update(table, role, at, None, new);
+            } else if self.holds_inserts {
+                self.versions.hold(key, id.offset, Transition::Enter);
             }
         }
         if role.is_applied() {
-            if let Some(removal) = removal {
-                self.push(removal);
-            }
-            if let Some(write) = write {
-                self.push(write);
-            }
+            self.push(item);
         }
         Ok(())
     }
 
-    /// The key of a row that is a dead letter, if that much is valid.
-    fn key_of(&self, row: &Row<'_>) -> Option<Key> {
-        self.reading.mapping.remove(&self.metadata(), row).ok().map(|removal| removal.key)
-    }
-
-    /// The index among the items of the held event of a key.
-    fn held_event(&self, key: &Key) -> Option<usize> {
-        self.items.binary_search_by_key(&self.events.find(key)?, |item| item.offset).ok()
-    }
-
-    /// Gives the values of an update to the held insert of its key, if they make a whole row.
-    fn amend_event(&mut self, key: &Key, table: u32, new: &TupleData, old: Option<&TupleData>) -> Result<()> {
-        let Some(at) = self.held_event(key) else { return Ok(()) };
+    fn update(
+        &mut self,
+        table: u32,
+        role: Role,
+        at: Transaction,
+        old: Option<&TupleData>,
+        new: &TupleData,
+    ) -> Result<()> {
         let relation = self.relations.get(table)?;
-        let amended = self.reading.mapping.write(&self.metadata(), &relation.layout.tuple(new, old));
-        if relation.renamed.is_none() && matches!(amended, Ok(Some(Decoded { op: RecordOp::Put(_), .. }))) {
-            self.items[at].decoded = amended;
+        let [removal, write] = self.decode_update(relation, at, old, new);
+        let key = write.as_ref().and_then(|item| self.key_of(item, &relation.layout.tuple(new, old)));
+        let (old_row, new_row) =
+            (relation.row_id(table, old.unwrap_or(new), None), relation.row_id(table, new, old));
+        let transition = match written(write.as_ref()) {
+            _ if removal.is_some() => Transition::Arrive,
+            Some(Decoded { op: RecordOp::Put(_), .. }) => Transition::Enter,
+            _ => Transition::Update,
+        };
+        let removal = self.vacate(at, old_row, removal.filter(|_| role.is_applied()), false)?;
+        if let Some(key) = key {
+            let change =
+                (self.relations.shares_keys && transition == Transition::Arrive).then_some(at.change);
+            self.deletes.cancel(&key, new_row, change).map_err(spill_failed)?;
+            if self.holds_updates {
+                self.versions.hold(key, at.offset(Step::Write), transition);
+            }
+        }
+        if role.is_applied() {
+            removal.into_iter().chain(write).for_each(|item| self.push(item));
         }
         Ok(())
     }
 
-    fn metadata(&self) -> Metadata<'a> {
-        Metadata { time: self.time, ..Metadata::of(self.reading.location()) }
+    fn delete(&mut self, table: u32, at: Transaction, old: &TupleData) -> Result<()> {
+        let relation = self.relations.get(table)?;
+        let (row, id) = (relation.layout.tuple(old, None), self.id(at));
+        let writes = self.reading.mapping.change(&self.metadata(&id), Change::Delete(relation.old(&row)));
+        let ([removal, dropped], row) =
+            (self.records(at, writes, &row, &row), relation.row_id(table, old, None));
+        let removal = self.vacate(at, row, removal, true)?;
+        removal.into_iter().chain(dropped).for_each(|item| self.push(item));
+        Ok(())
+    }
+
+    /// Takes a row from its key. Returns the removal, unless that waits for the commit, or another row has the key by now.
+    fn vacate(
+        &mut self,
+        at: Transaction,
+        row: RowId,
+        removal: Option<Item>,
+        is_delete: bool,
+    ) -> Result<Option<Item>> {
+        let Some(&Decoded { ref key, is_filtered, .. }) = written(removal.as_ref()) else {
+            return Ok(removal);
+        };
+        let cause = (is_delete || is_filtered).then_some(Cause { change: at.change, is_filtered });
+        let had_key = self.deletes.vacate(key, row, cause).map_err(spill_failed)?;
+        let transition = if is_filtered && had_key { Transition::Filter } else { Transition::Leave };
+        self.versions.hold(key.clone(), at.offset(Step::Remove), transition);
+        Ok(removal.filter(|_| had_key && cause.is_none()))
+    }
+
+    /// The key that a record writes; for a dead letter, if that much of its row is valid.
+    fn key_of(&self, item: &Item, row: &Row<'_>) -> Option<Key> {
+        match &item.decoded {
+            Ok(decoded) => decoded.as_ref().map(|decoded| decoded.key.clone()),
+            Err(_) => {
+                let id = Id { table: self.reading.location(), offset: item.offset };
+                self.reading.mapping.remove(&self.metadata(&id), row).ok().map(|removal| removal.key)
+            }
+        }
+    }
+
+    fn id(&self, at: Transaction) -> Id<'a> {
+        Id { table: self.reading.location(), offset: at.offset(Step::Write) }
+    }
+
+    fn metadata<'m>(&self, id: &'m Id<'m>) -> Metadata<'m> {
+        Metadata { time: self.time, id: Some(id), ..Metadata::of(id.table) }
     }
 
     /// Whether a change can be applied. If not, it is an obstacle, or is left to a resync.
@@ -361,39 +395,31 @@ impl<'a> Changes<'a> {
         }
     }
 
-    /// The removal and the write of a change.
-    fn decode(&self, relation: &Relation, at: Transaction, tuples: Tuples<'_>) -> [Option<Item>; 2] {
-        let (layout, location) = (&relation.layout, self.reading.location());
-        let id = Id { table: location, offset: at.offset(Step::Write) };
-        let metadata = Metadata { time: self.time, id: Some(&id), ..Metadata::of(location) };
-        let (row, before) = match tuples {
-            Tuples::Insert(tuple) | Tuples::Delete(tuple) => (layout.tuple(tuple, None), None),
-            Tuples::Update { old, new } => (layout.tuple(new, old), old.map(|old| layout.tuple(old, None))),
-        };
-        let change = match tuples {
-            Tuples::Insert(_) => Change::Insert(&row),
-            Tuples::Update { .. } => Change::Update {
-                old: before.as_ref().map_or(Old::Unknown, |old| relation.old(old)),
-                new: &row,
-            },
-            Tuples::Delete(_) => Change::Delete(relation.old(&row)),
-        };
-        let operation =
-            if matches!(tuples, Tuples::Insert(_)) { Operation::Insert } else { Operation::Update };
-        let Writes { removal, mut write } = self.reading.mapping.change(&metadata, change);
-        if let (Some(field), Some(write)) = (&relation.renamed, &mut write) {
+    fn decode_update(
+        &self,
+        relation: &Relation,
+        at: Transaction,
+        old: Option<&TupleData>,
+        new: &TupleData,
+    ) -> [Option<Item>; 2] {
+        let (layout, id) = (&relation.layout, self.id(at));
+        let (before, after) = (old.map(|old| layout.tuple(old, None)), layout.tuple(new, old));
+        let old = before.as_ref().map_or(Old::Unknown, |old| relation.old(old));
+        let mut writes =
+            self.reading.mapping.change(&self.metadata(&id), Change::Update { old, new: &after });
+        if let (Some(field), Some(write)) = (&relation.renamed, &mut writes.write) {
             *write = Err(predates(field));
         }
+        self.records(at, writes, before.as_ref().unwrap_or(&after), &after)
+    }
+
+    /// The removal and the write of an update or a delete.
+    fn records(&self, at: Transaction, writes: Writes, old: &Row<'_>, new: &Row<'_>) -> [Option<Item>; 2] {
         [
-            removal.map(|removal| {
-                before.as_ref().unwrap_or(&row).item(
-                    Operation::Delete,
-                    self.time,
-                    at.offset(Step::Remove),
-                    removal.map(Some),
-                )
+            writes.removal.map(|removal| {
+                old.item(Operation::Delete, self.time, at.offset(Step::Remove), removal.map(Some))
             }),
-            write.map(|write| row.item(operation, self.time, at.offset(Step::Write), write)),
+            writes.write.map(|write| new.item(Operation::Update, self.time, at.offset(Step::Write), write)),
         ]
     }
 

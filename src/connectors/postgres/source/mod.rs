@@ -4,7 +4,6 @@ mod baseline;
 mod changes;
 mod check;
 mod deletes;
-mod events;
 mod faults;
 mod follow;
 mod members;
@@ -24,6 +23,7 @@ mod snapshot;
 mod spill;
 mod splits;
 mod stream;
+mod versions;
 mod waits;
 
 use std::time::Duration;
