@@ -87,21 +87,12 @@ impl Layout {
 
     /// The row of these cells: the text of each column, or none for null.
     pub(super) fn row<'a>(&'a self, cells: impl Iterator<Item = Option<&'a [u8]>>) -> Row<'a> {
-        Row { layout: self, cells: cells.map(|text| Cell { text, ..Cell::default() }).collect() }
+        Row { layout: self, cells: Cells::Texts(cells.collect()), bytes: OnceCell::new() }
     }
 
     /// The row of a tuple. An update leaves out the TOAST values that it has not changed, and `old` has those of the replica identity.
     pub(super) fn tuple<'a>(&'a self, tuple: &'a TupleData, old: Option<&'a TupleData>) -> Row<'a> {
-        let cells = tuple.columns.iter().enumerate().map(|(at, column)| {
-            let before = old.filter(|_| column.is_unchanged()).and_then(|old| old.get_column(at));
-            let column = before.filter(|before| before.is_text()).unwrap_or(column);
-            Cell {
-                text: column.is_text().then(|| column.as_bytes()),
-                is_unchanged: column.is_unchanged(),
-                ..Cell::default()
-            }
-        });
-        Row { layout: self, cells: cells.collect() }
+        Row { layout: self, cells: Cells::Tuple { tuple, old }, bytes: OnceCell::new() }
     }
 }
 
@@ -121,19 +112,48 @@ fn locate(columns: &[(String, Type)], input: &Input) -> Option<(usize, usize)> {
 /// One row of a table.
 pub(super) struct Row<'a> {
     layout: &'a Layout,
-    cells: Vec<Cell<'a>>,
+    cells: Cells<'a>,
+    /// One slot for each column, allocated when the first `bytea` is read.
+    bytes: OnceCell<Vec<ByteaSlot>>,
 }
 
-#[derive(Default)]
+/// The value of a `bytea`, for a field to borrow; none if its text is malformed.
+type ByteaSlot = OnceCell<Option<Vec<u8>>>;
+
+enum Cells<'a> {
+    Texts(Vec<Option<&'a [u8]>>),
+    Tuple { tuple: &'a TupleData, old: Option<&'a TupleData> },
+}
+
 struct Cell<'a> {
     text: Option<&'a [u8]>,
     is_unchanged: bool,
-    /// The value of a `bytea`, for a field to borrow.
-    bytes: OnceCell<Option<Vec<u8>>>,
 }
 
 impl Row<'_> {
-    /// Its record. Only one that cannot be decoded needs its text.
+    #[inline]
+    fn cell(&self, at: usize) -> Option<Cell<'_>> {
+        match &self.cells {
+            Cells::Texts(texts) => Some(Cell { text: *texts.get(at)?, is_unchanged: false }),
+            Cells::Tuple { tuple, old } => {
+                let mut column = tuple.get_column(at)?;
+                if column.is_unchanged() {
+                    column =
+                        old.and_then(|old| old.get_column(at)).filter(|old| old.is_text()).unwrap_or(column);
+                }
+                Some(Cell {
+                    text: column.is_text().then(|| column.as_bytes()),
+                    is_unchanged: column.is_unchanged(),
+                })
+            }
+        }
+    }
+
+    fn cells(&self) -> impl Iterator<Item = Cell<'_>> {
+        (0..).map_while(|at| self.cell(at))
+    }
+
+    /// The row's record. Only one that cannot be decoded needs its text.
     pub(super) fn item(
         &self,
         operation: Operation,
@@ -144,7 +164,7 @@ impl Row<'_> {
         let payload = if decoded.is_ok() { Bytes::new() } else { self.to_json() };
         let mut columns = Headers::default();
         for &at in &self.layout.kept {
-            if let Some(cell) = self.cells.get(at).filter(|cell| !cell.is_unchanged) {
+            if let Some(cell) = self.cell(at).filter(|cell| !cell.is_unchanged) {
                 columns.push(self.layout.columns[at].0.as_bytes(), cell.text);
             }
         }
@@ -158,18 +178,18 @@ impl Row<'_> {
 
     /// A hash of the text of some columns.
     pub(super) fn hash(&self, columns: &[usize], seed: u64) -> u64 {
-        let cells = columns.iter().filter_map(|at| self.cells.get(*at));
+        let cells = columns.iter().filter_map(|at| self.cell(*at));
         cells.fold(seed, |hash, cell| xxh3_64_with_seed(cell.text.unwrap_or(b"\0"), hash))
     }
 
     /// The bytes of its text.
     pub(super) fn size(&self) -> usize {
-        self.cells.iter().filter_map(|cell| cell.text).map(<[u8]>::len).sum()
+        self.cells().filter_map(|cell| cell.text).map(<[u8]>::len).sum()
     }
 
     /// The columns that the mapping reads as a JSON object, for a dead letter.
     pub(super) fn to_json(&self) -> Bytes {
-        let columns = self.layout.columns.iter().zip(&self.cells).enumerate();
+        let columns = self.layout.columns.iter().zip(self.cells()).enumerate();
         let members = columns.filter(|(at, (_, cell))| self.layout.reads(*at) && !cell.is_unchanged).map(
             |(_, ((name, _), cell))| {
                 let text = cell
@@ -189,12 +209,13 @@ impl Fields for Row<'_> {
         let invalid = || {
             Error::invalid(format!("the column `{name}` has a value of type {kind} that cannot be converted"))
         };
-        let cell = self.cells.get(at).ok_or_else(invalid)?;
+        let cell = self.cell(at).ok_or_else(invalid)?;
         let Some(text) = cell.text else {
             return Ok(Some(if cell.is_unchanged { Field::Unchanged } else { Field::Scalar(Scalar::Null) }));
         };
         let text = str::from_utf8(text).map_err(|_| invalid())?;
-        let field = convert(kind, text, &cell.bytes).ok_or_else(invalid)?;
+        let slot = || &self.bytes.get_or_init(|| vec![OnceCell::new(); self.layout.columns.len()])[at];
+        let field = convert(kind, text, slot).ok_or_else(invalid)?;
         match &input.path[steps..] {
             [] => Ok(Some(field)),
             path if matches!(kind.kind(), Kind::Array(_)) && text.starts_with('[') => {
@@ -220,13 +241,13 @@ fn rebased(path: &[Step], array: &str) -> Option<Vec<Step>> {
 }
 
 /// Numbers and documents stay text, which the map's column parses: no digit is lost on the way.
-fn convert<'a>(kind: &Type, text: &'a str, bytes: &'a OnceCell<Option<Vec<u8>>>) -> Option<Field<'a>> {
+fn convert<'a>(kind: &Type, text: &'a str, slot: impl FnOnce() -> &'a ByteaSlot) -> Option<Field<'a>> {
     Some(match (kind, kind.kind()) {
         (&Type::BOOL, _) => Field::Scalar(Scalar::Bool(text == "t")),
         // PostgreSQL ignores the padding of a `char(n)` in comparisons, and drops it in a cast to `text`.
         (&Type::BPCHAR, _) => Field::Text(Cow::Borrowed(text.trim_end_matches(' '))),
         (&Type::BYTEA, _) => {
-            Field::Scalar(Scalar::Bytes(bytes.get_or_init(|| text::parse_bytes(text)).as_ref()?))
+            Field::Scalar(Scalar::Bytes(slot().get_or_init(|| text::parse_bytes(text)).as_ref()?))
         }
         (&Type::TIMESTAMP | &Type::TIMESTAMPTZ | &Type::DATE, _) => {
             Field::Scalar(Scalar::Timestamp(text::parse_time(text)?))
@@ -280,7 +301,7 @@ mod tests {
     #[test]
     fn padding_and_subscripts_are_those_of_postgres() {
         assert!(
-            matches!(convert(&Type::BPCHAR, " a  ", &OnceCell::new()), Some(Field::Text(text)) if text == " a")
+            matches!(convert(&Type::BPCHAR, " a  ", || unreachable!()), Some(Field::Text(text)) if text == " a")
         );
         let first = |array| rebased(&[Step::Element(1)], array);
         assert!(matches!(first("[0:1]={7,8}").as_deref(), Some([Step::Element(2)])));
