@@ -120,11 +120,10 @@ def test_a_rename_stores_no_null_in_a_backlog_or_in_a_column_that_was_added_late
 
     grid.apply(text)
     until_notes(None, None)
-    # One message, so that the rename does not fall into the resync for the new column.
-    sql(postgres, """begin; alter table drifting add note text; update drifting set note = 'a'; commit;
-        alter table drifting rename note to remark; update drifting set remark = 'b' where id = 0""")
-    assert "no longer has `note`" in grid.until_state("in", "failed")["error"]
+    sql(postgres, "alter table drifting add note text; update drifting set note = 'a'")
     until_notes("a", "a")
+    sql(postgres, "alter table drifting rename note to remark; update drifting set remark = 'b' where id = 0")
+    assert "no longer has `note`" in grid.until_state("in", "failed")["error"]
 
     sql(postgres, "alter table drifting rename remark to comment; update drifting set comment = 'c' where id = 1")
     grid.apply(text + 'columns = { note = "comment" }')

@@ -245,6 +245,22 @@ def test_no_sink_gets_a_value_that_was_never_committed(pipe):
     pipe.grid.run("delete", "sink", f"{pipe.name}-out", "--yes")
 
 
+@pytest.mark.long
+def test_a_rename_that_breaks_the_snapshot_of_a_resync_fails_the_source(pipe):
+    pipe.sql(TABLE)
+    pipe.apply(tier="i32")
+    pipe.until_equal()
+    with pipe.connect() as migration:
+        migration.execute("begin; alter table t add tier int; update t set tier = 1; commit; begin; alter table t rename tier to level")
+        until_blocked(pipe.postgres, f"{pipe.name}.t")
+        migration.execute("commit")
+    pipe.until_error("failed", "no longer has `tier`")
+    pipe.until_equal("select id, level as tier from t")
+    pipe.control("resume")
+    pipe.sql("update t set v = 0")
+    pipe.until_equal("select id, v, null as tier from t")
+
+
 def test_partitions_come_and_go(pipe):
     pipe.sql(PARTITIONED)
     pipe.apply()

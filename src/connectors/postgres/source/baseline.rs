@@ -16,6 +16,8 @@ use crate::decode::Part;
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Baseline {
     pub(super) fingerprint: Fingerprint,
+    /// The source's fields that the table had when it was last described. Losing one fails the source.
+    pub(super) fields: BTreeSet<String>,
     /// Whether the source began with the table's rows, and not at `latest`.
     pub(super) has_history: bool,
     /// Whether the stream has passed a change that only a resync can apply, such as `TRUNCATE`.

@@ -3,11 +3,14 @@
 //! A resync begins only when the stream has passed the change that caused it. Else the stream would bring back truncated rows, or
 //! rows that lack a new column. The stream then goes on from where it stopped, so it loses no event.
 
+use std::collections::BTreeSet;
+
+use parking_lot::Mutex;
+
 use super::{
     baseline::{Baseline, Fingerprint},
     check, faults,
     reading::Reading,
-    rows::Layout,
     slot::Slot,
     snapshot::{self, Inserts, Snapshot},
     splits::{self, Identity},
@@ -15,7 +18,7 @@ use super::{
     waits,
 };
 use crate::{
-    fault::Fallible,
+    fault::{Fallible, Fault},
     postgres::session::{Server, Session},
     source::{SourceTask, SplitWriter},
 };
@@ -29,17 +32,18 @@ pub(super) struct Follower<'a> {
     pub(super) session: &'a Session,
     /// The writer of the stream's split.
     pub(super) writer: SplitWriter,
+    /// The fields that the table had at the last poll of the catalog. The stream may have stored their values already.
+    pub(super) polled_fields: Mutex<BTreeSet<String>>,
 }
 
 impl Follower<'_> {
     /// Runs until an error.
     pub(super) async fn run(&self) -> Fallible<()> {
-        let (mut cursor, mut layout) = (Cursor::at(self.writer.start()), None);
+        let mut cursor = Cursor::at(self.writer.start());
         let mut awaits_stream = snapshot::awaits_stream(self.task).await?;
         loop {
             let baseline = splits::baseline(self.task)?;
-            let reading = self.describe(&baseline, layout.as_ref()).await?;
-            layout = Some(reading.table_layout());
+            let reading = self.describe(&baseline).await?;
             let described_lsn = self.verify(&cursor).await?;
             self.task.status.connected();
             let snapshot = if awaits_stream { None } else { snapshot::run(self, &reading).await? };
@@ -60,16 +64,14 @@ impl Follower<'_> {
         Slot::new(self.session, &self.task.definition)
     }
 
-    /// Describes and checks the table, and renews the warnings. `known` is its layout in the turn before.
-    async fn describe(&self, baseline: &Baseline, known: Option<&Layout>) -> Fallible<Reading<'_>> {
+    /// Describes and checks the table, and renews the warnings.
+    async fn describe(&self, baseline: &Baseline) -> Fallible<Reading<'_>> {
         let (source, status) = (&self.task.definition, &self.task.status);
         let reading = Reading::published(self.session, source)
             .await?
             .filter(|reading| reading.publication.id == baseline.fingerprint.publication)
             .ok_or_else(|| faults::slot_lost(source))?;
-        if let Some(field) = known.and_then(|known| reading.lacked_field(known, &reading.table_layout())) {
-            return Err(faults::lost_field(source, &field));
-        }
+        self.track_fields(baseline, &reading).await?;
         check::table(self.session, &reading).await?;
         let identity = match check::identity(&reading) {
             // Each further change without its old key would cause another resync.
@@ -84,6 +86,34 @@ impl Follower<'_> {
             baseline.divergence.map(|kind| kind.warning(&source.entry.connector.name)),
         );
         Ok(reading)
+    }
+
+    /// Fails if the table has lost a field. The fields are stored, since the DDL that takes one can also end this attempt.
+    async fn track_fields(&self, baseline: &Baseline, reading: &Reading<'_>) -> Fallible<()> {
+        let (known, fields) = (&baseline.fields | &*self.polled_fields.lock(), reading.fields());
+        let lost = reading
+            .mapping
+            .inputs()
+            .iter()
+            .find(|input| known.contains(&input.name) && !fields.contains(&input.name));
+        match lost {
+            Some(input) => Err(self.lose_field(&input.name).await?),
+            None if fields == baseline.fields => Ok(()),
+            None => Ok(self.store(Baseline { fields, ..baseline.clone() }).await?),
+        }
+    }
+
+    /// The fault for a lost field. The stored fields are forgotten, so that `resume` accepts the table as it is.
+    pub(super) async fn lose_field(&self, field: &str) -> Result<Fault> {
+        self.store(Baseline { fields: BTreeSet::new(), ..splits::baseline(self.task)? }).await?;
+        Ok(faults::lost_field(&self.task.definition, field))
+    }
+
+    async fn store(&self, baseline: Baseline) -> Result<()> {
+        self.task
+            .change_splits(splits::replacement(self.task, [Identity::Baseline(baseline)]))
+            .await
+            .map(drop)
     }
 
     /// Fails unless the slot has all changes after the cursor. Returns the end of the WAL.
@@ -111,8 +141,7 @@ impl Follower<'_> {
     pub(super) async fn mark_stale(&self, has_missed_rows: bool) -> Result<()> {
         let baseline = splits::baseline(self.task)?;
         if !baseline.is_stale || (has_missed_rows && !baseline.has_missed_rows) {
-            let stale = Identity::Baseline(Baseline { is_stale: true, has_missed_rows, ..baseline });
-            self.task.change_splits(splits::replacement(self.task, [stale])).await?;
+            self.store(Baseline { is_stale: true, has_missed_rows, ..baseline }).await?;
         }
         Ok(())
     }

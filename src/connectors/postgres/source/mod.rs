@@ -66,7 +66,9 @@ pub(crate) async fn run_source(task: &SourceTask, connection: &PostgresConnectio
     }
     let (id, split) = splits::stream(task).ok_or_else(|| faults::slot_lost(source))?;
     let writer = task.open(id, &split).await?;
-    Follower { task, server: &server, session: &session, writer }.run().await
+    Follower { task, server: &server, session: &session, writer, polled_fields: Default::default() }
+        .run()
+        .await
 }
 
 /// Measures the WAL that the slot keeps, and unpublishes the tables that lose their replica identity, for ever. It holds no session in

@@ -1,5 +1,7 @@
 //! A source with the description of its table.
 
+use std::collections::BTreeSet;
+
 use super::{
     members::{self, Member},
     publication::{self, Publication},
@@ -101,6 +103,17 @@ impl<'a> Reading<'a> {
             .key_inputs()
             .filter(|_| self.owns_rows())
             .filter_map(|input| layout.column(input))
+            .collect()
+    }
+
+    /// The names of the mapping's inputs that the table has.
+    pub(super) fn fields(&self) -> BTreeSet<String> {
+        let layout = self.table_layout();
+        self.mapping
+            .inputs()
+            .iter()
+            .filter(|input| layout.has(input))
+            .map(|input| input.name.clone())
             .collect()
     }
 

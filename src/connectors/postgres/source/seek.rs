@@ -75,6 +75,11 @@ async fn new_stream(
     // The publication comes first, since changes are decoded with the catalog of their time.
     publication::create(session, source).await?;
     let reading = Reading::published(session, source).await?.ok_or_else(|| faults::no_table(source))?;
-    let baseline = Baseline { fingerprint: Fingerprint::of(&reading), has_history, ..Baseline::default() };
+    let baseline = Baseline {
+        fingerprint: Fingerprint::of(&reading),
+        fields: reading.fields(),
+        has_history,
+        ..Baseline::default()
+    };
     Ok([Identity::Stream(slot.create().await?), Identity::Baseline(baseline)])
 }

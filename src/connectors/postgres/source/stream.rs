@@ -141,7 +141,9 @@ impl Stream<'_> {
                 Some(Obstacle::NoIdentity) => return Ok(false),
                 Some(Obstacle::Reload) => return Err(faults::reloaded(self.reading.source)),
                 Some(Obstacle::LostField(field)) => {
-                    return Err(faults::lost_field(self.reading.source, &field));
+                    // A crash during this wait must find the field still stored.
+                    self.follower.writer.settle(cursor.reached).await;
+                    return Err(self.follower.lose_field(&field).await?);
                 }
                 None if changes.has_passed(end) => return Ok(true),
                 None if changes.is_committing() => tokio::task::yield_now().await,
@@ -211,6 +213,7 @@ impl Stream<'_> {
             tokio::time::sleep(pause).await;
             let started_us = task.mono_us();
             let now = Reading::new(session, self.reading.source).await?;
+            *self.follower.polled_fields.lock() = now.as_ref().map(Reading::fields).unwrap_or_default();
             let is_same = now.is_some_and(|now| {
                 now.members == self.reading.members && Fingerprint::of(&now) == fingerprint
             });
