@@ -185,8 +185,9 @@ fn sweeps(spec: &SourceSpec) -> bool {
 }
 
 fn effects_of_creation(spec: &SourceSpec) -> Vec<String> {
-    const PUBLISHES: &str = "it publishes the table, so PostgreSQL refuses updates and deletes without a replica identity: \
-         set `REPLICA IDENTITY FULL` before a migration drops the primary key";
+    const PUBLISHES: &str = "it publishes the table, so PostgreSQL refuses updates and deletes without a replica identity, \
+         until a running node unpublishes it: set `REPLICA IDENTITY FULL` before a migration drops the primary key, or install the \
+         event trigger of the guide to PostgreSQL";
     Vec::from_iter((spec.table.is_some() && spec.publication.is_none()).then(|| PUBLISHES.to_owned()))
 }
 

@@ -116,7 +116,7 @@ fn leaf(reading: &Reading<'_>, member: &Member) -> Result<()> {
             format!(
                 "{subject} has no replica identity, so publishing it would make its updates and deletes fail"
             ),
-            format!("give it a primary key, or run `ALTER TABLE {table} REPLICA IDENTITY FULL`"),
+            format!("give it a primary key, or {}", member.full_identity_hint()),
         ),
         None if !is_own => (
             format!("the publication `{name}` lacks {subject}"),
@@ -156,7 +156,7 @@ pub(super) fn identity(reading: &Reading<'_>) -> Result<()> {
             return Err(Error::invalid(format!(
                 "the updates and deletes of {subject} lack the old `{column}`, which identifies a row of the map"
             ))
-            .hint(format!("run `ALTER TABLE {} REPLICA IDENTITY FULL`", member.name)));
+            .hint(member.full_identity_hint()));
         }
     }
     Ok(())

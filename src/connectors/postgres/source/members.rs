@@ -21,6 +21,8 @@ pub(super) struct Member {
     pub(super) is_native: bool,
     pub(super) has_primary_key: bool,
     pub(super) has_full_identity: bool,
+    /// Whether any publication lists its columns, or those of an ancestor.
+    pub(super) has_column_list: bool,
     /// The columns of the index that is its replica identity.
     pub(super) identity: Vec<String>,
     /// Its `relfilenode`, which a rewrite and `TRUNCATE` change.
@@ -45,6 +47,17 @@ impl Member {
     /// Without one, the server refuses updates and deletes while the table is published.
     pub(super) fn has_identity(&self) -> bool {
         self.has_full_identity || !self.identity.is_empty()
+    }
+
+    /// The advice for getting whole old rows.
+    pub(super) fn full_identity_hint(&self) -> String {
+        let first = match self.has_column_list {
+            true => {
+                "remove the table's column lists from all publications, or its updates will fail, and then "
+            }
+            false => "",
+        };
+        format!("{first}run `ALTER TABLE {} REPLICA IDENTITY FULL`", self.name)
     }
 
     /// Whether it has rows; true if the role may not look.
@@ -83,6 +96,8 @@ pub(super) async fn describe(
              WHERE inhrelid = c.oid AND s.attnum = -1 AND i.xmin = s.xmin) AS is_native,
            EXISTS (SELECT FROM pg_index WHERE indrelid = c.oid AND indisprimary AND indimmediate) AS has_primary_key,
            relreplident = 'f' AS has_full_identity,
+           EXISTS (SELECT FROM unnest(c.oid || ARRAY(SELECT relid::oid FROM pg_partition_ancestors(c.oid))) AS up(id)
+             JOIN pg_publication_rel r ON r.prrelid = up.id WHERE to_jsonb(r) ->> 'prattrs' IS NOT NULL) AS has_column_list,
            ARRAY(SELECT attname FROM pg_index JOIN pg_attribute ON attrelid = indrelid
              WHERE indrelid = c.oid AND indisvalid AND indimmediate AND attnum = ANY((indkey::int2[])[0:indnkeyatts - 1])
              AND CASE relreplident WHEN 'd' THEN indisprimary WHEN 'i' THEN indisreplident END ORDER BY attnum) AS identity,
