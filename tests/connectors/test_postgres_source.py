@@ -261,6 +261,22 @@ def test_a_rename_that_breaks_the_snapshot_of_a_resync_fails_the_source(pipe):
     pipe.until_equal("select id, v, null as tier from t")
 
 
+@pytest.mark.long
+def test_apply_asks_for_old_rows_where_an_update_could_count_again(pipe):
+    pipe.sql(f"{EVENTS}; alter table t add primary key (id)")
+    lasting = readings(pipe.name) + pipe.source('where = "value > 0"')
+    expiring = lasting.replace("columns =", 'ttl = "1h"\ncolumns =')
+    assert "lack the old `sensor`" in pipe.grid.refusal(lasting)
+    pipe.sql("alter table t drop constraint t_pkey, add primary key (id, sensor)")
+    assert "counts again" not in pipe.grid.apply(lasting, "--dry-run")
+    pipe.publication("create", "for table t (id, sensor)")
+    assert "advances its time: remove the table's column lists" in pipe.grid.apply(expiring)
+    pipe.publication("drop", "")
+    eventually(lambda: "advances its time: run" in pipe.warnings())
+    pipe.sql("alter table t replica identity full")
+    eventually(lambda: pipe.warnings() == "")
+
+
 def test_partitions_come_and_go(pipe):
     pipe.sql(PARTITIONED)
     pipe.apply()

@@ -4,6 +4,7 @@ use super::{
     members::{self, Member},
     publication,
     reading::Reading,
+    snapshot,
 };
 use crate::decode::Part;
 use crate::postgres::{
@@ -146,10 +147,7 @@ pub(super) fn identity(reading: &Reading<'_>) -> Result<()> {
     if publication.omits("update") && publication.omits("delete") {
         return Ok(());
     }
-    let is_streamed = |member: &&Member| {
-        member.is_leaf || (publication.is_via_root && member.published_as == Some(member.id))
-    };
-    for member in reading.members.iter().filter(is_streamed).filter(|member| !member.has_full_identity) {
+    for member in without_old_rows(reading) {
         let mut columns = keys.iter().map(|at| &reading.table.columns[*at].name);
         if let Some(column) = columns.find(|column| !member.identity.contains(column)) {
             let subject = subject(reading, member);
@@ -162,7 +160,32 @@ pub(super) fn identity(reading: &Reading<'_>) -> Result<()> {
     Ok(())
 }
 
-/// Warns of the settings of publication and server that can do harm.
+/// The members whose changes disclose at most the old key.
+fn without_old_rows<'r>(reading: &'r Reading<'_>) -> impl Iterator<Item = &'r Member> {
+    let is_via_root = reading.publication.is_via_root;
+    reading.members.iter().filter(move |member| {
+        !member.has_full_identity
+            && (member.is_leaf || (is_via_root && member.published_as == Some(member.id)))
+    })
+}
+
+/// Warns if the update of an expired row cannot be told from one that makes a row pass `where`.
+fn ambiguous_updates(reading: &Reading<'_>) -> Option<String> {
+    let can_occur = reading.source.entry.spec.filter.is_some()
+        && reading.owns_rows()
+        && reading.mapping.is_key_a_field()
+        && !reading.publication.omits("update")
+        && !snapshot::may_repeat(reading.source);
+    let member = without_old_rows(reading).next().filter(|_| can_occur)?;
+    Some(format!(
+        "the updates of {} do not tell whether the old row passed `where`, so an expired row counts again if an update advances \
+         its time: {}",
+        subject(reading, member),
+        member.full_identity_hint()
+    ))
+}
+
+/// Warns of the settings of table, publication and server that can do harm.
 pub(super) async fn setup(session: &Session, reading: &Reading<'_>) -> Result<Vec<String>> {
     const STANDBY: &str =
         r"SELECT 1 WHERE current_setting('synchronous_standby_names') ~* ('\*|\m' || $1 || '\M')";
@@ -171,6 +194,7 @@ pub(super) async fn setup(session: &Session, reading: &Reading<'_>) -> Result<Ve
         ["insert", "update", "delete"].into_iter().filter(|operation| reading.publication.omits(operation));
     let mut warnings: Vec<_> = omitted
         .map(|operation| format!("the publication `{name}` omits {operation}s, so the map misses them: add `{operation}` to its `publish`"))
+        .chain(ambiguous_updates(reading))
         .collect();
     if session.exists(STANDBY, &[APPLICATION]).await? {
         let warning = "`synchronous_standby_names` matches the source, so a commit that has waited 30 s for a standby may return without \
