@@ -277,6 +277,25 @@ def test_apply_asks_for_old_rows_where_an_update_could_count_again(pipe):
     eventually(lambda: pipe.warnings() == "")
 
 
+@pytest.mark.long
+def test_a_reset_after_a_lost_slot_counts_the_missed_events_and_no_expired_one(pipe):
+    pipe.sql(f"{EVENTS}; alter table t replica identity full; insert into t values (1, 's', now() - interval '10 s')")
+    text = readings(pipe.name).replace("columns =", 'ttl = "1ms"\ncolumns =') + pipe.source()
+    pipe.grid.apply(text)
+    eventually(lambda: pipe.grid.status(pipe.name)["records"] == 1)
+    pipe.grid.until_size(pipe.name, 0)
+    pipe.grid.apply(text.replace('"1ms"', '"1h"'))
+    pipe.sql("insert into t values (2), (3)")
+    pipe.until_counts({2: 1, 3: 2})
+    pipe.control("pause")
+    eventually(lambda: pipe.sql(f"select pg_drop_replication_slot('{slot_of(pipe.postgres, pipe.name + '.t')}')"), psycopg.errors.ObjectInUse)
+    pipe.sql("delete from t where id = 2; insert into t values (4)")
+    pipe.control("reset", "--to", "earliest")
+    pipe.until_counts({3: 2, 4: 3})
+    pipe.control("reset", "--to", "earliest", "--force")
+    pipe.until_equal("select id from t")
+
+
 def test_partitions_come_and_go(pipe):
     pipe.sql(PARTITIONED)
     pipe.apply()

@@ -132,9 +132,13 @@ fn reset(catalog: &mut Catalog, id: ConnectorId, to: Start, force: bool) -> Chan
             let rules = catalog.reread_rules(&source.spec)?;
             rules.connection.check_start(to)?;
             rules.check_live(to)?;
-            if !force {
+            // A restored map does not know which rows had expired, and would skip all since its backup.
+            let can_skip =
+                source.spec.table.is_some() && !catalog.stored.connectors.awaiting_reset.contains(&id);
+            if !force && !can_skip {
                 rules.check_repeats(to)?;
             }
+            source.skips_expired_rows = can_skip && !force;
             source.seek = Some(Seek::To(to));
             source.splits.clear();
             source.finished = Arc::default();

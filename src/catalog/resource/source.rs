@@ -114,6 +114,7 @@ impl Kind for SourceSpec {
             None => Source {
                 connector: connector::create(catalog, name, &spec.connection, &spec.map)?,
                 seek: Some(Seek::To(spec.start)),
+                skips_expired_rows: false,
                 spec,
                 splits: BTreeMap::new(),
                 finished: Arc::default(),

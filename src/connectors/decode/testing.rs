@@ -41,6 +41,7 @@ impl SourceDefinition {
             connector,
             spec,
             seek: None,
+            skips_expired_rows: false,
             splits: Default::default(),
             finished: Arc::default(),
             generations: Vec::new(),

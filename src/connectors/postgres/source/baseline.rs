@@ -204,7 +204,7 @@ impl Divergence {
             }
         };
         format!(
-            "{problem}: `embergrid connector reset {name} --to earliest` reads all rows; \
+            "{problem}: `embergrid connector reset {name} --to earliest` reads all rows (with `--force` also those that may have expired); \
              `embergrid connector resume {name} --skip` accepts the difference"
         )
     }

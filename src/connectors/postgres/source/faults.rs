@@ -1,5 +1,6 @@
 //! The reasons why a source stops for its user, with their remedies.
 
+use super::snapshot;
 use crate::{definition::SourceDefinition, fault::Fault};
 use embergrid_base::types::Error;
 
@@ -18,8 +19,13 @@ pub(super) fn slot_lost(source: &SourceDefinition) -> Fault {
 
 pub(super) fn missing(source: &SourceDefinition, problem: &str) -> Fault {
     let name = &source.entry.connector.name;
+    let caveat = if snapshot::may_repeat(source) {
+        ""
+    } else {
+        " (an expired row counts again only if its time was advanced, or in the future)"
+    };
     Fault::Fatal(Error::conflict(problem.to_owned()).hint(format!(
-        "`embergrid connector reset {name} --to earliest` resyncs the map with the table, while reads go on; \
+        "`embergrid connector reset {name} --to earliest` resyncs the map with the table, while reads go on{caveat}; \
          `embergrid connector resume {name} --skip` goes on with the next change, and leaves the map as it is"
     )))
 }
@@ -39,7 +45,7 @@ pub(super) fn reloaded(source: &SourceDefinition) -> Fault {
     );
     Fault::Fatal(Error::conflict(problem).hint(format!(
         "`embergrid connector resume {name} --skip` takes the rows that the map lacks as new events; \
-         `embergrid connector reset {name} --to latest` leaves out all changes until now. Reload with DELETE to avoid this"
+         `embergrid connector reset {name} --to earliest` takes only those newer than all expired rows. Reload with DELETE to avoid this"
     )))
 }
 
@@ -47,7 +53,7 @@ pub(super) fn interrupted(source: &SourceDefinition) -> Fault {
     let name = &source.entry.connector.name;
     let problem = "the snapshot was interrupted, and its expired rows would count twice in rolling features";
     Fault::Fatal(Error::conflict(problem).hint(format!(
-        "`embergrid connector reset {name} --to earliest --force` reads it again; \
+        "`embergrid connector reset {name} --to earliest` reads it again, without the rows that may have expired; \
          `embergrid connector resume {name} --skip` goes on without the rest"
     )))
 }

@@ -58,6 +58,11 @@ impl Inserts {
         }
     }
 
+    /// Whether the partitions skip the rows that may have been counted and have expired.
+    fn are_upserts(&self, source: &SourceDefinition) -> bool {
+        source.entry.skips_expired_rows && *self == Inserts::All && !may_repeat(source)
+    }
+
     pub(super) fn contains(&self, member: u32) -> bool {
         match self {
             Inserts::All => true,
@@ -73,7 +78,7 @@ impl Snapshot {
 
     /// Whether another attempt counts no event twice.
     pub(super) fn may_begin(&self, source: &SourceDefinition) -> bool {
-        self.overlap.is_none() || may_repeat(source)
+        self.overlap.is_none() || may_repeat(source) || self.inserts.are_upserts(source)
     }
 }
 
@@ -175,8 +180,12 @@ impl Records<'_> {
             self.reading.mapping.write(&self.metadata(), row)
         };
         let is_insert = matches!(self.inserts, Inserts::All) || self.inserts.contains(scanned.member());
-        if !is_insert && let Ok(Some(Decoded { op, .. })) = &mut decoded {
-            op.mark_as(ReplacementKind::Refresh);
+        if let Ok(Some(Decoded { op, .. })) = &mut decoded {
+            if !is_insert {
+                op.mark_as(ReplacementKind::Refresh);
+            } else if self.inserts.are_upserts(self.reading.source) {
+                op.mark_as(ReplacementKind::Upsert);
+            }
         }
         let operation = if is_insert { Operation::Insert } else { Operation::Update };
         let mut item = row.item(operation, Some(self.time), Offset::new(self.count), decoded);
