@@ -145,6 +145,7 @@ async fn run(options: Arc<Options>, catalog: Arc<Catalog>, probe: Probe) -> Resu
             let warnings = warning
                 .into_iter()
                 .chain(symptoms::collapsing_key(&source))
+                .chain(symptoms::filtered_changes(&source))
                 .chain(symptoms::local_times(&source));
             return Ok(lines.chain(warnings.chain(noticed).map(warning_line)).collect());
         }

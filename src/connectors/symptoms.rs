@@ -20,6 +20,15 @@ pub(crate) fn collapsing_key(source: &SourceDefinition) -> Option<String> {
 ))
 }
 
+/// Warns of `where` over the changes in an envelope, whose origin cannot be asked whether it sends old rows.
+pub(crate) fn filtered_changes(source: &SourceDefinition) -> Option<String> {
+    const WARNING: &str = "`where` needs the old row of each update: without `before`, an update that changes the affinity, or advances \
+         the time of an expired row, counts again. Send unflattened events, in PostgreSQL with `REPLICA IDENTITY FULL`";
+    let spec = &source.entry.spec;
+    let counts = source.map.map.rolling.is_some() && spec.write == WriteMode::Put;
+    (counts && spec.envelope.is_some() && spec.filter.is_some()).then(|| WARNING.to_owned())
+}
+
 /// Warns of each timestamp column that would store a local time as if it were UTC.
 pub(crate) fn local_times(source: &SourceDefinition) -> impl Iterator<Item = String> {
     let columns = source.map.map.schema().into_iter().flat_map(|schema| schema.columns());
@@ -67,6 +76,16 @@ impl RecentShare {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_filter_over_changes_asks_for_old_rows() {
+        const MAP: &str = "key = { name = 'id', type = 'i64', affinity = 'card' }
+            columns = [{ name = 'card', type = 'str' }, { name = 'at', type = 'timestamp' }]
+            rolling = { entity = 'card', time = 'at', features = [{ name = 'n', agg = 'count', over = ['1h'] }] }";
+        let warns = |source| filtered_changes(&SourceDefinition::from_toml(MAP, source)).is_some();
+        let sources = ["where = 'ok'", "envelope = 'debezium'", "where = 'ok'\nenvelope = 'debezium'"];
+        assert_eq!(sources.map(warns), [false, false, true]);
+    }
 
     #[test]
     fn a_share_forgets_old_records() {
