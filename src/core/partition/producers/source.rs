@@ -91,8 +91,13 @@ impl Ingestion {
         self.running.iter().flat_map(|run| run.waiting.iter().copied())
     }
 
-    /// Drops the sweeps of the splits that take no batches any more.
+    /// Drops the sweeps of the splits that take no batches any more, and gives running batches the rules for the new schemas.
     pub(crate) fn cut_over(&mut self, view: &View) {
+        for run in &mut self.running {
+            if let Some(split) = run.batch.splits(view).flatten().next() {
+                run.rules = split.rules.clone();
+            }
+        }
         self.sweeps.retain(|id, _| view.splits.get(id).is_some_and(|split| split.resource_version.is_some()));
     }
 

@@ -1,6 +1,6 @@
 //! Sources, as partitions know them.
 
-use std::{collections::BTreeSet, sync::Arc};
+use std::sync::Arc;
 
 use embergrid_api::resource::{connection::ConnectionSpec, source::WriteMode};
 use embergrid_base::types::{ConnectorId, SplitId};
@@ -18,8 +18,8 @@ pub(crate) struct SourceRules {
     /// A hash of the source's name and table, if it can resync, and so marks its rows (protocol rule 98). Unlike its id, that
     /// is the same after it is deleted and applied again.
     pub(crate) marks_as: Option<u64>,
-    /// The columns in the `set` of the map's other sources. As with a label, a null leaves the stored value (rule 97).
-    pub(crate) set_by_others: BTreeSet<String>,
+    /// The indices of the columns in the `set` of the map's other sources. As with a label, a null leaves the stored value (rule 97).
+    pub(crate) set_by_others: Vec<usize>,
     /// Whether another source updates the map without `set`. It may set any column, so every absent field leaves the stored value.
     pub(crate) keeps_absent: bool,
 }
@@ -32,12 +32,13 @@ impl SourceRules {
         let of_map = catalog.sources().values().filter(|other| other.connector.map == connector.map);
         let mut sets =
             of_map.filter(|other| other.spec.write == WriteMode::Update).map(|other| &other.spec.set);
+        let schema = catalog.map_by_id(connector.map).and_then(|map| map.schema());
         let can_resync =
             catalog.connection(&spec.connection).is_ok_and(|to| matches!(**to, ConnectionSpec::Postgres(_)));
         SourceRules {
             marks_as: can_resync
                 .then(|| xxh3_64(format!("{} {}", connector.name, spec.location()).as_bytes())),
-            set_by_others: sets.clone().flatten().flatten().cloned().collect(),
+            set_by_others: sets.clone().flatten().flatten().filter_map(|name| schema?.column(name)).collect(),
             keeps_absent: sets.any(Option::is_none),
         }
     }

@@ -61,9 +61,8 @@ fn merge(
         _ => (&[], &[]),
     };
     let is_label = |at: usize| map.enricher.as_ref().is_some_and(|enricher| enricher.labels.contains(at));
-    let set_by_others = rules.set_by_others.iter().filter_map(|name| schema.column(name));
     let absent = rules.keeps_absent.then(|| absent_columns(record, new)).into_iter().flatten();
-    let kept = set_by_others.chain(absent).chain(columns(new, unchanged));
+    let kept = rules.set_by_others.iter().copied().chain(absent).chain(columns(new, unchanged));
     let mut kept = kept
         .filter(|at| *at < schema.data_columns() && new.is_null(*at) && !old.is_null(*at) && !is_label(*at))
         .peekable();
