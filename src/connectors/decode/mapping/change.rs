@@ -162,8 +162,7 @@ impl Mapping {
             written.op.mark_as(match removal {
                 Some(_) => ReplacementKind::Move,
                 None if had_passed.is_none() || was_invalid() => ReplacementKind::Upsert,
-                None if self.sees_all_rows => ReplacementKind::Update,
-                None => ReplacementKind::UpdateOrMove,
+                None => ReplacementKind::Update,
             });
             if let (Old::Row(_), RecordOp::Replace(replacement)) = (old, &mut written.op) {
                 replacement.revoked = before.labels_revoked_by(&replacement.row);

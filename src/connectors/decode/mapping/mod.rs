@@ -49,8 +49,6 @@ pub(crate) struct Mapping {
     pub(super) events_outlive_rows: bool,
     /// Whether the map has rolling features.
     has_events: bool,
-    /// Whether it reads a table from a snapshot on, with every change of a key. Only then does an update without a row prove a missed insert.
-    sees_all_rows: bool,
     stream: Stream,
     target: Target,
 }

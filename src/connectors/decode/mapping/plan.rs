@@ -8,7 +8,7 @@ use crate::{
     decode::{Input, Part, watch::Watched},
     definition::SourceDefinition,
 };
-use embergrid_api::resource::source::{SourceSpec, Start, Tombstones, WriteMode};
+use embergrid_api::resource::source::{SourceSpec, Tombstones, WriteMode};
 use embergrid_base::{
     row::{Column, Kind, Patcher},
     types::{Error, KeyKind, Result, nearest, shown_name},
@@ -76,7 +76,6 @@ impl Mapping {
             nested_files: spec.path.clone().filter(|pattern| pattern.contains('/') || pattern.contains("**")),
             events_outlive_rows: map.rolling.is_some() && map.may_have_lost_rows(),
             has_events: map.rolling.is_some(),
-            sees_all_rows: spec.table.is_some() && spec.start == Start::Earliest,
             target: Target::new(map, spec.write)?,
         };
         mapping.watch(source);

@@ -27,7 +27,6 @@ use crate::{
 };
 use embergrid_api::resource::connection::PostgresConnection;
 use embergrid_base::types::{Error, Result};
-use embergrid_core::partition::ReplacementKind;
 
 /// A lookup holds a lock that DDL waits for, and may have no index.
 const SETTINGS: &str = "SET row_security = off; SET statement_timeout = '10s'";
@@ -159,13 +158,6 @@ impl Lookup<'_> {
             Operation::Delete if found.is_empty() => Change::Delete(Old::Key(&row)),
             Operation::Update | Operation::Delete => Change::Update { old: Old::Unknown, new: &row },
         };
-        let mut writes = self.reading.mapping.change(metadata, change);
-        // The letter may be that of a move, whose old row was counted.
-        if let Some(Ok(Some(written))) = &mut writes.write
-            && written.op.replacement_kind() == Some(ReplacementKind::Update)
-        {
-            written.op.mark_as(ReplacementKind::UpdateOrMove);
-        }
-        writes
+        self.reading.mapping.change(metadata, change)
     }
 }

@@ -33,7 +33,7 @@ impl RecordCounts {
                 self.unmatched += u32::from(old.is_none() && !has_row());
             }
             (RecordOp::Replace(replacement), Some(_)) => match replacement.kind {
-                ReplacementKind::Update | ReplacementKind::UpdateOrMove => {
+                ReplacementKind::Update => {
                     self.replacements += 1;
                     self.unmatched += u32::from(old.is_none());
                 }

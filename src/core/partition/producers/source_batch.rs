@@ -144,13 +144,11 @@ pub struct Replacement {
 /// The cause of a [`Replacement`].
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ReplacementKind {
-    /// The origin has changed a row that the map should have had.
+    /// The origin has changed a row, and its key is not known to have changed.
     #[default]
     Update,
     /// The row had another key or affinity before.
     Move,
-    /// One of those two: the source may have missed the row, or its old key and affinity.
-    UpdateOrMove,
     /// The source cannot tell whether the row is new to the map.
     Upsert,
     /// A resync has read the row again. It creates no row, and keeps the expiry of a stored one.

@@ -2,7 +2,10 @@
 
 use std::sync::Arc;
 
-use embergrid_api::resource::{connection::ConnectionSpec, source::WriteMode};
+use embergrid_api::resource::{
+    connection::ConnectionSpec,
+    source::{Start, WriteMode},
+};
 use embergrid_base::types::{ConnectorId, SplitId};
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -22,6 +25,9 @@ pub(crate) struct SourceRules {
     pub(crate) set_by_others: Vec<usize>,
     /// Whether another source updates the map without `set`. It may set any column, so every absent field leaves the stored value.
     pub(crate) keeps_absent: bool,
+    /// Whether the source reads a table from a snapshot on, with every change of a key. Only then does an update without a
+    /// row prove a missed insert.
+    pub(crate) sees_all_rows: bool,
 }
 
 impl SourceRules {
@@ -40,6 +46,7 @@ impl SourceRules {
                 .then(|| xxh3_64(format!("{} {}", connector.name, spec.location()).as_bytes())),
             set_by_others: sets.clone().flatten().flatten().filter_map(|name| schema?.column(name)).collect(),
             keeps_absent: sets.any(Option::is_none),
+            sees_all_rows: can_resync && spec.start == Start::Earliest,
         }
     }
 

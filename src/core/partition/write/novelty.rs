@@ -3,7 +3,7 @@
 use embergrid_base::{mutant::Mutant, row::RowRef, types::Timestamp};
 
 use crate::partition::{
-    MapView, RecordOp, ReplacementKind, SourceRecord, primary::log_writer::LogWriter,
+    MapView, RecordOp, ReplacementKind, SourceRecord, SourceRules, primary::log_writer::LogWriter,
     producers::tombstones::removed_event, upkeep::expired_events::newest_expired,
 };
 
@@ -26,7 +26,12 @@ impl Novelty {
 
     /// For a record whose row is absent; none if it is skipped. An expired row is not stored again: it would lack its features,
     /// and a sink would overwrite its good score.
-    pub(super) fn of_absent(record: &SourceRecord, view: &MapView, log: &LogWriter<'_>) -> Option<Self> {
+    pub(super) fn of_absent(
+        record: &SourceRecord,
+        rules: &SourceRules,
+        view: &MapView,
+        log: &LogWriter<'_>,
+    ) -> Option<Self> {
         let kind = record.op.replacement_kind();
         let Some(plan) = view.rolling.as_ref().filter(|_| view.counts_events()) else {
             return (kind != Some(ReplacementKind::Refresh)).then_some(Novelty::New);
@@ -35,6 +40,8 @@ impl Novelty {
         let time = || RowRef::trusted(&plan.schema, record.op.row()?).ok()?.i64(plan.time).map(Timestamp);
         let expired = || newest_expired(log, view.map.id, plan.time);
         let is_whole = || matches!(&record.op, RecordOp::Replace(new) if new.unchanged.is_empty());
+        // A retried letter may be that of a move, whose old row was counted.
+        let has_same_key = rules.sees_all_rows && record.guard.is_none();
         match kind {
             // With another time, the key is used again for a new event.
             None if removed.is_some() && removed == time() => Some(Novelty::Counted),
@@ -45,13 +52,14 @@ impl Novelty {
             Some(ReplacementKind::Upsert) => (expired() < time()).then_some(Novelty::New),
             // An update may have changed the time, so any expiry leaves a doubt.
             Some(ReplacementKind::Update)
-                if removed.or_else(expired).is_none() && view.map.erasures == 0 && is_whole() =>
+                if has_same_key
+                    && removed.or_else(expired).is_none()
+                    && view.map.erasures == 0
+                    && is_whole() =>
             {
                 Some(Novelty::New)
             }
-            Some(ReplacementKind::Update | ReplacementKind::UpdateOrMove) => {
-                (!view.map.may_have_lost_rows()).then_some(Novelty::Changed)
-            }
+            Some(ReplacementKind::Update) => (!view.map.may_have_lost_rows()).then_some(Novelty::Changed),
         }
     }
 }

@@ -160,7 +160,7 @@ impl WritePath<'_> {
             let novelty = match &current {
                 Some(stored) if is_refresh && is_unchanged(row, stored, view)? => None,
                 Some(_) => Some(Novelty::of_overwrite(&record.op)),
-                None => Novelty::of_absent(record, view, &self.log),
+                None => Novelty::of_absent(record, rules, view, &self.log),
             };
             if let Some(novelty) = novelty {
                 let row = row_to_write(record, row, current.as_ref(), rules, view)?;

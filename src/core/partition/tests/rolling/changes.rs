@@ -18,7 +18,8 @@ fn open(mut map: Payments) -> Payments {
     let mut view = View::compile(&map.bench.catalog).unwrap();
     view.sourced_maps.insert(PAYMENTS);
     for (split, source) in [(OTHER, 1), (OLD, 2), (NEW, 2)] {
-        let rules = Arc::new(SourceRules { marks_as: Some(source), ..SourceRules::default() });
+        let rules =
+            Arc::new(SourceRules { marks_as: Some(source), sees_all_rows: true, ..SourceRules::default() });
         view.splits.insert(
             split,
             SplitView { map: PAYMENTS, start: Offset::ZERO, resource_version: Some(1), rules },
