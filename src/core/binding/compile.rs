@@ -12,7 +12,7 @@ use crate::{
     expr::Program,
 };
 use embergrid_base::{
-    row::{Column, Schema},
+    row::{CREATED, Column, Schema},
     types::{Error, KeyKind, Result, nearest},
 };
 
@@ -76,6 +76,7 @@ fn compile_binding(binding: &Binding, map: &Map, model: &ModelVersion, purpose: 
             .collect(),
         inputs,
         reasons: None,
+        created: schema.column(CREATED),
     };
     let reasons =
         spec.reasons.as_ref().map(|spec| ReasonsPlan::compile(spec, binding, &compiled, map, schema, model));

@@ -9,6 +9,7 @@ use super::{
     cast::{Element, is_nan},
     codes::Codes,
     compiled::{FeaturePlan, InputPlan, Source},
+    is_windowless,
 };
 use crate::{
     catalog::{ElementKind, Nan, NullPolicy},
@@ -72,6 +73,15 @@ impl Compiled {
                 self.name, self.schema
             ));
             return (0..rows.len()).for_each(|lane| refusals.add(lane, error.clone()));
+        }
+        if let Some(created) = self.created {
+            for (lane, (row, _)) in rows.iter().enumerate() {
+                if is_windowless(*row, created)
+                    && let Some(error) = self.windowless_refusal(*row)
+                {
+                    refusals.add(lane, error);
+                }
+            }
         }
         let steps: SmallVec<[_; 2]> = rows.iter().map(|_| StepBudget::for_row()).collect();
         let rows = Vec::from_iter(

@@ -29,6 +29,7 @@ mod split;
 #[cfg(test)]
 mod tests;
 mod unbound;
+mod windowless;
 
 pub use admit::{admit, compile_all, preview};
 pub use codes::Codes;
@@ -43,5 +44,6 @@ pub use reasons::{ReasonsPlan, describe_reasons};
 pub use rollback::{LostRollback, lost_rollbacks, rollbacks_lost_by_deletion};
 pub use scores::{Score, ScoreValue, Scores};
 pub use split::TrafficSplit;
+pub(crate) use windowless::{is_windowless, set_created};
 
 pub use crate::catalog::{Mode, Nan, OnDeadline};

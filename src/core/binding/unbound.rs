@@ -36,6 +36,7 @@ impl Compiled {
             reads: ReadSet::default(),
             reasons: None,
             former: Vec::new(),
+            created: None,
             inputs: inputs.collect::<Result<_>>()?,
         })
     }

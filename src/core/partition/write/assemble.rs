@@ -12,9 +12,11 @@ use smallvec::SmallVec;
 use super::{
     Next, WritePath,
     append::{Completion, applied_outcome},
+    novelty::Novelty,
     operation::{Operation, Write},
 };
 use crate::{
+    binding::{is_windowless, set_created},
     partition::{
         Change, Effect, Op, Outcome, RowId, Served, WindowChange, delivery::outbox::outbox_puts,
         draft::Draft, primary::log_writer::LogWriter, scores::requests::ScoreSet,
@@ -98,6 +100,13 @@ impl Assembly<'_> {
         } else {
             write.kept.fill_row(map, row, write.old.as_ref())?;
             scores.fill_row(map, row, &[])?;
+            if write.novelty != Novelty::New
+                && write.old.is_none()
+                && let Some(plan) = &map.rolling
+            {
+                let version = log.next_seq().0.cast_signed();
+                row.edit(&plan.schema, 0, |editor| set_created(editor, plan.created, version, true))?;
+            }
         }
         self.add_decisions(row, effects)?;
         let mut parts = Parts::of(key, row);
@@ -191,7 +200,8 @@ impl Assembly<'_> {
     fn old_was_too_late(&self) -> bool {
         self.write.map.rolling.as_ref().zip(self.write.old.as_ref()).is_some_and(|(plan, old)| {
             let ready = self.log.head.ready_series(self.op.request.map);
-            RowRef::trusted(&plan.schema, old.value()).is_ok_and(|row| plan.was_too_late(row, ready))
+            RowRef::trusted(&plan.schema, old.value())
+                .is_ok_and(|row| plan.was_too_late(row, ready) && !is_windowless(row, plan.created))
         })
     }
 }

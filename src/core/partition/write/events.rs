@@ -13,6 +13,7 @@ use super::{
     refresh::Refresh,
 };
 use crate::{
+    binding::{is_windowless, set_created},
     enrich::Incident,
     expr::{Source, StepBudget},
     partition::{
@@ -66,8 +67,13 @@ impl<'a, 'b> Events<'a, 'b> {
     fn leave_uncounted(&self, write: &mut Write) -> Result<()> {
         let plan = self.plan;
         let stated = plan.stated_time(RowRef::trusted(&plan.schema, &write.value)?);
-        let time = (plan.time, Scalar::Timestamp(plan.event_time(stated, self.log.partition_time())?));
-        write.value = with_known(&plan.schema, &write.value, plan.columns(), &[time])?.into();
+        let time = plan.event_time(stated, self.log.partition_time())?;
+        let mut editor = Editor::new(&plan.schema, &write.value)?;
+        editor.mark(plan.columns());
+        editor.set(plan.time, Scalar::Timestamp(time))?;
+        // The stage `Assemble` knows the version.
+        set_created(&mut editor, plan.created, 0, true)?;
+        write.value = editor.finish()?.into();
         Ok(())
     }
 
@@ -78,7 +84,7 @@ impl<'a, 'b> Events<'a, 'b> {
         let row = RowRef::trusted(&plan.schema, old.value())?;
         let mut editor = Editor::new(&plan.schema, new)?;
         editor.copy(row, plan.columns())?;
-        editor.set(plan.created, Scalar::I64(created(plan, old)))?;
+        set_created(&mut editor, plan.created, created(plan, old), is_windowless(row, plan.created))?;
         let (stored, stated) = (plan.stated_time(row), plan.stated_time(RowRef::trusted(&plan.schema, new)?));
         if stated != stored && self.view.counts_events() {
             self.log.env.now.wall.known()?;
