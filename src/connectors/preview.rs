@@ -85,8 +85,8 @@ fn describe(map: &Map, Decoded { key, op, .. }: &Decoded) -> Result<String> {
             )
         }
         (RecordOp::Replace(_) | RecordOp::Update(_), None) => format!("update {key}"),
-        (RecordOp::Remove, _) => format!("removal {key}"),
-        (RecordOp::Keep | RecordOp::Sweep, _) => "no change".to_owned(),
+        (RecordOp::Remove | RecordOp::Withdraw(_), _) => format!("removal {key}"),
+        (RecordOp::Track(_) | RecordOp::Keep | RecordOp::Sweep, _) => "no change".to_owned(),
     })
 }
 

@@ -14,9 +14,9 @@ use crate::{
     catalog::{Erasure, JobPart},
     erasure::Eraser,
     expr::StepBudget,
-    partition::{Amendment, Barrier, EraseStep, JobWork, MapView, Mark, Rebase},
+    partition::{Amendment, Barrier, EraseStep, JobWork, MapView, Mark, Rebase, retained_row},
     rolling::WindowState,
-    store::Record,
+    store::{NotServing, Record},
 };
 
 /// The delays between two questions about a purge, each of which goes to all nodes.
@@ -25,6 +25,7 @@ const PURGE_POLL: Backoff = Backoff::new(Duration::from_millis(250), Duration::f
 /// Removes the rows of the entities, and waits until their events have left the outbox.
 pub(super) async fn rows(target: &Target<'_>) -> Result<JobPart> {
     let (eraser, mut part) = (begin(target).await?, JobPart::new(target.partition));
+    retained_rows(target, &eraser).await?;
     let mut rows = target.rows()?.into_iter();
     let mut select = |row: Record, _: &StepBudget| {
         let is_erased = target.map.is_erased(&eraser, &row)?;
@@ -44,6 +45,28 @@ pub(super) async fn rows(target: &Target<'_>) -> Result<JobPart> {
         target.pass.retry(|| ready(check_trimmed(target, upto.version))).await?;
     }
     Ok(part)
+}
+
+/// Drops the retained rows (protocol rule 97) that belong to the entities, or have any of their values.
+async fn retained_rows(target: &Target<'_>, eraser: &Arc<Eraser>) -> Result<()> {
+    let (map, table) = (target.map, target.map.map.id.marks());
+    if target.reader.len(table) == Err(NotServing::NoMap) {
+        return Ok(());
+    }
+    let mut marks = target.records(table)?.into_iter();
+    let select = |mark: Record, _: &StepBudget| {
+        let Some(row) = retained_row(&mark) else { return Ok(None) };
+        let is_affected = map.is_erased(eraser, &row)?
+            || map.without_former_values(eraser, &row, Timestamp(0))?.is_some()
+            || map.without_copies(eraser, &row)?.is_some();
+        Ok(is_affected.then_some((row.size(), Key::from_packed(row.key())?)))
+    };
+    while let Some(keys) = next_batch(&mut marks, target.pass.batch_rows, &select).await? {
+        target.store(JobWork::Erase(eraser.clone(), EraseStep::RetainedRows(keys))).await?;
+        // A write in flight may be restoring one of them.
+        await_writes(target).await?;
+    }
+    Ok(())
 }
 
 /// Amends the rows that have left the entities, and still name them for their labels. A rebuild would read them there.
@@ -143,13 +166,18 @@ pub(super) async fn purge(pass: &Pass, partitions: &[PartitionId]) -> Result<()>
     Ok(())
 }
 
-/// Waits for the commit of the writes in flight, which may have read what the previous stage has erased.
+/// Begins a stage after the writes in flight, which may have read what the previous stage has erased.
 async fn begin(target: &Target<'_>) -> Result<Arc<Eraser>> {
-    let mark = target.barrier(Barrier::Committed).await?;
+    await_writes(target).await?;
+    Eraser::compile(target.map.map.shape(), &erasure(target.pass)?.subjects).map(Arc::new)
+}
+
+async fn await_writes(target: &Target<'_>) -> Result<()> {
+    let mark = target.barrier(Barrier::Erasing(target.pass.job.id)).await?;
     target
         .barrier(Barrier::Finished(if Mutant::ErasesBeforeWrites.is_on() { Mark::default() } else { mark }))
         .await?;
-    Eraser::compile(target.map.map.shape(), &erasure(target.pass)?.subjects).map(Arc::new)
+    Ok(())
 }
 
 fn erasure(pass: &Pass) -> Result<&Erasure> {

@@ -87,6 +87,7 @@ pub use view::{Cutover, MapView, View, drift::NewLabel, redaction::redact_error}
 pub use write::invocation::{ProcessorOutput, ProcessorTask, RowEdit};
 
 pub(crate) use jobs::journal::journalled;
+pub(crate) use producers::tombstones::retained_row;
 pub(crate) use replica::{
     packed::Packer,
     window_states::{created, entity_of},

@@ -202,11 +202,18 @@ impl Writer {
     }
 
     fn change(&mut self, map: MapId, change: impl FnOnce(&Table)) {
-        if let Some(table) = self.tables.get(&map) {
-            let before = table.bytes();
-            change(table);
-            self.bytes = self.bytes.wrapping_add(table.bytes()).wrapping_sub(before);
-        }
+        let table = match self.tables.get(&map) {
+            Some(table) => table,
+            // A map without rolling features gets its table of marks with its first tombstone.
+            None if map == map.marks() && self.has(map.owner()) => {
+                self.create(&[map], false);
+                &self.tables[&map]
+            }
+            None => return,
+        };
+        let before = table.bytes();
+        change(table);
+        self.bytes = self.bytes.wrapping_add(table.bytes()).wrapping_sub(before);
     }
 
     /// Creates maps with an index on their affinity. The maps that are there already stay as they are.

@@ -9,6 +9,7 @@ use crate::{
     partition::{
         Change, MapView, WindowChange, WorkReply,
         primary::entities::committed,
+        producers::tombstones::Tombstones,
         replica::window_states::{Fold, window_state_in},
         write::{WritePath, key_locks::MapKeyHash},
     },
@@ -18,6 +19,8 @@ use crate::{
 /// A request of an erasure to the primary.
 #[derive(Clone, Debug)]
 pub enum EraseStep {
+    /// Drops the rows that tombstones retain.
+    RetainedRows(Vec<Key>),
     /// Removes rows.
     Rows(Vec<Key>),
     /// Drops pending events. A void one would show its values to other rows until it times out.
@@ -30,6 +33,10 @@ impl WritePath<'_> {
     pub(super) fn erase(&mut self, known: &MapView, eraser: &Eraser, step: EraseStep) -> Result<Stored> {
         self.unchanged(known)?;
         match step {
+            EraseStep::RetainedRows(keys) => {
+                let tombstones = Tombstones { log: &self.log, map: known };
+                Ok(Stored::new(keys.iter().filter_map(|key| tombstones.strip(key.packed())).collect()))
+            }
             EraseStep::Rows(keys) => self.erase_rows(known, eraser, &keys),
             EraseStep::PendingEvents => {
                 for (id, plan) in known.plans() {

@@ -18,24 +18,26 @@ impl RecordCounts {
     ) {
         let change = changes.first().and_then(Change::row).filter(|(table, ..)| *table == map.map.id);
         let (old, new) = change.map_or((None, None), |(_, old, new)| (old, new));
-        if old.is_none()
-            && new.is_some()
-            && !changes.iter().any(|change| matches!(change, Change::Window { .. }))
-        {
-            let loses_labels = record.op.replacement_kind() == Some(ReplacementKind::Move)
-                && !map.map.enrichment.labels.is_empty();
-            self.recreated += u32::from(loses_labels || map.counts_events());
+        let is_event = || changes.iter().any(|change| matches!(change, Change::Window { .. }));
+        let is_restored =
+            || changes.iter().filter_map(Change::row).any(|(table, ..)| table == map.map.id.marks());
+        if old.is_none() && new.is_some() && !is_event() && !is_restored() {
+            let loses_values = record.op.replacement_kind() == Some(ReplacementKind::Move)
+                && (!map.map.enrichment.labels.is_empty() || !map.deciders.is_empty());
+            self.recreated += u32::from(loses_values || map.counts_events());
         }
         match (&record.op, &map.rolling) {
-            (RecordOp::Remove, _) if record.is_filtered => self.markers += u32::from(old.is_none()),
-            (RecordOp::Remove, _) => {
+            (RecordOp::Remove | RecordOp::Withdraw(_), _) if record.is_filtered => {
+                self.markers += u32::from(old.is_none())
+            }
+            (RecordOp::Remove | RecordOp::Withdraw(_), _) => {
                 self.removals += 1;
                 self.unmatched += u32::from(old.is_none() && !has_row());
             }
             (RecordOp::Replace(replacement), Some(_)) => match replacement.kind {
                 ReplacementKind::Update => {
                     self.replacements += 1;
-                    self.unmatched += u32::from(old.is_none());
+                    self.unmatched += u32::from(old.is_none() && !is_restored());
                 }
                 ReplacementKind::Upsert => self.skipped += u32::from(new.is_none()),
                 ReplacementKind::Move | ReplacementKind::Refresh => {}

@@ -122,6 +122,12 @@ pub enum RecordOp {
     Update(Box<Patch>),
     /// Removes the row, if there is one.
     Remove,
+    /// Removes a row that the origin still has, under this key: it has left `where`, or has moved. A later write of that key
+    /// gets the row's values back (rule 97).
+    Withdraw(Box<Key>),
+    /// Follows a row outside of `where` to its new key, or to its deletion. It changes only tombstones: a stored row of the key
+    /// is another row of the origin.
+    Track(Option<Box<Key>>),
     /// Saves the row from the sweep of this split: the origin still has it, but its values could not be read (rule 98).
     Keep,
     /// Removes the rows that the source has put through older splits (rule 98). The record's key is ignored.
@@ -183,13 +189,31 @@ impl RecordOp {
         match self {
             RecordOp::Put(row) => Some(row),
             RecordOp::Replace(replacement) => Some(&replacement.row),
-            RecordOp::Update(_) | RecordOp::Remove | RecordOp::Keep | RecordOp::Sweep => None,
+            RecordOp::Update(_)
+            | RecordOp::Remove
+            | RecordOp::Withdraw(_)
+            | RecordOp::Track(_)
+            | RecordOp::Keep
+            | RecordOp::Sweep => None,
         }
     }
 
-    /// Whether it only serves a resync, and so does not count among the source's records.
+    /// Whether the record removes the stored row.
+    pub fn is_removal(&self) -> bool {
+        matches!(self, RecordOp::Remove | RecordOp::Withdraw(_))
+    }
+
+    /// The key under which the origin still has a row that is no longer in the map.
+    pub fn next_key(&self) -> Option<&Key> {
+        match self {
+            RecordOp::Withdraw(key) | RecordOp::Track(Some(key)) => Some(key),
+            _ => None,
+        }
+    }
+
+    /// Whether the record only serves a resync or a tombstone, and so does not count among the source's records.
     pub fn is_marker(&self) -> bool {
-        matches!(self, RecordOp::Keep | RecordOp::Sweep)
+        matches!(self, RecordOp::Track(_) | RecordOp::Keep | RecordOp::Sweep)
     }
 
     /// The bytes of its values.
@@ -242,7 +266,7 @@ pub struct RecordCounts {
     pub replacements: u32,
     /// Those of both that found no row.
     pub unmatched: u32,
-    /// The rows that have moved or returned, and so were stored without their features and the labels of other writers.
+    /// The rows that have moved or returned without their features, decisions and the labels of other writers.
     pub recreated: u32,
     /// The upserts that were skipped, because their rows may have expired.
     pub skipped: u32,

@@ -8,6 +8,7 @@ use embergrid_base::{
     types::{Key, MapId, Seq},
 };
 
+use super::tombstones::retained_row;
 use crate::{
     partition::{Change, primary::log_writer::LogWriter},
     store::{Parts, Record, SourceMark},
@@ -22,7 +23,8 @@ const BYTES_PER_WORK: usize = 256;
 /// A scan for stale rows, shard by shard.
 #[derive(Debug)]
 pub(super) struct Sweep {
-    map: MapId,
+    /// The map, and then its marks for the rows that tombstones retain.
+    table: MapId,
     mark: SourceMark,
     /// The last entry that may have put a row of an older split. The store has that row only after the commit.
     barrier: Seq,
@@ -44,7 +46,7 @@ pub(super) enum SweepAction {
 impl Sweep {
     /// Begins a sweep. No record of an older split may be under way.
     pub(super) fn new(map: MapId, mark: SourceMark, log: &LogWriter<'_>) -> Self {
-        Sweep { map, mark, barrier: log.head.seq, next_shard: 0, candidates: Vec::new(), work: 0 }
+        Sweep { table: map, mark, barrier: log.head.seq, next_shard: 0, candidates: Vec::new(), work: 0 }
     }
 
     pub(super) fn next_action(&mut self, log: &LogWriter<'_>) -> SweepAction {
@@ -53,10 +55,19 @@ impl Sweep {
                 self.work += REMOVAL_WORK + row.size() / BYTES_PER_WORK;
                 return SweepAction::Remove(Key::from_packed(row.key()).expect("a stored key is valid"));
             }
-            let Some(mut rows) = log.state.store.shard(self.map, self.next_shard) else {
-                return SweepAction::Finish;
+            let scans_marks = self.table == self.table.marks();
+            let mut rows = match log.state.store.shard(self.table, self.next_shard) {
+                Some(rows) => rows,
+                None if scans_marks => return SweepAction::Finish,
+                None => {
+                    (self.table, self.next_shard) = (self.table.marks(), 0);
+                    continue;
+                }
             };
             self.work += rows.len();
+            if scans_marks {
+                rows = rows.iter().filter_map(retained_row).collect();
+            }
             rows.retain(|row| is_stale(row, self.mark));
             (self.candidates, self.next_shard) = (rows, self.next_shard + 1);
         }

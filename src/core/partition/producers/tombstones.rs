@@ -1,15 +1,17 @@
-//! Tombstones: the traces of removed rows whose events the windows still count (protocol rule 97).
+//! Tombstones: the traces of rows that were removed from the map of a source (protocol rule 97).
 //!
-//! A tombstone is a row in the map's table of [marks](embergrid_base::types::MapId::marks). It has a hash of the key and the event
-//! time, and expires as the window state of an idle entity does.
+//! A tombstone is a row in the map's table of [marks](embergrid_base::types::MapId::marks), under a hash of the key. It has the
+//! event time, and expires as the window state of an idle entity does. If the origin still has the row, the tombstone also
+//! *retains* the stored record for its return. To *strip* a tombstone is to drop that record.
 
 use embergrid_base::{
+    mutant::Mutant,
     row::RowRef,
     types::{Key, RowVersion, Timestamp},
 };
 use xxhash_rust::xxh3::xxh3_64;
 
-use super::positions::key_of;
+use super::positions::{id_of, key_of};
 use crate::{
     partition::{Change, MapView, primary::log_writer::LogWriter},
     store::{Parts, Record},
@@ -17,27 +19,126 @@ use crate::{
 
 /// The bit that sets tombstones apart from the other marks.
 const TOMBSTONE: u64 = 1 << 63;
+/// The stored time of a row without an event.
+const NO_TIME: i64 = i64::MIN;
+/// A row is retained for the longest window, and at least for a week: a manual review may outlast short windows.
+const MIN_RETENTION_MS: i64 = 7 * 86_400_000;
 
-fn tombstone_key(packed: &[u8]) -> Key {
+/// The content of a tombstone. The default is that of a key without one.
+#[derive(Debug, Default)]
+pub(crate) struct Tombstone {
+    /// The time of the event that the windows have counted.
+    pub(crate) time: Option<Timestamp>,
+    /// The retained record, under the key that the origin now has for it.
+    pub(crate) row: Option<Record>,
+}
+
+impl Tombstone {
+    /// Unpacks a mark; none if it is no tombstone.
+    fn unpack(mark: &Record) -> Option<Self> {
+        id_of(mark).filter(|id| id & TOMBSTONE != 0)?;
+        let (time, row) = mark.value().split_first_chunk()?;
+        let time = Some(i64::from_le_bytes(*time)).filter(|time| *time != NO_TIME);
+        Some(Tombstone { time: time.map(Timestamp), row: Record::from_packed(row).ok() })
+    }
+
+    fn pack(&self) -> Vec<u8> {
+        let mut packed = self.time.map_or(NO_TIME, |time| time.0).to_le_bytes().to_vec();
+        packed.extend_from_slice(self.row.as_ref().map_or(&[], Record::bytes));
+        packed
+    }
+
+    fn stripped(&self) -> Self {
+        Tombstone { time: self.time, row: None }
+    }
+}
+
+/// The record that a row of a table of marks retains.
+pub(crate) fn retained_row(mark: &Record) -> Option<Record> {
+    Tombstone::unpack(mark)?.row
+}
+
+fn mark_key(packed: &[u8]) -> Key {
     key_of(xxh3_64(packed) | TOMBSTONE)
 }
 
-/// The change that stores the tombstone of a row; none in a map without rolling features.
-pub(crate) fn leave_tombstone(log: &LogWriter<'_>, map: &MapView, row: &Record) -> Option<Change> {
-    let plan = map.rolling.as_ref()?;
-    let time = RowRef::trusted(&plan.schema, row.value()).ok()?.i64(plan.time)?;
-    let retention_ms = map.plans().map(|(_, plan)| plan.layout.retention_ms()).max()?;
-    let (table, key) = (map.map.id.marks(), tombstone_key(row.key()));
-    let new = Record::new(&Parts {
-        row_version: RowVersion(log.next_seq().0),
-        expires_at: Some(Timestamp(log.partition_time().0.saturating_add(retention_ms))),
-        ..Parts::of(key.packed(), &time.to_le_bytes())
-    });
-    Some(Change::Put { map: table, old: log.latest_by_key(table, key.packed()), new })
+/// Reads the tombstones of a map at the end of the log, and builds their changes. Keys are those of the map's rows.
+#[derive(Clone, Copy)]
+pub(crate) struct Tombstones<'a> {
+    pub(crate) log: &'a LogWriter<'a>,
+    pub(crate) map: &'a MapView,
 }
 
-/// The event time in the tombstone of a key, if it has one.
-pub(crate) fn removed_event(log: &LogWriter<'_>, map: &MapView, key: &Key) -> Option<Timestamp> {
-    let tombstone = log.latest_by_key(map.map.id.marks(), tombstone_key(key.packed()).packed())?;
-    Some(Timestamp(i64::from_le_bytes(*tombstone.value().first_chunk()?)))
+impl Tombstones<'_> {
+    pub(crate) fn get(self, key: &[u8]) -> Tombstone {
+        let mark = self.log.latest_by_key(self.map.map.id.marks(), mark_key(key).packed());
+        let found = mark.as_ref().and_then(Tombstone::unpack);
+        // Another key may have the same hash.
+        found.filter(|found| found.row.as_ref().is_none_or(|row| row.key() == key)).unwrap_or_default()
+    }
+
+    /// The change for a row that is removed for good.
+    pub(crate) fn bury(self, row: &Record) -> Option<Change> {
+        self.put(row.key(), &self.of_row(row).stripped())
+    }
+
+    /// The change that drops the retained record of a key; none if there is none.
+    pub(crate) fn strip(self, key: &[u8]) -> Option<Change> {
+        let found = Some(self.get(key)).filter(|found| found.row.is_some())?;
+        self.put(key, &found.stripped()).filter(|_| !Mutant::RetainsDeletedRows.is_on())
+    }
+
+    /// The changes for a row that the origin has under the key `to`, in this partition. The same entry has `removed` it from the
+    /// key `from`, or an earlier one has.
+    pub(crate) fn carry(
+        self,
+        from: &Key,
+        to: &Key,
+        removed: Option<&Record>,
+        may_retain: bool,
+    ) -> [Option<Change>; 2] {
+        let (from, to) = (from.packed(), to.packed());
+        let Tombstone { time, row } = removed.map_or_else(|| self.get(from), |row| self.of_row(row));
+        // A retry may repeat a move, whose row is at its new key already.
+        let has_arrived = || row.is_none() && (time.is_none() || self.get(to).time.is_some());
+        if removed.is_none() && (from == to || has_arrived()) {
+            return [None, None];
+        }
+        let row = row.filter(|_| may_retain).map(|row| Record::new(&Parts { key: to, ..row.parts() }));
+        let carried = Tombstone { time, row };
+        [self.put(to, &carried), if from == to { None } else { self.put(from, &carried.stripped()) }]
+    }
+
+    fn of_row(self, row: &Record) -> Tombstone {
+        let time = self
+            .map
+            .rolling
+            .as_ref()
+            .and_then(|plan| RowRef::trusted(&plan.schema, row.value()).ok()?.i64(plan.time));
+        Tombstone { time: time.map(Timestamp), row: Some(row.clone()) }
+    }
+
+    /// The change that stores a tombstone, or removes it if it is empty.
+    fn put(self, key: &[u8], tombstone: &Tombstone) -> Option<Change> {
+        let (table, key) = (self.map.map.id.marks(), mark_key(key));
+        let old = self.log.latest_by_key(table, key.packed());
+        if tombstone.time.is_none() && tombstone.row.is_none() {
+            return Some(Change::Remove { map: table, old: old? });
+        }
+        let new = Record::new(&Parts {
+            row_version: RowVersion(self.log.next_seq().0),
+            expires_at: Some(self.expiry(tombstone)),
+            ..Parts::of(key.packed(), &tombstone.pack())
+        });
+        Some(Change::Put { map: table, old, new })
+    }
+
+    /// The time at which a tombstone is stripped, or else removed. A retained row expires no later than it would in the map.
+    fn expiry(self, tombstone: &Tombstone) -> Timestamp {
+        let after = |ms: i64| Timestamp(self.log.partition_time().0.saturating_add(ms));
+        let window_ms = self.map.plans().map(|(_, plan)| plan.layout.retention_ms()).max().unwrap_or(0);
+        let Some(row) = &tombstone.row else { return after(window_ms) };
+        let idle = self.map.map.expiry.max_idle_ms.and_then(|ms| i64::try_from(ms).ok()).map(after);
+        idle.into_iter().chain(row.expires_at()).fold(after(window_ms.max(MIN_RETENTION_MS)), Ord::min)
+    }
 }

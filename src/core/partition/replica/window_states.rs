@@ -175,8 +175,9 @@ impl WindowStates {
             return;
         }
         for (map, _) in self.definitions.extract_if(.., |map, _| dropped.contains(&map.owner())) {
-            store.change_maps(&[], &[map.window_states(), map.outbox(), map.marks()]);
+            store.change_maps(&[], &[map.window_states(), map.outbox()]);
         }
+        dropped.iter().for_each(|map| store.change_maps(&[], &[map.marks()]));
     }
 
     /// `admitted` may have the result already.

@@ -12,7 +12,10 @@ use crate::{
     partition::{
         Change, Effect, MapView,
         primary::log_writer::{LogWriter, NewEntry},
-        producers::positions::{Monotonic, Positions},
+        producers::{
+            positions::{Monotonic, Positions},
+            tombstones::{Tombstones, retained_row},
+        },
         write::WritePath,
     },
     store::Record,
@@ -40,8 +43,14 @@ impl Monotonic for Seconds {
 }
 
 impl WritePath<'_> {
-    /// Appends the expiry of a row.
+    /// Appends the expiry of a row. A tombstone outlives the row that it retains.
     pub(super) fn append_expiry(&mut self, map: MapId, old: Record, effects: &mut Vec<Effect>) {
+        if map == map.marks()
+            && let Some((row, view)) = retained_row(&old).zip(self.view.maps.get(&map.owner()))
+            && let Some(stripped) = (Tombstones { log: &self.log, map: view }).strip(row.key())
+        {
+            return self.log.append(NewEntry::of(stripped), effects);
+        }
         let marks = self.view.maps.get(&map).and_then(|view| {
             let row = RowRef::trusted(&view.rolling.as_ref()?.schema, old.value()).ok()?;
             Some(self.raise_expired(view, |column| row.i64(column)))

@@ -53,6 +53,8 @@ pub struct View {
     pub processors: Processors,
     /// The update jobs that are not over.
     pub updates: BTreeMap<JobId, UpdateJob>,
+    /// The erasures that have not reached their purge, with their maps.
+    pub erasures: BTreeMap<JobId, MapId>,
     /// A backup is being restored: decisions and features would rest on a part of its rows.
     pub is_restoring: bool,
     /// For each map of that backup whose features await a backfill, the number of series that do not.
@@ -228,6 +230,7 @@ impl View {
                 .jobs()
                 .filter_map(|job| Some((job.id, UpdateJob::compile(catalog, job)?)))
                 .collect(),
+            erasures: catalog.jobs().filter(|job| job.is_erasing()).map(|job| (job.id, job.map)).collect(),
             is_restoring: catalog.restoring.is_some(),
             restored_series: catalog.restored_series.clone(),
             time_reset: catalog.time_reset,

@@ -19,7 +19,8 @@ use crate::{
     binding::{is_windowless, set_created},
     partition::{
         Change, Effect, Op, Outcome, RowId, Served, WindowChange, delivery::outbox::outbox_puts,
-        draft::Draft, primary::log_writer::LogWriter, scores::requests::ScoreSet,
+        draft::Draft, primary::log_writer::LogWriter, producers::tombstones::Tombstones,
+        scores::requests::ScoreSet,
     },
     store::{Lineage, Parts, Record},
 };
@@ -168,7 +169,8 @@ impl Assembly<'_> {
             write.map.rolling.is_some() && write.old.is_some() && matches!(op.request.op, Op::Put { .. });
         let unordered = write.is_unordered;
         let too_late = write.is_too_late || (overwrote && self.old_was_too_late());
-        let put = Change::Put { map, old: write.old.clone(), new };
+        let old = if write.is_restored { op.latest_row(log) } else { write.old.clone() };
+        let put = Change::Put { map, old, new };
         let uncounted = write.uncounted.clone();
         let ignored = (!write.ignored.is_empty()).then(|| write.ignored.clone().into());
         let outcome = Outcome {
@@ -185,6 +187,8 @@ impl Assembly<'_> {
         changes.push(put);
         if let Some(admitted) = &write.event {
             changes.push(Change::Window { map, change: WindowChange::Event(admitted.event.clone()) });
+        } else if write.is_restored {
+            changes.extend(Tombstones { log, map: &write.map }.strip(op.request.key.packed()));
         }
         let events = write.outgoing.events.iter().map(|event| (RowId::of(op.request.key.packed()), event));
         outbox_puts(log.next_position(), map, events).for_each(|put| changes.push(put));

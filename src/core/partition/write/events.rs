@@ -79,12 +79,16 @@ impl<'a, 'b> Events<'a, 'b> {
 
     /// An overwrite keeps the features of the first write. A time that it changes is checked as that of an event; where that
     /// would take the present time, the row keeps its own, so that a repeated write changes nothing.
-    pub(super) fn inherit(&self, new: &[u8], old: &Record) -> Result<Vec<u8>> {
+    pub(super) fn inherit(&self, new: &[u8], old: &Record, is_restored: bool) -> Result<Vec<u8>> {
         let plan = self.plan;
         let row = RowRef::trusted(&plan.schema, old.value())?;
         let mut editor = Editor::new(&plan.schema, new)?;
         editor.copy(row, plan.columns())?;
-        set_created(&mut editor, plan.created, created(plan, old), is_windowless(row, plan.created))?;
+        // No backfill reaches a retained row.
+        let features = || self.view.plans().flat_map(|(_, plan)| plan.columns_of(0..plan.layout.series()));
+        let lacks_windows =
+            is_windowless(row, plan.created) || (is_restored && features().any(|at| row.lacks(at)));
+        set_created(&mut editor, plan.created, created(plan, old), lacks_windows)?;
         let (stored, stated) = (plan.stated_time(row), plan.stated_time(RowRef::trusted(&plan.schema, new)?));
         if stated != stored && self.view.counts_events() {
             self.log.env.now.wall.known()?;

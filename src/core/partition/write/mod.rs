@@ -151,3 +151,4 @@ mod predecessors;
 mod reads;
 mod record;
 mod refresh;
+mod removal;

@@ -4,7 +4,7 @@ use embergrid_base::{mutant::Mutant, row::RowRef, types::Timestamp};
 
 use crate::partition::{
     MapView, RecordOp, ReplacementKind, SourceRecord, SourceRules, primary::log_writer::LogWriter,
-    producers::tombstones::removed_event, upkeep::expired_events::newest_expired,
+    upkeep::expired_events::newest_expired,
 };
 
 /// The relation of a write to the events that the windows have counted.
@@ -25,10 +25,11 @@ impl Novelty {
     }
 
     /// For a record whose row is absent; none if it is skipped. An expired row is not stored again: it would lack its features,
-    /// and a sink would overwrite its good score.
+    /// and a sink would overwrite its good score. `removed` is the time in the key's tombstone.
     pub(super) fn of_absent(
         record: &SourceRecord,
         rules: &SourceRules,
+        removed: Option<Timestamp>,
         view: &MapView,
         log: &LogWriter<'_>,
     ) -> Option<Self> {
@@ -36,7 +37,7 @@ impl Novelty {
         let Some(plan) = view.rolling.as_ref().filter(|_| view.counts_events()) else {
             return (kind != Some(ReplacementKind::Refresh)).then_some(Novelty::New);
         };
-        let removed = removed_event(log, view, &record.key).filter(|_| !Mutant::IgnoresTombstones.is_on());
+        let removed = removed.filter(|_| !Mutant::IgnoresTombstones.is_on());
         let time = || RowRef::trusted(&plan.schema, record.op.row()?).ok()?.i64(plan.time).map(Timestamp);
         let expired = || newest_expired(log, view.map.id, plan.time);
         let is_whole = || matches!(&record.op, RecordOp::Replace(new) if new.unchanged.is_empty());

@@ -136,6 +136,8 @@ pub(crate) struct Write {
     pub(crate) map: Arc<MapView>,
     /// The row that it replaces.
     pub(super) old: Option<Record>,
+    /// Whether `old` comes from the key's tombstone, and is not in the map (rule 97).
+    pub(super) is_restored: bool,
     pub(super) novelty: Novelty,
     /// The event, if it creates a row in a map with rolling features.
     pub(crate) event: Option<AdmittedEvent>,
@@ -168,6 +170,7 @@ impl Write {
             lifetime,
             map,
             old,
+            is_restored: false,
             novelty: Novelty::New,
             event: None,
             is_late: false,
@@ -185,8 +188,8 @@ impl Write {
 
     /// Reads the old row again after a wait. A score that it lacked may have been added, and is then kept.
     pub(super) fn refresh_old(&mut self, op: &Operation, log: &LogWriter<'_>) {
-        // An event replaces no row.
-        if self.event.is_some() {
+        // An event replaces no row, and a retained row gets no scores.
+        if self.event.is_some() || self.is_restored {
             return;
         }
         let latest = op.latest_row(log);

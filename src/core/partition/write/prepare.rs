@@ -56,7 +56,7 @@ impl WritePath<'_> {
         }
         let map = write.map.clone();
         if let Some((old, events)) = write.old.as_ref().zip(Events::of(&mut self.log, &map)) {
-            write.value = events.inherit(&write.value, old)?.into();
+            write.value = events.inherit(&write.value, old, write.is_restored)?.into();
             Enrichment::of(&self.log, &map)
                 .map_or(Ok(()), |enrichment| enrichment.keep_time_before_labels(op, write))?;
         }

@@ -7,7 +7,6 @@ use std::{
 
 use bytes::Bytes;
 use embergrid_base::{
-    mutant::Mutant,
     row::RowRef,
     types::{Error, Result},
 };
@@ -22,15 +21,15 @@ use super::{
     policy::Issuer,
     process::ProcessorCall,
     record::{is_unchanged, row_to_write},
+    removal::has_own_values,
 };
 use crate::{
     partition::{
-        Change, Effect, MapView, Op, Outcome, RecordOp, ReplacementKind,
+        Change, Effect, MapView, Op, Outcome, RecordOp, ReplacementKind, SourceRecord, SourceRules,
         primary::log_writer::memory_limit_error,
         producers::{
-            removals::note_removal,
             sweep::{is_stale, keep_row},
-            tombstones::leave_tombstone,
+            tombstones::{Tombstone, Tombstones},
         },
     },
     store::{Parts, Record, SourceMark},
@@ -55,35 +54,6 @@ impl WritePath<'_> {
             self.table.predecessors.resolved(&mut op.precedence);
         }
         self.append(op, completion, effects)
-    }
-
-    /// Records the tombstone and the time of a removal from the map of a source. A source's removal or replacement that finds
-    /// no row has a time too, since that row may be a dead letter (rule 100).
-    #[inline]
-    fn trace_removal(&self, op: &Operation, completion: &mut Completion) {
-        let request = &*op.request;
-        let removes = match completion.changes.first() {
-            Some(change) => matches!(change, Change::Remove { .. }),
-            None => self.outdates_letters(op) && !Mutant::ForgetsUnmatchedRemovals.is_on(),
-        };
-        if removes && self.view.sourced_maps.contains(&request.map) {
-            if let Some(Change::Remove { map, old }) = completion.changes.first() {
-                let tombstone = self.view.maps.get(map).and_then(|map| leave_tombstone(&self.log, map, old));
-                completion.changes.extend(tombstone);
-            }
-            completion.changes.extend(note_removal(&self.log, request.map, &request.key));
-        }
-    }
-
-    /// A source that can resync retries with the origin's present row, which no replacement outdates.
-    fn outdates_letters(&self, op: &Operation) -> bool {
-        let Issuer::Source(index) = op.issuer else { return false };
-        let (record, rules) = self.table.ingestion.record(op, index);
-        match record.op {
-            RecordOp::Remove => true,
-            RecordOp::Replace(_) => rules.marks_as.is_none(),
-            _ => false,
-        }
     }
 
     fn take_action(&self, op: &Operation) -> Result<ControlFlow<Completion, Stage>> {
@@ -154,33 +124,17 @@ impl WritePath<'_> {
     ) -> Result<ControlFlow<Completion, Stage>> {
         let (record, rules) = self.table.ingestion.record(op, index);
         let (map, mark) = (op.request.map, rules.mark(record.split));
-        let is_refresh = record.op.replacement_kind() == Some(ReplacementKind::Refresh);
-        if let Some(row) = record.op.row() {
-            check_schema(view, row)?;
-            let novelty = match &current {
-                Some(stored) if is_refresh && is_unchanged(row, stored, view)? => None,
-                Some(_) => Some(Novelty::of_overwrite(&record.op)),
-                None => Novelty::of_absent(record, rules, view, &self.log),
-            };
-            if let Some(novelty) = novelty {
-                let row = row_to_write(record, row, current.as_ref(), rules, view)?;
-                let lifetime = match &current {
-                    Some(stored) if is_refresh => Lifetime::Kept(stored.expires_at(), mark),
-                    _ => Lifetime::of_put(None, mark, view),
-                };
-                let mut next = self.write_row(op, view, current, &row, lifetime)?;
-                if let Continue(Stage::Prepare(write)) = &mut next {
-                    write.novelty = novelty;
-                }
-                return Ok(next);
-            }
+        if let Some(row) = record.op.row()
+            && let Some(next) = self.write_record(op, (record, rules), row, view, current.as_ref())?
+        {
+            return Ok(next);
         }
         let remove = |old| Change::Remove { map, old };
         let change = match (&record.op, mark) {
-            (RecordOp::Remove, Some(mark)) => {
+            (RecordOp::Remove | RecordOp::Withdraw(_), Some(mark)) => {
                 current.filter(|row| !self.is_taken_over(row, mark)).map(remove)
             }
-            (RecordOp::Remove, None) => current.map(remove),
+            (RecordOp::Remove | RecordOp::Withdraw(_), None) => current.map(remove),
             (RecordOp::Sweep, Some(mark)) => current.filter(|row| is_stale(row, mark)).map(remove),
             (RecordOp::Keep | RecordOp::Replace(_), Some(mark)) => keep_row(map, current, mark),
             _ => None,
@@ -189,6 +143,51 @@ impl WritePath<'_> {
             Some(change) => Completion::change(&op.request.op, change),
             None => Completion::answer(Ok(Outcome::default())),
         }))
+    }
+
+    /// Writes the `row` of a put or a replacement over the stored or the retained one; none if the record is skipped.
+    #[inline]
+    fn write_record(
+        &self,
+        op: &Operation,
+        (record, rules): (&SourceRecord, &SourceRules),
+        row: &Bytes,
+        view: &Arc<MapView>,
+        current: Option<&Record>,
+    ) -> Result<Option<ControlFlow<Completion, Stage>>> {
+        check_schema(view, row)?;
+        let (kind, mark) = (record.op.replacement_kind(), rules.mark(record.split));
+        let is_refresh = kind == Some(ReplacementKind::Refresh);
+        // A table's deletes come last in their transaction, so a move may find another row at its key. In a log that is read
+        // again, it finds its own.
+        let may_return = current.is_none() || (kind == Some(ReplacementKind::Move) && mark.is_some());
+        let tombstone = match may_return && has_own_values(view, rules) {
+            true => Tombstones { log: &self.log, map: view }.get(record.key.packed()),
+            false => Tombstone::default(),
+        };
+        let is_restored = tombstone.row.is_some();
+        let old = tombstone.row.or_else(|| current.cloned());
+        let novelty = match &old {
+            Some(_) if is_restored => Some(Novelty::Changed),
+            Some(stored) if is_refresh && is_unchanged(row, stored, view)? => None,
+            Some(_) => Some(Novelty::of_overwrite(&record.op)),
+            None => Novelty::of_absent(record, rules, tombstone.time, view, &self.log),
+        };
+        let Some(novelty) = novelty else { return Ok(None) };
+        let row = row_to_write(record, row, old.as_ref(), rules, view)?;
+        let lifetime = match &old {
+            Some(stored) if is_refresh => Lifetime::Kept(stored.expires_at(), mark),
+            _ => Lifetime::of_put(None, mark, view),
+        };
+        // A restored row takes the memory of its tombstone, which the stage `Assemble` strips.
+        let mut next = match is_restored {
+            true => Continue(Stage::Prepare(Write::new(row.into_owned(), lifetime, view.clone(), old))),
+            false => self.write_row(op, view, old, &row, lifetime)?,
+        };
+        if let Continue(Stage::Prepare(write)) = &mut next {
+            (write.novelty, write.is_restored) = (novelty, is_restored);
+        }
+        Ok(Some(next))
     }
 
     /// Whether another source than that of `own` has put a row, and still exists. The row is then in that source's table.
