@@ -210,9 +210,10 @@ impl Observed {
             (
                 self.has_recreated_row,
                 WarningKind::RecreatedRows,
-                "rows got another key or affinity, or returned after their removal. They were not counted again, \
-                 have lost their rolling features and the labels of other writers, and were scored and decided without them: \
-                 recompute the features, set the labels again, and review the decisions",
+                "rows have moved or returned without their stored values, as after a change of the affinity or a delete. They \
+                 were not counted again, and lack their windows and the labels of other writers. Models that read windows \
+                 have not scored them, and such rules have fallen back: run `embergrid job backfill --recompute`, set the \
+                 labels again, and review the decisions",
             ),
             (
                 self.has_skipped_row,

@@ -104,6 +104,7 @@ def test_a_filter_follows_updates_and_is_not_misled_by_the_dummies_of_a_delete(g
 def test_neither_an_update_nor_a_new_key_is_an_event(grid, kafka):
     [name] = replay(grid, kafka, "events", ["payments.plain.avro"], payments)
     check_payments(grid, name)
+    assert [row["n"] for row in grid.rows(name) if row["id"] == 20] == [1]
 
 
 def test_files_and_mqtt_carry_changes_too(grid, mqtt):

@@ -12,8 +12,7 @@ use embergrid_base::types::{Error, Result};
 static SINK_OP: LazyLock<Input> = LazyLock::new(|| Input::named("op"));
 static SINK_POSITION: LazyLock<Input> = LazyLock::new(|| Input::named("position"));
 /// The header of a delete and its tombstone by which Debezium announces another primary key.
-#[cfg(feature = "kafka")]
-static NEW_KEY: LazyLock<Input> = LazyLock::new(|| Input::named("__debezium.newkey"));
+pub(super) static NEW_KEY: LazyLock<Input> = LazyLock::new(|| Input::named("__debezium.newkey"));
 
 impl Decoder {
     /// Decodes one record, without its line break.

@@ -212,7 +212,7 @@ impl<'a> SourceRetry<'a> {
             written => written?,
         };
         let after = self.read(&record.key).await?;
-        if after.row.as_ref().map_or(record.op == RecordOp::Remove, |row| holds(map, &record.op, row)) {
+        if after.row.as_ref().map_or(record.op.is_removal(), |row| holds(map, &record.op, row)) {
             own.note(record.key, OwnWrite { place, before, after: after.version() });
         }
         Ok(outcome)

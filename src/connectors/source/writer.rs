@@ -144,7 +144,7 @@ impl Driver {
                 match decoded {
                     Ok(Some(Decoded { key, op, absent, has_time_in_1970, is_filtered })) => {
                         observed.has_time_in_1970 |= has_time_in_1970;
-                        observed.has_row |= !matches!(op, RecordOp::Remove | RecordOp::Keep);
+                        observed.has_row |= !op.is_removal() && !op.is_marker();
                         if let Some(entity) = key.affinity().filter(|_| *samples_entities) {
                             observed.sample_entity(xxh3_64(entity), split);
                         }

@@ -20,14 +20,18 @@ use self::{
     image::Image,
     reinserts::Reinserts,
 };
-use super::{Change, Field, Mapping, Metadata, Old, Writes, tree::Datum};
+use super::{
+    Change, Field, Mapping, Metadata, Old, Writes,
+    changes::NEW_KEY,
+    tree::{Datum, connect},
+};
 use crate::definition::SourceDefinition;
 use embergrid_api::resource::source::WriteMode;
 use embergrid_base::{
     row::Scalar,
     types::{Error, Result},
 };
-use embergrid_core::partition::ReplacementKind;
+use embergrid_core::partition::{RecordOp, ReplacementKind};
 
 /// The field by which a flattened record says that its row was deleted.
 pub(super) const DELETED: &str = "__deleted";
@@ -97,6 +101,7 @@ impl Debezium {
                 writes => writes,
             },
         };
+        follow_new_key(mapping, metadata, &event, &mut writes);
         self.relate_to_earlier(mapping, &event, &mut writes);
         Ok(writes)
     }
@@ -114,6 +119,17 @@ impl Debezium {
             (Op::Insert, _) => self.reinserts.match_insert(event, writes),
             _ => {}
         }
+    }
+}
+
+/// Lets the delete that announces a new primary key hand its row's values to the insert of that key.
+fn follow_new_key(mapping: &Mapping, metadata: &Metadata<'_>, event: &Event<'_>, writes: &mut Writes) {
+    if let Some(Ok(removal)) = &mut writes.removal
+        && let Some(Ok(primary)) = metadata.header(&NEW_KEY).map(connect::parse)
+        && let Some(to) = mapping.rekeyed(metadata, &removal.key, &Image::new(mapping, event, &primary))
+    {
+        let to = Box::new(to);
+        removal.op = if removal.op.is_removal() { RecordOp::Withdraw(to) } else { RecordOp::Track(Some(to)) };
     }
 }
 

@@ -25,7 +25,7 @@ impl Reinserts {
         if self.0.len() == MAX_DELETES {
             self.0.clear();
         }
-        self.0.extend(hash(event, &removal.key));
+        self.0.extend(hash(event, &removal.key).filter(|_| removal.op.is_removal()));
     }
 
     /// Turns the put of an insert into a replacement, if it follows its delete.

@@ -31,7 +31,9 @@ fn a_zero_affinity_is_a_dummy_unless_the_key_or_the_row_confirms_it() {
 fn the_filter_judges_a_deleted_row_only_if_the_map_has_another_key() {
     let event =
         json!({"op": "d", "before": {"serial": 9, "id": 1, "shop": 2, "n": 0}, "source": {"table": "a"}});
-    let removes = |spec, key| writes(spec, key, event.clone()).removal.is_some();
+    let removes = |spec, key| {
+        writes(spec, key, event.clone()).removal.is_some_and(|removal| removal.unwrap().op.is_removal())
+    };
     assert!(removes("where = 'n > 0'", json!({"id": 1})));
     assert!(!removes("where = 'n > 0'", json!({"serial": 9})));
     assert!(!removes("where = \"__table = 'b'\"", json!({"id": 1})));
@@ -43,7 +45,7 @@ fn a_new_affinity_moves_the_row() {
     let moved = writes("", json!({"id": 1}), event);
     let (old, new) = (moved.removal.unwrap().unwrap(), moved.write.unwrap().unwrap().unwrap());
     assert!(
-        matches!((&old.op, &new.op), (RecordOp::Remove, RecordOp::Replace(row)) if row.kind == ReplacementKind::Move)
+        matches!((&old.op, &new.op), (RecordOp::Withdraw(_), RecordOp::Replace(row)) if row.kind == ReplacementKind::Move)
     );
 }
 

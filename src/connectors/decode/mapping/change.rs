@@ -8,7 +8,7 @@ use crate::{
     decode::{Field, Fields, Input, Metadata, NoFields, Part, check_size},
     source::Decoded,
 };
-use embergrid_base::types::{Error, KeyKind, Offset, Result};
+use embergrid_base::types::{Error, Key, KeyKind, Offset, Result};
 use embergrid_core::partition::{RecordOp, ReplacementKind};
 
 const TOMBSTONE_HINT: &str =
@@ -92,10 +92,44 @@ impl Mapping {
             Change::Delete(_) if !owns_rows => Writes { removal: None, write: None },
             Change::Delete(Old::Unknown) => Writes::of_removal(self.tombstone(metadata)),
             Change::Delete(Old::Key(key)) => {
-                Writes::of_removal(Record::partial(self, metadata, key).delete())
+                self.delete(metadata, key, &Record::partial(self, metadata, key))
             }
-            Change::Delete(Old::Row(row)) => Writes::of_removal(Record::new(self, metadata, row).delete()),
+            Change::Delete(Old::Row(row)) => self.delete(metadata, row, &Record::new(self, metadata, row)),
         }
+    }
+
+    /// A deleted row that is outside of `where` may have left its values in a tombstone.
+    fn delete(&self, metadata: &Metadata<'_>, fields: &dyn Fields, old: &Record<'_>) -> Writes {
+        Writes::of_removal(
+            old.delete()
+                .map(|removal| removal.or_else(|| self.track(metadata, fields, old.removal().ok()?, None))),
+        )
+    }
+
+    /// The record that follows a row outside of `where` to its next key; none if the change may be about another table.
+    fn track(
+        &self,
+        metadata: &Metadata<'_>,
+        old: &dyn Fields,
+        removal: Decoded,
+        to: Option<Key>,
+    ) -> Option<Decoded> {
+        self.excludes(metadata, old).then(|| Decoded {
+            op: RecordOp::Track(to.map(Box::new)),
+            is_filtered: true,
+            ..removal
+        })
+    }
+
+    /// The map's key for a new primary key, with the affinity of the `old` one; none if it is unknown or the same.
+    pub(in crate::decode) fn rekeyed(
+        &self,
+        metadata: &Metadata<'_>,
+        old: &Key,
+        primary: &dyn Fields,
+    ) -> Option<Key> {
+        let new = Record::partial(self, metadata, primary).key().ok()?;
+        Key::new(new.payload(), old.affinity()).ok().filter(|new| new != old)
     }
 
     /// The removal of the row that `@key` identifies, for a record without a value. None if its metadata alone fails `where`.
@@ -138,11 +172,21 @@ impl Mapping {
         };
         let had_passed = before.passes().ok();
         let mut write = self.write(metadata, new);
-        if had_passed == Some(false) {
-            return Writes::of_write(write);
-        }
         // An old row without a valid key never was in the map.
         let removal = if matches!(old, Old::Unknown) { None } else { before.removal().ok() };
+        let next_key = || after.removal().ok().map(|new| new.key);
+        if had_passed == Some(false) {
+            let (Old::Key(fields) | Old::Row(fields)) = old else { return Writes::of_write(write) };
+            let moved = removal.zip(next_key()).filter(|(old, new)| old.key != *new);
+            let track = moved.and_then(|(old, new)| self.track(metadata, fields, old, Some(new)));
+            return match write {
+                Ok(None) => Writes::of_removal(Ok(track)),
+                write => Writes {
+                    removal: track.map(|track| Ok(Decoded { is_filtered: false, ..track })),
+                    write: Some(write),
+                },
+            };
+        }
         let removal = match &write {
             Ok(None) if had_passed.is_none() && !self.excludes(metadata, new) => {
                 return Writes::of_write(Ok(None));
@@ -150,12 +194,13 @@ impl Mapping {
             Ok(None) => {
                 let removal = removal.or_else(|| after.removal().ok());
                 return Writes::of_removal(Ok(
-                    removal.map(|removal| Decoded { is_filtered: true, ..removal })
+                    removal.map(|old| Decoded { is_filtered: true, ..old.withdrawn(next_key()) })
                 ));
             }
             Ok(Some(written)) => removal.filter(|old| old.key != written.key),
-            Err(_) => removal.filter(|old| !after.removal().is_ok_and(|new| new.key == old.key)),
+            Err(_) => removal.filter(|old| next_key().as_ref() != Some(&old.key)),
         };
+        let removal = removal.map(|old| old.withdrawn(next_key()));
         // The update may mend a row that was a dead letter.
         let was_invalid = || self.has_events && matches!(old, Old::Row(_)) && before.write().is_err();
         if let Ok(Some(written)) = &mut write {
@@ -169,6 +214,13 @@ impl Mapping {
             }
         }
         Writes { removal: removal.map(Ok), write: Some(write) }
+    }
+}
+
+impl Decoded {
+    /// Turns a removal into that of a row which the origin still has, if its key there is valid.
+    pub(in crate::decode) fn withdrawn(self, to: Option<Key>) -> Self {
+        Decoded { op: to.map_or(RecordOp::Remove, |to| RecordOp::Withdraw(Box::new(to))), ..self }
     }
 }
 

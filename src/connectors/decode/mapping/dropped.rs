@@ -32,7 +32,8 @@ impl Mapping {
         }
         let key = self.read_key(metadata, |key| key.key()).ok()?;
         let removal = Record::new(self, metadata, fields).removal().ok()?;
-        (key.payload() == removal.key.payload()).then_some(Decoded { is_filtered: true, ..removal })
+        let own = Some(removal.key.clone()).filter(|own| own.payload() == key.payload())?;
+        Some(Decoded { is_filtered: true, ..removal.withdrawn(Some(own)) })
     }
 }
 

@@ -122,6 +122,9 @@ fn writes(map: &str, change: Change<'_>) -> String {
             Ok(None) => "drop",
             Ok(Some(RecordOp::Put(_))) => "put",
             Ok(Some(RecordOp::Remove)) => "remove",
+            Ok(Some(RecordOp::Withdraw(_))) => "withdraw",
+            Ok(Some(RecordOp::Track(Some(_)))) => "track",
+            Ok(Some(RecordOp::Track(None))) => "forget",
             Ok(Some(RecordOp::Replace(new))) if new.kind == ReplacementKind::Move => "move",
             Ok(Some(RecordOp::Replace(new)))
                 if new.kind == ReplacementKind::Upsert && new.unchanged.is_empty() =>
@@ -143,20 +146,22 @@ fn rows_enter_and_leave_the_filter() {
     for (old, new, expected) in [
         (Old::Row(&open), &paid, "put"),
         (Old::Row(&paid), &paid, "replace"),
-        (Old::Row(&paid), &open, "remove"),
+        (Old::Row(&paid), &open, "withdraw"),
+        (Old::Row(&open), &other, "track put"),
+        (Old::Row(&open), &row(2, json!(false), "a"), "track"),
         (Old::Row(&open), &open, "drop"),
-        (Old::Row(&paid), &other, "remove move"),
+        (Old::Row(&paid), &other, "withdraw move"),
         (Old::Row(&paid), &toasted, "replace"),
         (Old::Unknown, &paid, "upsert"),
-        (Old::Unknown, &open, "remove"),
+        (Old::Unknown, &open, "withdraw"),
         (Old::Unknown, &toasted, "merge"),
         (Old::Unknown, &undecided, "letter"),
     ] {
         assert_eq!(writes(MAP, Change::Update { old, new }), expected, "{}", new.0);
     }
-    assert_eq!(writes(MAP, Change::Delete(Old::Row(&open))), "drop");
+    assert_eq!(writes(MAP, Change::Delete(Old::Row(&open))), "forget");
     assert_eq!(writes(MAP, Change::Delete(Old::Key(&Row(json!({"id": 1}))))), "remove");
-    assert_eq!(writes(MAP, Change::Delete(Old::Key(&Row(json!({"id": 100}))))), "drop");
+    assert_eq!(writes(MAP, Change::Delete(Old::Key(&Row(json!({"id": 100}))))), "forget");
 }
 
 #[test]

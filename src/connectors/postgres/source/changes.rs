@@ -221,13 +221,9 @@ impl<'a> Changes<'a> {
                 break;
             }
             if let Some((Cause { change, is_filtered }, key)) = self.deletes.pop().map_err(spill_failed)? {
-                let removal = Decoded {
-                    key,
-                    op: RecordOp::Remove,
-                    absent: Vec::new(),
-                    has_time_in_1970: false,
-                    is_filtered,
-                };
+                let op =
+                    if is_filtered { RecordOp::Withdraw(Box::new(key.clone())) } else { RecordOp::Remove };
+                let removal = Decoded { key, op, absent: Vec::new(), has_time_in_1970: false, is_filtered };
                 let offset = position::held_offset(commit_lsn, change);
                 self.push(Item {
                     offset,
@@ -307,11 +303,11 @@ impl<'a> Changes<'a> {
         let (old_row, new_row) =
             (relation.row_id(table, old.unwrap_or(new), None), relation.row_id(table, new, old));
         let transition = match written(write.as_ref()) {
-            _ if removal.is_some() => Transition::Arrive,
             Some(Decoded { op: RecordOp::Put(_), .. }) => Transition::Enter,
+            _ if removal.is_some() => Transition::Arrive,
             _ => Transition::Update,
         };
-        let removal = self.vacate(at, old_row, removal.filter(|_| role.is_applied()), false)?;
+        let removal = self.vacate(at, old_row, removal.filter(|_| role.is_applied()))?;
         if let Some(key) = key {
             let change =
                 (self.relations.shares_keys && transition == Transition::Arrive).then_some(at.change);
@@ -332,23 +328,28 @@ impl<'a> Changes<'a> {
         let writes = self.reading.mapping.change(&self.metadata(&id), Change::Delete(relation.old(&row)));
         let ([removal, dropped], row) =
             (self.records(at, writes, &row, &row), relation.row_id(table, old, None));
-        let removal = self.vacate(at, row, removal, true)?;
+        let removal = self.vacate(at, row, removal)?;
         removal.into_iter().chain(dropped).for_each(|item| self.push(item));
         Ok(())
     }
 
     /// Takes a row from its key. Returns the removal, unless that waits for the commit, or another row has the key by now.
-    fn vacate(
-        &mut self,
-        at: Transaction,
-        row: RowId,
-        removal: Option<Item>,
-        is_delete: bool,
-    ) -> Result<Option<Item>> {
-        let Some(&Decoded { ref key, is_filtered, .. }) = written(removal.as_ref()) else {
+    fn vacate(&mut self, at: Transaction, row: RowId, mut removal: Option<Item>) -> Result<Option<Item>> {
+        let Some(Item { decoded: Ok(Some(Decoded { key, op, is_filtered, .. })), .. }) = &mut removal else {
             return Ok(removal);
         };
-        let cause = (is_delete || is_filtered).then_some(Cause { change: at.change, is_filtered });
+        if let RecordOp::Track(to) = op {
+            if !self.deletes.is_filtered(key).map_err(spill_failed)? {
+                return Ok(removal);
+            }
+            // The row has left `where` in this transaction, so the map still has it.
+            *op = to.take().map_or(RecordOp::Remove, RecordOp::Withdraw);
+        }
+        let (key, is_filtered) = (&*key, *is_filtered);
+        let cause = match op.next_key() {
+            Some(to) if to != key => None,
+            to => Some(Cause { change: at.change, is_filtered: to.is_some() }),
+        };
         let had_key = self.deletes.vacate(key, row, cause).map_err(spill_failed)?;
         let transition = if is_filtered && had_key { Transition::Filter } else { Transition::Leave };
         self.versions.hold(key.clone(), at.offset(Step::Remove), transition);

@@ -14,17 +14,19 @@ use embergrid_base::types::Key;
 const FANOUT: usize = 4;
 /// The position of [`Entry::row`] in an entry.
 const ROW_AT: usize = 8 * FANOUT;
+/// The position of [`Cause::is_filtered`].
+const FILTERED_AT: usize = ROW_AT + 16;
 const HEADER_BYTES: usize = ROW_AT + 29;
 
 /// A hash that tells apart the table's rows that have one key of the map, as while a row is copied and then deleted.
 pub(super) type RowId = NonZeroU64;
 
-/// The change that has first touched a key.
+/// The changes behind the delete of a key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Cause {
-    /// Its number in the transaction.
+    /// The number of the first one in the transaction.
     pub(super) change: u64,
-    /// Whether it is an update whose row fails `where`.
+    /// Whether the last one is an update whose row fails `where`.
     pub(super) is_filtered: bool,
 }
 
@@ -64,11 +66,20 @@ impl Deletes {
     pub(super) fn vacate(&mut self, key: &Key, old: RowId, cause: Option<Cause>) -> io::Result<bool> {
         match (self.find(key)?, cause) {
             (Lookup::Found { row: Some(row), .. }, _) if row != old => return Ok(false),
-            (Lookup::Found { at, .. }, Some(_)) => self.set_row(at, None)?,
+            (Lookup::Found { at, .. }, Some(cause)) => {
+                self.set_row(at, None)?;
+                self.entries.overwrite(at + FILTERED_AT as u64, &[cause.is_filtered.into()])?;
+            }
             (Lookup::Vacant { link }, Some(cause)) => self.add(link, key, None, cause)?,
             (_, None) => {}
         }
         Ok(true)
+    }
+
+    /// Whether the row of a key has left `where`, and its removal is held back.
+    pub(super) fn is_filtered(&self, key: &Key) -> io::Result<bool> {
+        let Lookup::Found { at, row: None } = self.find(key)? else { return Ok(false) };
+        Ok(self.entry(at)?.cause.is_filtered)
     }
 
     /// Cancels the delete of a key that is written, and returns whether there was one. With the number of its `change`, the write
@@ -190,6 +201,6 @@ mod tests {
         deletes.vacate(&gone, old, Some(cause(2))).unwrap();
         assert!(deletes.cancel(&gone, new, None).unwrap() && !deletes.cancel(&gone, new, None).unwrap());
         deletes.vacate(&gone, new, Some(cause(5))).unwrap();
-        assert_eq!(drain(deletes), [(cause(2), gone)]);
+        assert_eq!(drain(deletes), [(Cause { change: 2, is_filtered: false }, gone)]);
     }
 }
