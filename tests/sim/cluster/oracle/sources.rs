@@ -3,14 +3,15 @@
 //! Each valid record names the one before it in its split and partition, so a repeat, a gap or a swap breaks the chain at once. A
 //! generation has a chain of its own: what it has not inherited must be read again.
 //!
-//! A removed row that the source writes again is no event (rule 97), and a resync leaves exactly those rows of the source that its snapshot had (rule 98).
+//! A removed row that the source writes again is no event, and gets its values back if the origin has kept it (rule 97).
+//! A resync leaves exactly those rows of the source that its snapshot had (rule 98).
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use embergrid_base::row::{RowRef, Scalar};
 use embergrid_base::types::{Key, KeyRef, MapId, Offset, PartitionId, SplitId};
 use embergrid_core::catalog::{Catalog, Command, Source, Split};
-use embergrid_core::partition::{Change, Entry, View, Watermark, WindowChange};
+use embergrid_core::partition::{Change, Entry, RecordOp, View, Watermark, WindowChange};
 use embergrid_core::store::{Parts, Record};
 
 use super::{History, Oracles, Timeline, Verdict, ensure};
@@ -30,6 +31,8 @@ pub(crate) struct Ledger {
     events: BTreeMap<i64, u64>,
     /// The keys whose rows were ever removed. All readings have the same time, and no run outlasts their window.
     removed: BTreeSet<Vec<u8>>,
+    /// The rows in tombstones, by key.
+    retained: BTreeMap<Vec<u8>, Record>,
     letters: BTreeSet<Letter>,
     /// For each row, the records that have written it since a client last did.
     writers: BTreeMap<Key, Vec<(SplitId, Offset)>>,
@@ -42,6 +45,8 @@ pub(crate) struct Ledger {
 impl Ledger {
     /// An entry is committed, which leaves the partition with this view.
     pub(super) fn append(&mut self, view: &View, entry: &Entry) -> Verdict {
+        let restored = entry.changes.first().and_then(|first| self.restored(first, entry)).cloned();
+        self.note_tombstones(view, entry);
         let Some((map, old, new)) = written(view, entry) else { return Ok(()) };
         let of = &view.maps[&map].map;
         let row = new.map(|new| RowRef::new(of.schema().unwrap(), new.value()).unwrap());
@@ -61,15 +66,57 @@ impl Ledger {
             return Ok(());
         };
         if entry.answered.is_none() && new.is_some_and(|new| self.removed.contains(new.key())) {
-            let is_uncounted =
-                number(event, EARLIER).is_none() && entry.changes.len() == 1 + watermarks(entry).count();
-            return ensure(is_uncounted, || format!("a row counts twice: {entry:?}"));
+            let served =
+                restored.and_then(|row| number(RowRef::new(event.schema(), row.value()).unwrap(), EARLIER));
+            ensure(number(event, EARLIER) == served, || {
+                format!("a row returns with other features: {entry:?}")
+            })?;
+            let is_trace = |change: &Change| {
+                change.row().is_some_and(|(table, ..)| [MapId::WATERMARKS, map.marks()].contains(&table))
+            };
+            return ensure(entry.changes[1..].iter().all(is_trace), || {
+                format!("a row counts twice: {entry:?}")
+            });
         }
         let count = self.events.entry(readings::sensor(event)).or_default();
         *count += 1;
         ensure(number(event, EARLIER) == Some((*count - 1) as f64), || {
             format!("wrong features of event {count} of its sensor: {event:?}")
         })
+    }
+
+    /// The retained row that a change of the source must take as its previous version.
+    pub(super) fn restored(&self, change: &Change, entry: &Entry) -> Option<&Record> {
+        let Change::Put { old: None, new, .. } = change else { return None };
+        self.retained.get(new.key()).filter(|_| entry.answered.is_none())
+    }
+
+    fn note_tombstones(&mut self, view: &View, entry: &Entry) {
+        let is_marks = |table: MapId| table == table.marks() && view.sourced_maps.contains(&table.owner());
+        for (_, old, new) in
+            entry.changes.iter().filter_map(Change::row).filter(|(table, ..)| is_marks(*table))
+        {
+            let [old, new] = [old, new].map(|mark| mark.and_then(retained_in));
+            if let Some(old) = old {
+                self.retained.remove(old.key());
+            }
+            self.removed.extend(new.as_ref().map(|row| row.key().to_vec()));
+            self.retained.extend(new.map(|row| (row.key().to_vec(), row)));
+        }
+    }
+
+    /// After the entry of a record, a withdrawn row is retained under its next key, and a deleted or restored one is not.
+    fn check_retained(&self, write: &topic::Write, entry: &Entry) -> Verdict {
+        let retained = |key: &Key| self.retained.get(key.packed()).map(Record::value);
+        match (&write.op, &entry.changes[0]) {
+            (RecordOp::Withdraw(to), Change::Remove { old, .. }) => {
+                ensure(retained(to) == Some(old.value()), || format!("a withdrawn row is lost: {entry:?}"))
+            }
+            (RecordOp::Remove | RecordOp::Track(None), _) | (_, Change::Put { old: None, .. }) => {
+                ensure(retained(&write.key).is_none(), || format!("a tombstone keeps its values: {entry:?}"))
+            }
+            _ => Ok(()),
+        }
     }
 
     fn note_writer(&mut self, entry: &Entry, old: Option<&Record>, new: Option<&Record>) {
@@ -93,6 +140,8 @@ impl Ledger {
             |key: &Key, writers: &[(SplitId, Offset)]| writers.iter().any(is_put) && !snapshot.contains(key);
         let left = self.writers.iter().find(|(key, writers)| is_stale(key, writers));
         ensure(left.is_none(), || format!("a sweep leaves a row that its origin lacks: {left:?}"))?;
+        let kept = self.retained.values().find(|row| row.parts().source_mark.is_some());
+        ensure(kept.is_none(), || format!("a sweep leaves a retained row: {kept:?}"))?;
         let lost = self.swept.iter().find(|(key, writers)| !is_stale(key, writers));
         ensure(lost.is_none(), || format!("a sweep removes a row of its snapshot or of a client: {lost:?}"))
     }
@@ -111,6 +160,12 @@ impl Ledger {
             )
         })
     }
+}
+
+/// The record after the event time of a tombstone. Other marks have no negative ids.
+fn retained_in(mark: &Record) -> Option<Record> {
+    let is_tombstone = matches!(KeyRef::from_packed(mark.key()), Ok(KeyRef::I64(..0)));
+    Record::from_packed(mark.value().get(8..).filter(|_| is_tombstone)?).ok()
 }
 
 fn was_garbled(row: &Record) -> bool {
@@ -206,6 +261,11 @@ impl Oracles {
                 let is_bad = match &record.content {
                     Content::Refused(write) => write.partition == partition,
                     Content::Garbled => true,
+                    Content::Valid(write) if write.partition == partition && record.offset == after => {
+                        let timeline = self.of(partition).of(entry.position.generation).unwrap();
+                        timeline.sources.check_retained(write, entry)?;
+                        false
+                    }
                     Content::Valid(_) | Content::Kept(_) | Content::Marker => false,
                     Content::Sweep(snapshot) => {
                         let timeline = self.of(partition).of(entry.position.generation).unwrap();
