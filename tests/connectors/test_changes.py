@@ -97,7 +97,7 @@ features = [{ name = "faults", agg = "count", over = "30d" }]
     sql(postgres, "update relabelled set faulty = true")
     sql(postgres, "update relabelled set faulty = false where id = 1")
     sql(postgres, "update relabelled set id = 3 where id = 2")
-    rows = {1: (False, 0, 0, 0), 3: (True, None, None, None)}
+    rows = {1: (False, 0, 0, 0), 3: (True, 1, 1, 0)}
     until_rows(shared, "relabelled", "faulty n noted faults", rows)
     add(30)
     until_rows(shared, "relabelled", "faulty n noted faults", {**rows, 30: (False, 2, 2, 1)})
@@ -167,8 +167,8 @@ def test_a_row_that_enters_the_filter_twice_counts_once(shared, postgres, follow
     sql(postgres, "update flapping set value = -1")
     sql(postgres, "update flapping set value = 1")
     insert(postgres, "flapping", 50, 51)
-    until_rows(shared, "flapping", "n", {0: (None,), 50: (1,)})
-    eventually(lambda: "recreated_rows" in shared.status("flapping").get("warning_kinds", []))
+    until_rows(shared, "flapping", "n", {0: (0,), 50: (1,)})
+    assert "recreated_rows" not in shared.status("flapping").get("warning_kinds", [])
 
 
 @pytest.mark.long
@@ -187,3 +187,53 @@ def test_debezium_repeats_no_event_and_a_mended_row_counts(shared):
     change("u", reading(5000), {**reading(5000), "value": None})
     until_rows(shared, "repeated", "n", {5000: (1,)})
     eventually(lambda: "skipped_rows" in shared.status("repeated").get("warning_kinds", []))
+
+
+DECIDED = """
+[binding.decided]
+map = "decided"
+model = "withdrawals@1"
+features = { cents = "490000", share_of_balance = "0.01 + least(coalesce(n, 0), 1) * 0.97 * value" }
+outputs = { risk = "probabilities.takeover" }
+on_deadline = "store_unscored"
+[binding.decided.decision]
+column = "decision"
+rules = [{ name = "high", when = "risk > 0.5", then = "decline" }]
+otherwise = "approve"
+fallback = "review"
+"""
+
+
+@pytest.mark.long
+def test_a_declined_row_that_returns_is_never_approved(shared, postgres, follow):
+    create(postgres, "decided")
+    sql(postgres, "insert into decided select g, 's', now() - interval '1 h' + g * interval '1 s', 1, 'ok' from generate_series(0, 7) g")
+    shared.run("model", "deploy", "withdrawals", "models/withdrawals/1")
+    scores = 'scores = [{ name = "risk", type = "f32" }, { name = "decision", type = "str" }]\nkey ='
+    follow("decided", with_columns("decided", LABEL).replace("key =", scores) + DECIDED, "where = \"note = 'ok'\"\n")
+    shared.until_size("decided", 8)
+    append(shared, "label", {"id": 1, "sensor": "s", "faulty": True})
+    shared.run("map", "update", "decided", shared.files.joinpath("label.log").rename(shared.files / "label.jsonl"))
+    sql(postgres, "create table copied as select * from decided where id in (5, 6)")
+    sql(postgres, "update decided set note = 'hold' where id in (1, 2, 5)")
+    shared.until_size("decided", 5)
+    shared.restart()
+    for transaction in [
+        "update decided set id = 20 where id = 2",
+        "update decided set id = 30 where id = 3",
+        "update decided set note = 'hold' where id = 4; update decided set id = 40, note = 'ok' where id = 4",
+        "update decided set note = 'hold' where id = 6; delete from decided where id in (5, 6)",
+        "insert into decided select * from copied",
+        "update decided set sensor = 't' where id = 7",
+        "update decided set note = 'ok'",
+        "update decided set value = 0.99 where id = 5",
+        "insert into decided values (8, 's', now(), 1, 'ok')",
+    ]:
+        sql(postgres, transaction)
+    rows = {id: (n, "decline", id == 1 or None) for id, n in {1: 1, 20: 2, 30: 3, 40: 4, 8: 8}.items()}
+    rows |= {0: (0, "approve", None)} | {id: (None, "review", None) for id in (5, 6, 7)}
+    until_rows(shared, "decided", "n decision faulty", rows)
+    assert {row["id"] for row in shared.rows("decided") if row["risk"] is None} == {5, 6, 7}
+    eventually(lambda: "recreated_rows" in shared.status("decided").get("warning_kinds", []))
+    shared.run("job", "backfill", "decided", "--recompute")
+    eventually(lambda: all(row["risk"] is not None for row in shared.rows("decided")))

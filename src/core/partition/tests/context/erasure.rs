@@ -3,7 +3,7 @@
 use std::future::ready;
 
 use embergrid_api::report::erasure::ErasureCounts;
-use embergrid_base::types::{Backoff, CatalogVersion, Epoch, Error, NodeId, Now, Result};
+use embergrid_base::types::{Backoff, CatalogVersion, Epoch, Error, NodeId, Now, Offset, Result, SplitId};
 use parking_lot::Mutex;
 
 use super::{
@@ -16,7 +16,10 @@ use crate::{
     catalog::{BindingFile, Job, JobChange, JobPart, JobTask, NewJob, WhenFull},
     erasure::Subjects,
     job::{EventPage, EventQuery, Host, Pass, Pending, tests::finish},
-    partition::{Barrier, JobBatch, JobWork, MapView, Origin, Ticket, WorkReply},
+    partition::{
+        Barrier, JobBatch, JobWork, MapView, Origin, RecordOp, SourceBatch, SourceRecord, SplitRange,
+        SplitView, Ticket, WorkReply,
+    },
     rolling::Tag,
     store::Reader,
 };
@@ -133,6 +136,21 @@ impl Payments {
         map
     }
 
+    /// A source reports that a row has left its `where`.
+    fn withdraw(&mut self, row: &str) {
+        self.bench.catalog.version.0 += 1;
+        let (mut view, split) = (View::compile(self.catalog()).unwrap(), SplitId(self.catalog().version.0));
+        view.sourced_maps.insert(PAYMENTS);
+        view.splits
+            .insert(split, SplitView { map: PAYMENTS, resource_version: Some(1), ..SplitView::default() });
+        self.input(Input::View(Arc::new(view)));
+        let (key, upto) = (Key::from_packed(self.record(row).unwrap().key()).unwrap(), Offset::new(1));
+        let records = vec![SourceRecord::new(split, upto, key.clone(), RecordOp::Withdraw(Box::new(key)))];
+        let ranges = vec![SplitRange { split, after: Offset::ZERO, upto }];
+        self.input(Input::Source(Origin::default(), SourceBatch { resource_version: 1, ranges, records }));
+        assert!(self.record(row).is_none());
+    }
+
     fn has_secret(&self) -> bool {
         self.has(b"secret")
     }
@@ -140,7 +158,11 @@ impl Payments {
     /// Whether any table of the map has these bytes.
     fn has(&self, wanted: &[u8]) -> bool {
         let (view, reader) = (self.bench.core.view().maps[&PAYMENTS].clone(), self.bench.core.reader());
-        let tables = view.plans().map(|(id, _)| id.window_states()).chain([PAYMENTS, PAYMENTS.outbox()]);
+        let tables = view.plans().map(|(id, _)| id.window_states()).chain([
+            PAYMENTS,
+            PAYMENTS.outbox(),
+            PAYMENTS.marks(),
+        ]);
         let mut records =
             tables.flat_map(|table| reader.read_table(table, |table| table.rows(), || 0).unwrap_or_default());
         records.any(|record| record.bytes().windows(wanted.len()).any(|bytes| bytes == wanted))
@@ -435,4 +457,21 @@ fn a_refusal_quotes_no_value() {
             Subjects::default().add(map.catalog().map("payments").unwrap().shape(), kind, &["secret".into()]);
         assert_eq!(added.unwrap_err().message, message);
     }
+}
+
+#[test]
+fn tombstones_retain_neither_erased_rows_nor_their_copies() {
+    let mut map = Payments::new(&[ROLLING, FIRST_AMOUNT]);
+    map.pay("a1", &[SECRET_AMOUNT]);
+    map.pay("b2", &[]);
+    map.pay("c3", &[]);
+    map.pay("d4", &[("shop", Scalar::Str("unrelated"))]);
+    let unrelated = map.record("d4").unwrap();
+    for row in ["a1", "b2", "d4"] {
+        map.withdraw(row);
+    }
+    let mut map = map.start_erasure("card", "a").run_stages(1);
+    map.withdraw("c3");
+    let map = map.run_stages(3);
+    assert!(!map.has_secret() && map.has(unrelated.value()));
 }

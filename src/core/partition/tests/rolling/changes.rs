@@ -10,10 +10,10 @@ use crate::partition::{
 
 /// The split of another source, and two of the source under test.
 const OTHER: SplitId = SplitId(3);
-const OLD: SplitId = SplitId(4);
+pub(super) const OLD: SplitId = SplitId(4);
 const NEW: SplitId = SplitId(5);
 
-fn open(mut map: Payments) -> Payments {
+pub(super) fn open(mut map: Payments) -> Payments {
     map.bench.catalog.version = CatalogVersion(map.bench.catalog.version.0 + 1);
     let mut view = View::compile(&map.bench.catalog).unwrap();
     view.sourced_maps.insert(PAYMENTS);
@@ -31,7 +31,13 @@ fn open(mut map: Payments) -> Payments {
 }
 
 /// Sends one record. Returns the number of records taken; none while there is no reply.
-fn send(map: &mut Payments, split: SplitId, offset: u64, row: &str, op: RecordOp) -> Option<Result<u32>> {
+pub(super) fn send(
+    map: &mut Payments,
+    split: SplitId,
+    offset: u64,
+    row: &str,
+    op: RecordOp,
+) -> Option<Result<u32>> {
     let upto = Offset::new(offset);
     let ranges = vec![SplitRange { split, after: Offset::ZERO, upto }];
     let records = vec![SourceRecord::new(split, upto, remove(row).key, op)];
@@ -45,17 +51,17 @@ fn packed(map: &Payments, row: &str) -> bytes::Bytes {
     value
 }
 
-fn put(map: &mut Payments, split: SplitId, offset: u64, row: &str) {
+pub(super) fn put(map: &mut Payments, split: SplitId, offset: u64, row: &str) {
     let op = RecordOp::Put(packed(map, row));
     send(map, split, offset, row, op);
 }
 
-fn replace(map: &mut Payments, offset: u64, row: &str, kind: ReplacementKind) {
+pub(super) fn replace(map: &mut Payments, offset: u64, row: &str, kind: ReplacementKind) {
     let replacement = Replacement { row: packed(map, row), kind, ..Replacement::default() };
     assert_eq!(send(map, OLD, offset, row, RecordOp::Replace(Box::new(replacement))), Some(Ok(1)));
 }
 
-fn sweep(map: &mut Payments) -> Option<Result<u32>> {
+pub(super) fn sweep(map: &mut Payments) -> Option<Result<u32>> {
     send(map, NEW, 9, "a0", RecordOp::Sweep)
 }
 
@@ -63,7 +69,7 @@ fn rows(map: &Payments) -> usize {
     map.bench.core.reader().len(PAYMENTS).unwrap()
 }
 
-fn expiring() -> Payments {
+pub(super) fn expiring() -> Payments {
     open(Payments::of(1, &format!("ttl = '1s'\n{}", rolling(&[COUNT]))))
 }
 

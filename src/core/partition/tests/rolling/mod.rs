@@ -11,6 +11,7 @@ mod precedence;
 mod reads;
 mod rebuild;
 mod replay;
+mod returns;
 mod sections;
 mod snapshots;
 mod sources;

@@ -110,7 +110,7 @@ impl Payments {
         host
     }
 
-    fn replay_all(&mut self, mode: ReplayMode) {
+    pub(super) fn replay_all(&mut self, mode: ReplayMode) {
         for step in self.replay_part(mode, usize::MAX, &self.rows(), &[]).0 {
             self.amend(step);
         }
