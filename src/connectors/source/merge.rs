@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use super::{Decoded, Item, SplitWriter, driver::Driver};
 use embergrid_base::{
-    row::{RowRef, SortKey, enrichment::is_future},
+    row::{SortKey, enrichment::is_future},
     types::{Offset, SplitId, Timestamp},
 };
 use embergrid_core::{
@@ -147,7 +147,6 @@ impl MergeWriter {
 
 /// The sort key of `map load`. An event from the future has none: the map refuses or replaces its time.
 fn sort_key(map: &MapView, decoded: &Decoded, now: Timestamp) -> Option<SortKey> {
-    let (Some(row), Some(plan)) = (decoded.op.event_row(), &map.rolling) else { return None };
-    let time = plan.stated_time(RowRef::trusted(&plan.schema, row).ok()?);
-    (!is_future(time, now)).then(|| SortKey { time, key: decoded.key.clone() })
+    decoded.op.event_row()?;
+    decoded.sort_key(map).filter(|key| !is_future(key.time, now))
 }

@@ -18,10 +18,7 @@ use crate::{
     definition::SourceDefinition,
     status::TaskStatus,
 };
-use embergrid_base::{
-    row::{RowRef, SortKey},
-    types::{Class, Error, Key, Result, SplitId, Timestamp, codec},
-};
+use embergrid_base::types::{Class, Error, Key, Result, SplitId, codec};
 use embergrid_core::{
     catalog::RunState,
     ingest::{DeadLetter, Place, Retry, Ruling, holds},
@@ -100,10 +97,9 @@ impl<'a> SourceRetry<'a> {
         Ok(effects)
     }
 
-    fn effect(&self, Decoded { key, op, .. }: Decoded, state: &KeyState) -> RowEffect {
+    fn effect(&self, record: Decoded, state: &KeyState) -> RowEffect {
         let map = &self.source.map;
-        let time = (map.rolling.as_ref().zip(op.row()))
-            .and_then(|(plan, row)| RowRef::trusted(&plan.schema, row).ok()?.i64(plan.time));
+        let (event, Decoded { key, op, .. }) = (record.sort_key(map), record);
         let columns = match (&op, map.map.schema()) {
             (RecordOp::Update(patch), Some(schema)) => {
                 (0..schema.data_columns()).filter(|at| patch.assigns(schema, *at)).collect()
@@ -112,7 +108,6 @@ impl<'a> SourceRetry<'a> {
         };
         // Removals are remembered for groups of keys, so an absent row proves nothing.
         let is_present = state.row.as_ref().is_some_and(|row| holds(map, &op, row));
-        let event = time.map(|ms| SortKey { time: Timestamp(ms), key: key.clone() });
         RowEffect { key, event, columns, is_present }
     }
 

@@ -9,10 +9,13 @@ use super::{
     context::{Context, Original},
     driver::{Driver, State},
 };
-use embergrid_base::types::{Key, Offset, Result, SplitId};
+use embergrid_base::{
+    row::SortKey,
+    types::{Key, Offset, Result, SplitId},
+};
 use embergrid_core::{
     ingest::{DeadLetter, RecordEvent},
-    partition::{RecordOp, ReplacementKind, SourceRecord},
+    partition::{MapView, RecordOp, ReplacementKind, SourceRecord},
 };
 
 /// The most records that are queued under one lock.
@@ -30,6 +33,13 @@ pub(crate) struct Decoded {
     pub(crate) has_time_in_1970: bool,
     /// See [`SourceRecord::is_filtered`].
     pub(crate) is_filtered: bool,
+}
+
+impl Decoded {
+    /// The place of the written row in the order of `map load`; none unless the map has rolling features.
+    pub(super) fn sort_key(&self, map: &MapView) -> Option<SortKey> {
+        Some(SortKey { time: self.op.stated_time(map.rolling.as_ref()?)?, key: self.key.clone() })
+    }
 }
 
 /// One record of a split.
