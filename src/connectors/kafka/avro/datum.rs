@@ -8,7 +8,7 @@ use embergrid_base::{
 };
 
 /// The deepest nesting of types, in which unions and references count too.
-const MAX_DEPTH: usize = 96;
+pub(super) const MAX_DEPTH: usize = 96;
 
 impl Schema {
     /// Decodes one value, which must take all the bytes.

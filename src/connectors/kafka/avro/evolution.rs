@@ -2,10 +2,13 @@
 
 use std::collections::HashMap;
 
-use serde_json::Value;
+use serde_json::{Map, Value};
 
-use super::schema::{Origin, RecordField, Schema, Type};
-use crate::decode::tree::Datum;
+use super::{
+    datum::MAX_DEPTH,
+    schema::{Origin, RecordField, Schema, Type},
+};
+use crate::decode::tree::{Datum, MAX_VALUES, Member};
 use embergrid_base::row::Scalar;
 
 impl Schema {
@@ -13,6 +16,7 @@ impl Schema {
     ///
     /// A field is added once. So if versions are passed oldest first, no new version changes the value of an old record's field.
     pub(in crate::kafka) fn add_fields_of(&mut self, later: &Schema) {
+        let mut defaults = Defaults { schema: later, depth: 0, steps: 0 };
         for (name, defined) in &mut self.named {
             let (Type::Record(fields), Some(Type::Record(added))) = (defined, later.named.get(name)) else {
                 continue;
@@ -23,21 +27,55 @@ impl Schema {
                 |field| {
                     let origin = match field.aliases.iter().find_map(|alias| known.get(alias)) {
                         Some(at) => Origin::Alias(*at),
-                        None => Origin::Default(later.value(field.written_type()?, field.default.as_ref()?)),
+                        None => {
+                            Origin::Default(defaults.value(field.written_type()?, field.default.as_ref()?))
+                        }
                     };
                     Some(RecordField { name: field.name.clone(), origin, aliases: Vec::new(), default: None })
                 },
             ));
         }
     }
+}
 
-    /// The value of a default.
-    fn value(&self, of: &Type, json: &Value) -> Datum<'static> {
+/// Converts the defaults of one schema. A record's default takes in those of its fields, so it may be cyclic or grow exponentially.
+struct Defaults<'a> {
+    schema: &'a Schema,
+    depth: usize,
+    /// The types and fields visited so far, and the copied text in units of [`STEP_BYTES`].
+    steps: usize,
+}
+
+const STEP_BYTES: usize = 64;
+
+impl Defaults<'_> {
+    fn value(&mut self, of: &Type, json: &Value) -> Datum<'static> {
         self.try_value(of, json).unwrap_or(Datum::Invalid("a default that does not fit its type"))
     }
 
     /// None if the outermost value has another type. Nested values do not count, so that unions need no backtracking.
-    fn try_value(&self, of: &Type, json: &Value) -> Option<Datum<'static>> {
+    fn try_value(&mut self, of: &Type, json: &Value) -> Option<Datum<'static>> {
+        self.steps += 1 + json.as_str().map_or(0, str::len) / STEP_BYTES;
+        if self.depth > MAX_DEPTH || self.steps > MAX_VALUES {
+            return Some(Datum::Invalid("a default that is too large or nested too deeply"));
+        }
+        self.depth += 1;
+        let value = self.convert(of, json);
+        self.depth -= 1;
+        value
+    }
+
+    /// The members of a record. A field that the default omits has its own default, if any.
+    fn members(&mut self, fields: &[RecordField], given: &Map<String, Value>) -> Vec<Member<'static>> {
+        self.steps += fields.len();
+        let members = fields.iter().filter_map(|field| {
+            let json = given.get(&field.name).or(field.default.as_ref())?;
+            Some((field.name.clone().into(), self.value(field.written_type()?, json)))
+        });
+        members.collect()
+    }
+
+    fn convert(&mut self, of: &Type, json: &Value) -> Option<Datum<'static>> {
         Some(match of {
             Type::Null => json.as_null().map(|()| Datum::Scalar(Scalar::Null))?,
             Type::Boolean => Datum::Scalar(Scalar::Bool(json.as_bool()?)),
@@ -52,23 +90,19 @@ impl Schema {
             Type::Logical(logical, stored) => logical.apply(self.try_value(stored, json)?),
             Type::BigDecimal => json.as_str().map(|_| Datum::Invalid("the default of a `big-decimal`"))?,
             Type::Array(item) => {
+                self.steps += json.as_array()?.len();
                 Datum::Array(json.as_array()?.iter().map(|json| self.value(item, json)).collect())
             }
             Type::Map(value) => {
+                self.steps += json.as_object()?.keys().map(|name| 1 + name.len() / STEP_BYTES).sum::<usize>();
                 let entries = json.as_object()?.iter();
                 Datum::Record(
                     entries.map(|(name, json)| (name.clone().into(), self.value(value, json))).collect(),
                 )
             }
-            Type::Record(fields) => {
-                let members = json.as_object()?.iter().filter_map(|(name, json)| {
-                    let of = fields.iter().find(|field| field.name == *name)?.written_type()?;
-                    Some((name.clone().into(), self.value(of, json)))
-                });
-                Datum::Record(members.collect())
-            }
+            Type::Record(fields) => Datum::Record(self.members(fields, json.as_object()?)),
             Type::Union(branches) => branches.iter().find_map(|branch| self.try_value(branch, json))?,
-            Type::Named(name) => self.try_value(self.find(name)?, json)?,
+            Type::Named(name) => self.try_value(self.schema.find(name)?, json)?,
         })
     }
 }

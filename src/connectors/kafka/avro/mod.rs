@@ -59,6 +59,20 @@ mod tests {
     }
 
     #[test]
+    fn the_default_of_a_record_takes_those_of_its_fields_within_bounds() {
+        let added = |fields: Value| {
+            let (mut writer, inner) =
+                (schema(json!([])), json!({"type": "record", "name": "I", "fields": fields}));
+            writer.add_fields_of(&schema(json!([{"name": "a", "type": inner, "default": {"y": 1}}])));
+            writer.decode(&[]).and_then(|datum| datum.to_json())
+        };
+        let fields = ["x", "y"].map(|name| json!({"name": name, "type": "int", "default": 4}));
+        assert_eq!(added(json!(fields)), Ok(json!({"a": {"x": 4, "y": 1}})));
+        let cyclic = ["l", "r"].map(|name| json!({"name": name, "type": "I", "default": {}}));
+        assert!(added(json!(cyclic)).is_err());
+    }
+
+    #[test]
     fn an_added_field_has_its_first_default_and_a_renamed_one_its_value() {
         let mut writer = schema(json!([{"name": "a", "type": "int"}]));
         let decimal = json!({"type": "bytes", "logicalType": "decimal", "scale": 1});
