@@ -196,3 +196,18 @@ def test_both_halves_of_each_move_survive_kills(tmp_path, kafka):
             check_quiet(grid, name, allowed=["recreated_rows"])
     finally:
         grid.close()
+
+
+@pytest.mark.long
+def test_a_delete_and_its_insert_are_one_update_across_batches(grid, kafka):
+    def change(op, id, status):
+        row = {"id": id, "card": "a", "at": 1_714_564_800_000 + id, "status": status}
+        # Each delete fills a batch.
+        return {"op": op, "source": {"txId": id}, **({"before": row, "padding": "x" * 270_000} if op == "d" else {"after": row})}
+
+    create_topic(kafka, "halves")
+    changes = [change(op, id, status) for id in range(3) for op, status in (("c", "old"), ("d", "old"), ("c", "new"))]
+    produce(kafka, "halves", [*changes, change("d", 0, "new")])
+    grid.apply(payments("halves") + f'[source.halves-in]\nconnection = "kafka"\ntopic = "halves"\nmap = "halves"\n{ENVELOPE}')
+    until_rows(grid, "halves", [{"id": id, "status": "new", "n": id} for id in (1, 2)])
+    check_quiet(grid, "halves")

@@ -187,7 +187,7 @@ impl Feed {
     async fn send(&mut self, id: SplitId, items: Vec<Item>, end: Offset, registry: &mut Registry) {
         let earlier = self.last_read.replace(id).filter(|earlier| *earlier != id);
         if let Some(Cursor { writer, .. }) = earlier.and_then(|earlier| self.cursors.get(&earlier)) {
-            writer.committed(Offset::new(u64::MAX)).await;
+            writer.drain().await;
         }
         if let Some(Cursor { key, writer, .. }) = self.cursors.get(&id) {
             writer.send(items).await;

@@ -143,12 +143,7 @@ impl Records {
                     Context::Line { file: file.clone(), end: end.major },
                 ),
             };
-            Item::push_each(
-                &mut items,
-                writes.at(Offset { minor: start.minor | WITHIN, ..start }, end),
-                bytes,
-                context,
-            );
+            writes.push_to(&mut items, Offset { minor: start.minor | WITHIN, ..start }, end, bytes, context);
         }
         Ok(items)
     }

@@ -105,8 +105,8 @@ impl RecordDecoder {
                 headers: mem::take(&mut record.headers),
                 is_tombstone: record.value.is_none(),
             };
-            let writes = writes.at(within, Offset::new(record.offset + 1));
-            Item::push_each(&mut items, writes, record.value.take().unwrap_or_default(), context);
+            let payload = record.value.take().unwrap_or_default();
+            writes.push_to(&mut items, within, Offset::new(record.offset + 1), payload, context);
         }
         Ok(items)
     }

@@ -106,13 +106,12 @@ pub(super) fn decode(decoder: &mut Decoder, messages: Vec<Message>, count: u64, 
     let mut items = Vec::with_capacity(messages.len());
     for Message { topic, properties, payload, is_truncated, .. } in messages {
         let arrival = Arrival { topic, properties, time: now, id: [fastrand::u64(..), fastrand::u64(..)] };
-        let (Writes { removal, write }, context) = match is_truncated {
-            true => (too_long().into(), Context::None),
+        let (writes, context) = match is_truncated {
+            true => (Writes::from(too_long()), Context::None),
             false => (writes(decoder, &arrival, &payload), Context::Mqtt(arrival)),
         };
-        let offsets = (items.last().map_or(count, |last: &Item| last.offset.major) + 1..).map(Offset::new);
-        let decoded = removal.map(|removal| removal.map(Some)).into_iter().chain(write);
-        Item::push_each(&mut items, offsets.zip(decoded), payload, context);
+        let last = items.last().map_or(count, |last: &Item| last.offset.major);
+        writes.push_to(&mut items, Offset { major: last, minor: 1 }, Offset::new(last + 1), payload, context);
     }
     items
 }

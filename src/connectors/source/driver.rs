@@ -14,6 +14,7 @@ use tokio::sync::Notify;
 use super::{
     calls::{self, Batches},
     context::Original,
+    held::HeldDeletes,
     rate::RateLimit,
 };
 use crate::{
@@ -61,6 +62,7 @@ pub(super) struct Driver {
 
 pub(super) struct State {
     pub(super) reader: SourceReader<Original>,
+    pub(super) held: HeldDeletes,
     pub(super) rate: Option<RateLimit>,
     pub(super) names: BTreeMap<SplitId, String>,
     /// Whether the minor part of an offset is a checksum, which tells a user nothing.
@@ -78,6 +80,11 @@ impl State {
     /// Whether a writer may queue another record.
     pub(super) fn has_capacity(&self) -> bool {
         self.reader.bytes() < BUFFER_BYTES && self.letter_bytes < LETTER_BYTES && self.failure.is_none()
+    }
+
+    /// The offset of a split's first record that is queued or held.
+    pub(super) fn first_pending(&self, split: SplitId) -> Option<Offset> {
+        self.reader.first_pending(split).or_else(|| self.held.offset(split))
     }
 
     /// The failure, once all records and letters are committed.
@@ -131,6 +138,7 @@ impl Driver {
             grid: grid.clone(),
             state: Mutex::new(State {
                 reader,
+                held: HeldDeletes::default(),
                 rate,
                 names: BTreeMap::new(),
                 hides_minor: definition.entry.spec.path.is_some(),
@@ -157,6 +165,7 @@ impl Driver {
         let mut failure = None;
         loop {
             let now_us = self.grid.mono_us();
+            self.release_deletes(&mut self.state.lock(), now_us);
             if failure.is_none()
                 && let Some(due) = self.state.lock().due_failure()
             {
@@ -180,6 +189,8 @@ impl Driver {
             if let Some(failure) = failure.take_if(|_| calls.is_empty() && retry_us.is_none()) {
                 return Err(Fault::Fatal(failure));
             }
+            let wake_us =
+                retry_us.into_iter().chain(self.state.lock().held.deadline_us()).fold(catch_up_us, u64::min);
             tokio::select! {
                 Some(replies) = calls.next() => {
                     if !self.handle_replies(replies) {
@@ -191,7 +202,7 @@ impl Driver {
                     stored?;
                 }
                 () = self.pushed.notified() => continue,
-                () = self.grid.sleep_until(retry_us.map_or(catch_up_us, |due_us| due_us.min(catch_up_us))) => continue,
+                () = self.grid.sleep_until(wake_us) => continue,
             }
             self.committed.notify_waiters();
         }

@@ -56,7 +56,7 @@ impl MergeWriter {
         let (map, now) = (&self.driver.map, self.driver.grid.time_of_day());
         let overhead = size_of::<Held<SortKey, (Offset, Option<Item>)>>();
         let hold = |item: Item| {
-            let decoded = item.decoded.as_ref().ok().and_then(Option::as_ref);
+            let decoded = item.write();
             Held {
                 key: decoded.and_then(|decoded| sort_key(map, decoded, now)),
                 seen_us,
@@ -100,7 +100,7 @@ impl MergeWriter {
 
     /// The key by which a record is merged; none if it is no event.
     pub(crate) fn sort_key(&self, item: &Item) -> Option<SortKey> {
-        sort_key(&self.driver.map, item.decoded.as_ref().ok()?.as_ref()?, self.driver.grid.time_of_day())
+        sort_key(&self.driver.map, item.write()?, self.driver.grid.time_of_day())
     }
 
     /// Whether records of a split are still held.
@@ -147,6 +147,7 @@ impl MergeWriter {
 
 /// The sort key of `map load`. An event from the future has none: the map refuses or replaces its time.
 fn sort_key(map: &MapView, decoded: &Decoded, now: Timestamp) -> Option<SortKey> {
-    decoded.op.event_row()?;
+    // The second half of an update directly follows the first.
+    decoded.op.event_row().filter(|_| decoded.half.is_none())?;
     decoded.sort_key(map).filter(|key| !is_future(key.time, now))
 }

@@ -6,6 +6,7 @@
 mod calls;
 pub(crate) mod context;
 mod driver;
+mod held;
 mod merge;
 mod rate;
 pub(crate) mod retry;
@@ -16,6 +17,7 @@ use std::sync::Arc;
 pub(crate) use self::{
     calls::serve,
     context::Context,
+    held::Half,
     merge::MergeWriter,
     writer::{Decoded, Item, SplitWriter},
 };

@@ -8,14 +8,16 @@ use xxhash_rust::xxh3::xxh3_64;
 use super::{
     context::{Context, Original},
     driver::{Driver, State},
+    held::{Half, HeldDelete},
 };
+use crate::status::Observed;
 use embergrid_base::{
     row::SortKey,
     types::{Key, Offset, Result, SplitId},
 };
 use embergrid_core::{
     ingest::{DeadLetter, RecordEvent},
-    partition::{MapView, RecordOp, ReplacementKind, SourceRecord},
+    partition::{MapView, RecordOp, SourceRecord},
 };
 
 /// The most records that are queued under one lock.
@@ -33,9 +35,15 @@ pub(crate) struct Decoded {
     pub(crate) has_time_in_1970: bool,
     /// See [`SourceRecord::is_filtered`].
     pub(crate) is_filtered: bool,
+    pub(crate) half: Option<Half>,
 }
 
 impl Decoded {
+    #[inline]
+    pub(crate) fn new(key: Key, op: RecordOp) -> Self {
+        Decoded { key, op, absent: Vec::new(), has_time_in_1970: false, is_filtered: false, half: None }
+    }
+
     /// The place of the written row in the order of `map load`; none unless the map has rolling features.
     pub(super) fn sort_key(&self, map: &MapView) -> Option<SortKey> {
         Some(SortKey { time: self.op.stated_time(map.rolling.as_ref()?)?, key: self.key.clone() })
@@ -55,29 +63,10 @@ pub(crate) struct Item {
 }
 
 impl Item {
-    /// Adds an item for each write of a record. The last one takes the record without a copy.
-    ///
-    /// An upsert cancels the removal of its key right before it, so that the row keeps its features and labels. A reader that
-    /// resumes between the two still sends the upsert.
+    /// The effect of the record, unless it is filtered or a dead letter.
     #[inline]
-    pub(crate) fn push_each(
-        items: &mut Vec<Item>,
-        writes: impl Iterator<Item = (Offset, Result<Option<Decoded>>)>,
-        payload: Bytes,
-        context: Context,
-    ) {
-        let mut writes = writes.peekable();
-        while let Some((offset, decoded)) = writes.next() {
-            if let Ok(Some(write)) = &decoded
-                && write.op.replacement_kind() == Some(ReplacementKind::Upsert)
-            {
-                items.pop_if(|last| matches!(&last.decoded, Ok(Some(Decoded { key, op: RecordOp::Remove, .. })) if *key == write.key));
-            }
-            if writes.peek().is_none() {
-                return items.push(Item { offset, decoded, payload, context });
-            }
-            items.push(Item { offset, decoded, payload: payload.clone(), context: context.clone() });
-        }
+    pub(super) fn write(&self) -> Option<&Decoded> {
+        self.decoded.as_ref().ok()?.as_ref()
     }
 }
 
@@ -140,46 +129,69 @@ impl Driver {
     }
 
     /// Queues some of the records. Returns when the rate allows more.
-    fn queue(&self, items: &mut impl Iterator<Item = (SplitId, Item)>) -> Option<u64> {
-        let Driver { grid, status, samples_entities, map, .. } = self;
-        let mut state = self.state.lock();
+    fn queue(&self, items: &mut impl ExactSizeIterator<Item = (SplitId, Item)>) -> Option<u64> {
+        let (now_us, mut state) = (self.grid.mono_us(), self.state.lock());
         let step = state.rate.as_ref().map_or(STEP_RECORDS, |rate| rate.step().min(STEP_RECORDS));
         let mut queued = 0;
-        status.update(|observed| {
+        self.status.update(|observed| {
             while queued < step
                 && state.has_capacity()
-                && let Some((split, Item { offset, decoded, payload, context })) = items.next()
+                && let Some((split, item)) = items.next()
             {
-                let original = Original { record: payload, context };
-                match decoded {
-                    Ok(Some(Decoded { key, op, absent, has_time_in_1970, is_filtered })) => {
-                        observed.has_time_in_1970 |= has_time_in_1970;
-                        observed.has_row |= !op.is_removal() && !op.is_marker();
-                        if let Some(entity) = key.affinity().filter(|_| *samples_entities) {
-                            observed.sample_entity(xxh3_64(entity), split);
-                        }
-                        let record =
-                            SourceRecord { absent, is_filtered, ..SourceRecord::new(split, offset, key, op) };
-                        let (partition, event) =
-                            (grid.partition_of(&record.key), RecordEvent::of(map, &record));
-                        let is_new = state.reader.push(partition, record, event, original);
-                        queued += usize::from(is_new);
-                        observed.repeats += u64::from(!is_new);
-                        observed.filtered += u64::from(is_new && is_filtered);
-                    }
-                    Ok(None) => observed.filtered += u64::from(state.reader.skip(split, offset)),
-                    Err(error) if state.reader.reject(split, offset) => {
-                        let id = original
-                            .snapshot_id()
-                            .unwrap_or_else(|| DeadLetter::id_of_rejected(split, offset));
-                        let is_reread = state.reader.is_reread(split, offset);
-                        state.add_letter(id, split, offset, &error, &original, is_reread);
-                    }
-                    Err(_) => {}
+                if let Some(delete) = state.held.release_before(split, &item) {
+                    queued += usize::from(self.push(&mut state, observed, split, delete.item));
+                }
+                match item.write().and_then(|write| write.half) {
+                    Some(Half::Delete) => state.held.hold(split, item, now_us),
+                    _ => queued += usize::from(self.push(&mut state, observed, split, item)),
                 }
             }
         });
-        state.rate.as_mut().map(|rate| rate.spend(queued, grid.mono_us()))
+        state.held.has_waiting_records = items.len() > 0;
+        self.release_deletes(&mut state, now_us);
+        state.rate.as_mut().map(|rate| rate.spend(queued, now_us))
+    }
+
+    /// Queues the held deletes that no record has followed in time.
+    pub(super) fn release_deletes(&self, state: &mut State, now_us: u64) {
+        for (split, HeldDelete { item, upto, .. }) in state.held.release_due(now_us) {
+            self.status.update(|observed| _ = self.push(state, observed, split, item));
+            state.reader.advance(split, upto);
+            // A repeat gets no reply that would wake the writers.
+            self.committed.notify_waiters();
+        }
+    }
+
+    /// Passes a record to the reader. Returns whether it will be sent to a partition.
+    #[inline]
+    fn push(&self, state: &mut State, observed: &mut Observed, split: SplitId, item: Item) -> bool {
+        let Item { offset, decoded, payload, context } = item;
+        let original = Original { record: payload, context };
+        match decoded {
+            Ok(Some(Decoded { key, op, absent, has_time_in_1970, is_filtered, .. })) => {
+                observed.has_time_in_1970 |= has_time_in_1970;
+                observed.has_row |= !op.is_removal() && !op.is_marker();
+                if let Some(entity) = key.affinity().filter(|_| self.samples_entities) {
+                    observed.sample_entity(xxh3_64(entity), split);
+                }
+                let record =
+                    SourceRecord { absent, is_filtered, ..SourceRecord::new(split, offset, key, op) };
+                let (partition, event) =
+                    (self.grid.partition_of(&record.key), RecordEvent::of(&self.map, &record));
+                let is_new = state.reader.push(partition, record, event, original);
+                observed.repeats += u64::from(!is_new);
+                observed.filtered += u64::from(is_new && is_filtered);
+                return is_new;
+            }
+            Ok(None) => observed.filtered += u64::from(state.reader.skip(split, offset)),
+            Err(error) if state.reader.reject(split, offset) => {
+                let id = original.snapshot_id().unwrap_or_else(|| DeadLetter::id_of_rejected(split, offset));
+                let is_reread = state.reader.is_reread(split, offset);
+                state.add_letter(id, split, offset, &error, &original, is_reread);
+            }
+            Err(_) => {}
+        }
+        false
     }
 
     async fn until(&self, is_reached: impl Fn(&State) -> bool) {
@@ -204,17 +216,30 @@ impl SplitWriter {
 
     /// Notes that the split has no further records up to an offset: transaction markers, changes of other tables, blank lines.
     pub(crate) fn advance(&self, to: Offset) {
-        self.driver.state.lock().reader.advance(self.id, to);
+        let mut state = self.driver.state.lock();
+        match state.held.get_mut(self.id) {
+            Some(held) => held.upto = held.upto.max(to),
+            None => state.reader.advance(self.id, to),
+        }
     }
 
     /// The offset of the first record that was queued and is not committed, as a row or as a dead letter.
     pub(crate) fn first_pending(&self) -> Option<Offset> {
-        self.driver.state.lock().reader.first_pending(self.id)
+        self.driver.state.lock().first_pending(self.id)
     }
 
     /// Waits until the queued records up to an offset are committed. It is cancel-safe.
     pub(crate) async fn committed(&self, upto: Offset) {
-        self.driver.until(|state| state.reader.first_pending(self.id).is_none_or(|first| first > upto)).await;
+        self.driver.until(|state| state.first_pending(self.id).is_none_or(|first| first > upto)).await;
+    }
+
+    /// Waits until all records are committed, when no further one is about to follow.
+    pub(crate) async fn drain(&self) {
+        if let Some(held) = self.driver.state.lock().held.get_mut(self.id) {
+            held.due_us = 0;
+            self.driver.pushed.notify_one();
+        }
+        self.committed(Offset::new(u64::MAX)).await;
     }
 
     /// Waits until the watermarks of all partitions have reached an offset that was given, so that no new task reads up to it again.
@@ -238,6 +263,7 @@ impl Drop for SplitWriter {
     fn drop(&mut self) {
         let mut state = self.driver.state.lock();
         state.reader.close(self.id);
+        state.held.take(self.id);
         state.names.remove(&self.id);
     }
 }

@@ -5,11 +5,11 @@
 use std::collections::HashSet;
 
 use embergrid_base::types::Key;
-use embergrid_core::partition::ReplacementKind;
+use embergrid_core::partition::{RecordOp, ReplacementKind};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::event::Event;
-use crate::decode::Writes;
+use crate::{decode::Writes, source::Half};
 
 /// At this many deletes, all are forgotten.
 const MAX_DELETES: usize = 1024;
@@ -20,12 +20,14 @@ pub(super) struct Reinserts(HashSet<u64>);
 
 impl Reinserts {
     /// Notes the removal of a delete.
-    pub(super) fn note_delete(&mut self, event: &Event<'_>, writes: &Writes) {
-        let Some(Ok(removal)) = &writes.removal else { return };
+    pub(super) fn note_delete(&mut self, event: &Event<'_>, writes: &mut Writes) {
+        let Some(Ok(removal)) = &mut writes.removal else { return };
+        let Some(hash) = hash(event, &removal.key).filter(|_| removal.op.is_removal()) else { return };
         if self.0.len() == MAX_DELETES {
             self.0.clear();
         }
-        self.0.extend(hash(event, &removal.key).filter(|_| removal.op.is_removal()));
+        self.0.insert(hash);
+        removal.half = (removal.op == RecordOp::Remove).then_some(Half::Delete);
     }
 
     /// Turns the put of an insert into a replacement, if it follows its delete.
@@ -35,6 +37,7 @@ impl Reinserts {
             && hash(event, &put.key).is_some_and(|hash| self.0.remove(&hash))
         {
             put.op.mark_as(ReplacementKind::Upsert);
+            put.half = Some(Half::Insert);
         }
     }
 }

@@ -3,10 +3,12 @@
 //! The map has the origin's rows that pass `where`. So an update can make a row enter or leave the map, as it does under a row
 //! filter of PostgreSQL's publications.
 
+use bytes::Bytes;
+
 use super::{Mapping, Target, origin::Record};
 use crate::{
     decode::{Field, Fields, Input, Metadata, NoFields, Part, check_size},
-    source::Decoded,
+    source::{Context, Decoded, Item},
 };
 use embergrid_base::types::{Error, Key, KeyKind, Offset, Result};
 use embergrid_core::partition::{RecordOp, ReplacementKind};
@@ -45,19 +47,28 @@ impl Writes {
         self.write.unwrap_or_else(|| self.removal.transpose())
     }
 
-    /// Each of them with its offset. The last one gets `end`, the offset of their record. A removal before it gets `within`, which
+    /// Adds an item for each write. The last one gets `end`, the offset of their record. A removal before it gets `within`, which
     /// must lie above all earlier offsets, and make a reader that resumes there read the record again.
     #[inline]
-    pub(crate) fn at(
+    pub(crate) fn push_to(
         self,
+        items: &mut Vec<Item>,
         within: Offset,
         end: Offset,
-    ) -> impl Iterator<Item = (Offset, Result<Option<Decoded>>)> {
-        let first = if self.write.is_some() { within } else { end };
-        self.removal
-            .map(|removal| (first, removal.map(Some)))
-            .into_iter()
-            .chain(self.write.map(|write| (end, write)))
+        payload: Bytes,
+        context: Context,
+    ) {
+        let decoded = match (self.removal, self.write) {
+            (None, None) => return,
+            (None, Some(write)) => write,
+            (Some(removal), None) => removal.map(Some),
+            (Some(removal), Some(write)) => {
+                let (payload, context) = (payload.clone(), context.clone());
+                items.push(Item { offset: within, decoded: removal.map(Some), payload, context });
+                write
+            }
+        };
+        items.push(Item { offset: end, decoded, payload, context });
     }
 
     pub(in crate::decode) fn of_write(write: Result<Option<Decoded>>) -> Self {

@@ -89,13 +89,7 @@ impl<'a> Record<'a> {
             self.set(&mut builder, at, origin)?;
             key = with_affinity(key, RowRef::trusted(schema, &builder.finish_partial()?)?)?;
         }
-        Ok(Decoded {
-            key,
-            op: RecordOp::Remove,
-            absent: Vec::new(),
-            has_time_in_1970: false,
-            is_filtered: false,
-        })
+        Ok(Decoded::new(key, RecordOp::Remove))
     }
 
     /// The `bool` labels that are true in this record, and not in the packed row that follows it.
@@ -120,7 +114,7 @@ impl<'a> Record<'a> {
             )));
         }
         let op = RecordOp::Put(bytes.to_vec().into());
-        Ok(Decoded { key: self.key()?, op, absent: Vec::new(), has_time_in_1970: false, is_filtered: false })
+        Ok(Decoded::new(self.key()?, op))
     }
 
     /// A row with unchanged columns can only replace a stored one.
@@ -148,7 +142,7 @@ impl<'a> Record<'a> {
                 RecordOp::Replace(Box::new(Replacement { row: row.into(), unchanged, ..Default::default() }))
             }
         };
-        Ok(Decoded { key, op, absent, has_time_in_1970, is_filtered: false })
+        Ok(Decoded { key, op, absent, has_time_in_1970, is_filtered: false, half: None })
     }
 
     /// Refuses a put that lacks the field of a column that cannot be null, or that a model reads. For a model, only a default
@@ -199,13 +193,7 @@ impl<'a> Record<'a> {
         require_affinity(schema, &key)
             .map_err(|error| error.hint("an update needs the key and the affinity"))?;
         let has_time_in_1970 = self.has_time_in_1970(RowRef::trusted(schema, &patch.values)?);
-        Ok(Decoded {
-            key,
-            op: RecordOp::Update(Box::new(patch)),
-            absent: Vec::new(),
-            has_time_in_1970,
-            is_filtered: false,
-        })
+        Ok(Decoded { has_time_in_1970, ..Decoded::new(key, RecordOp::Update(Box::new(patch))) })
     }
 
     fn origins(&self) -> impl Iterator<Item = (usize, &'a Origin)> {

@@ -223,7 +223,7 @@ impl<'a> Changes<'a> {
             if let Some((Cause { change, is_filtered }, key)) = self.deletes.pop().map_err(spill_failed)? {
                 let op =
                     if is_filtered { RecordOp::Withdraw(Box::new(key.clone())) } else { RecordOp::Remove };
-                let removal = Decoded { key, op, absent: Vec::new(), has_time_in_1970: false, is_filtered };
+                let removal = Decoded { is_filtered, ..Decoded::new(key, op) };
                 let offset = position::held_offset(commit_lsn, change);
                 self.push(Item {
                     offset,

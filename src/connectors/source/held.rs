@@ -1,0 +1,126 @@
+//! Holds back a delete until the next record of its split shows whether the two are one update.
+//!
+//! The position of the split stays before a held delete, so a restart reads both halves again.
+
+use std::collections::BTreeMap;
+
+use super::{Decoded, Item};
+use embergrid_base::types::{Offset, SplitId};
+
+/// The longest wait for the next record, in microseconds. Nothing in a split marks the end of a transaction.
+const HOLD_US: u64 = 1_000_000;
+
+/// A half of an update that the origin reports as two changes of one transaction.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Half {
+    /// A delete whose transaction may insert the key again.
+    Delete,
+    /// An insert whose transaction has deleted the key.
+    Insert,
+}
+
+/// At most one delete for each split.
+#[derive(Default)]
+pub(super) struct HeldDeletes {
+    by_split: BTreeMap<SplitId, HeldDelete>,
+    /// Whether a writer has records that wait for capacity or for the rate. No hold ends meanwhile.
+    pub(super) has_waiting_records: bool,
+}
+
+pub(super) struct HeldDelete {
+    pub(super) item: Item,
+    /// The offset up to which the split has no further records.
+    pub(super) upto: Offset,
+    pub(super) due_us: u64,
+}
+
+impl HeldDeletes {
+    /// Call [`release_before`](Self::release_before) first.
+    pub(super) fn hold(&mut self, split: SplitId, item: Item, now_us: u64) {
+        self.by_split.insert(split, HeldDelete { upto: item.offset, item, due_us: now_us + HOLD_US });
+    }
+
+    /// Ends the hold of a split at its next record. Returns the delete, unless that record cancels it.
+    #[inline]
+    pub(super) fn release_before(&mut self, split: SplitId, next: &Item) -> Option<HeldDelete> {
+        let held = self.take(split)?;
+        let cancels =
+            |(delete, next): (&Decoded, &Decoded)| next.half == Some(Half::Insert) && next.key == delete.key;
+        (!held.item.write().zip(next.write()).is_some_and(cancels)).then_some(held)
+    }
+
+    /// Ends the holds that have lasted long enough.
+    pub(super) fn release_due(&mut self, now_us: u64) -> Vec<(SplitId, HeldDelete)> {
+        self.by_split.extract_if(.., |_, held| !self.has_waiting_records && held.due_us <= now_us).collect()
+    }
+
+    pub(super) fn deadline_us(&self) -> Option<u64> {
+        self.by_split.values().map(|held| held.due_us).min().filter(|_| !self.has_waiting_records)
+    }
+
+    pub(super) fn offset(&self, split: SplitId) -> Option<Offset> {
+        self.by_split.get(&split).map(|held| held.item.offset)
+    }
+
+    pub(super) fn get_mut(&mut self, split: SplitId) -> Option<&mut HeldDelete> {
+        self.by_split.get_mut(&split)
+    }
+
+    #[inline]
+    pub(super) fn take(&mut self, split: SplitId) -> Option<HeldDelete> {
+        self.by_split.remove(&split)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+    use crate::{
+        decode::{Decoder, Metadata},
+        definition::SourceDefinition,
+        source::Context,
+    };
+
+    const SPLIT: SplitId = SplitId(1);
+
+    /// The held delete of row 1 in transaction 1, and a later insert.
+    fn delete_and_insert(id: i64, transaction: i64) -> (HeldDeletes, Item) {
+        let map = "key = { name = 'id', type = 'i64' }\ncolumns = [{ name = 'n', type = 'i64' }]";
+        let mut decoder = Decoder::new(&SourceDefinition::from_toml(map, "envelope = 'debezium'")).unwrap();
+        let events = [
+            json!({"op": "d", "before": {"id": 1}, "source": {"txId": 1}}),
+            json!({"op": "c", "after": {"id": id, "n": 0}, "source": {"txId": transaction}}),
+        ];
+        let [delete, insert] = events.map(|event| Item {
+            offset: Offset::ZERO,
+            decoded: decoder.writes(&Metadata::of("t"), event.to_string().as_bytes()).single(),
+            payload: Default::default(),
+            context: Context::None,
+        });
+        assert_eq!(delete.write().unwrap().half, Some(Half::Delete));
+        let mut held = HeldDeletes::default();
+        held.hold(SPLIT, delete, 0);
+        (held, insert)
+    }
+
+    #[test]
+    fn only_an_insert_of_the_same_key_and_transaction_cancels_a_delete() {
+        for (id, transaction, is_sent) in [(1, 1, false), (2, 1, true), (1, 2, true)] {
+            let (mut held, insert) = delete_and_insert(id, transaction);
+            assert_eq!((held.release_before(SPLIT, &insert).is_some(), held.offset(SPLIT)), (is_sent, None));
+        }
+    }
+
+    #[test]
+    fn a_hold_ends_in_time_unless_records_are_waiting() {
+        let (mut held, _) = delete_and_insert(1, 1);
+        for (now_us, has_waiting_records, released) in
+            [(HOLD_US - 1, false, 0), (HOLD_US, true, 0), (HOLD_US, false, 1)]
+        {
+            held.has_waiting_records = has_waiting_records;
+            assert_eq!(held.release_due(now_us).len(), released);
+        }
+    }
+}
