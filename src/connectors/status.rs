@@ -73,6 +73,8 @@ pub(crate) struct Observed {
     pub(crate) has_recreated_row: bool,
     /// Whether a row that may be new was taken for an expired one.
     pub(crate) has_skipped_row: bool,
+    /// Whether an update that hides its old key or affinity has found no row.
+    pub(crate) has_untraced_update: bool,
     /// Whether a record has had a time that suggests a wrong unit.
     pub(crate) has_time_in_1970: bool,
     /// Whether a row has passed `where`.
@@ -221,6 +223,13 @@ impl Observed {
                 "rows that the map lacks were skipped, because rows of their age have expired and they could \
                  count twice. If updates make rows pass `where`, have the origin send the old row (`REPLICA \
                  IDENTITY FULL`); load older rows that were never counted with `embergrid map load`",
+            ),
+            (
+                self.has_untraced_update,
+                WarningKind::StaleRows,
+                "updates without `before` found no row. If they have changed the map's key or affinity, their old rows \
+                 are still in the map: remove those, and send whole, unflattened events (`REPLICA IDENTITY FULL`), or add \
+                 these columns to Debezium's `message.key.columns`",
             ),
             (
                 self.unmatched_share.exceeds(0.5),

@@ -211,3 +211,19 @@ def test_a_delete_and_its_insert_are_one_update_across_batches(grid, kafka):
     grid.apply(payments("halves") + f'[source.halves-in]\nconnection = "kafka"\ntopic = "halves"\nmap = "halves"\n{ENVELOPE}')
     until_rows(grid, "halves", [{"id": id, "status": "new", "n": id} for id in (1, 2)])
     check_quiet(grid, "halves")
+
+
+@pytest.mark.long
+def test_an_update_without_before_warns_only_if_it_finds_no_row(grid, kafka):
+    def change(op, card, status):
+        send(kafka, "blind", [{"key": '{"id":1}', "value": json.dumps({"op": op, "after": {"id": 1, "card": card, "status": status}})}])
+
+    create_topic(kafka, "blind")
+    source = f'[source.blind-in]\nconnection = "kafka"\ntopic = "blind"\nmap = "blind"\n{ENVELOPE}'
+    grid.apply(table("blind", "id i64, card str, status str", affinity="card") + source)
+    change("c", "a", "new")
+    change("u", "a", "paid")
+    eventually(lambda: grid.status("blind-in")["records"] == 2)
+    check_quiet(grid, "blind")
+    change("u", "b", "paid")
+    eventually(lambda: grid.status("blind-in").get("warning_kinds") == ["stale_rows"])

@@ -72,7 +72,7 @@ pub enum WarningKind {
 
     /// A publication, a replica identity or a setting of PostgreSQL does not fit the source.
     ReplicationSetup,
-    /// The map may differ from its table, and needs a reset.
+    /// The map may differ from its table.
     StaleRows,
 
     /// A sink's table lacks columns of the map.

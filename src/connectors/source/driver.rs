@@ -242,6 +242,7 @@ impl Driver {
                 observed.late += u64::from(counts.late);
                 observed.has_recreated_row |= counts.recreated > 0;
                 observed.has_skipped_row |= counts.skipped > 0;
+                observed.has_untraced_update |= counts.untraced > 0;
                 observed.removals += u64::from(counts.removals + counts.replacements);
                 observed.unmatched += u64::from(counts.unmatched);
                 observed.overwrites += u64::from(counts.overwrites);

@@ -3,7 +3,7 @@
 //! By default PostgreSQL logs only the primary key of a deleted row. Debezium fills the other columns with dummies: null, zero,
 //! or the column's default. Nothing in the event marks them.
 
-use super::image::Image;
+use super::image::{Image, is_added};
 use crate::decode::{Field, Fields, Input, Metadata, Old, tree::Datum};
 use embergrid_base::{
     row::Scalar,
@@ -24,23 +24,12 @@ pub(super) struct Deleted<'a> {
 
 impl<'a> Deleted<'a> {
     pub(super) fn new(metadata: &'a Metadata<'a>, image: &'a Image<'a>) -> Self {
-        let deleted = Deleted { metadata, image, is_whole: false };
-        let is_other = |input: &Input| {
-            image.column(input).is_some() && !is_added(&input.name) && !deleted.is_primary(input)
-        };
-        Deleted { is_whole: image.row.mapping.id_inputs().any(is_other), ..deleted }
+        let is_other = |input: &Input| image.is_outside_key(metadata, input);
+        Deleted { metadata, image, is_whole: image.row.mapping.id_inputs().any(is_other) }
     }
 
     pub(super) fn old(&self) -> Old<'_> {
         if self.is_whole { Old::Row(self) } else { Old::Key(self) }
-    }
-
-    /// Whether a field is in the table's primary key. If the record's key does not name that, the map's key stands for it.
-    fn is_primary(&self, input: &Input) -> bool {
-        match self.metadata.has_key_fields() {
-            true => matches!(self.metadata.in_key(input), Ok(Some(_))),
-            false => self.image.row.mapping.id_inputs().any(|id| id.name == input.name),
-        }
     }
 
     /// Whether a part of the map's key or affinity is a dummy. A zero is real if any other column has a value.
@@ -48,13 +37,14 @@ impl<'a> Deleted<'a> {
         let has_values = || {
             let columns = self.image.row.datum.members().iter();
             let set = columns.filter(|(name, value)| !is_added(name) && !is_zero(value));
-            set.enumerate()
-                .any(|(at, (name, _))| at == MAX_KEY_COLUMNS || !self.is_primary(&Input::named(name)))
+            set.enumerate().any(|(at, (name, _))| {
+                at == MAX_KEY_COLUMNS || !self.image.is_primary(self.metadata, &Input::named(name))
+            })
         };
         let is_dummy = |value: &Datum<'_>| {
             value.is_null() || value.text() == Some("") || (is_zero(value) && !has_values())
         };
-        self.image.column(input).is_some_and(is_dummy) && !self.is_primary(input)
+        self.image.column(input).is_some_and(is_dummy) && !self.image.is_primary(self.metadata, input)
     }
 }
 
@@ -69,14 +59,10 @@ impl Fields for Deleted<'_> {
             ))
             .hint("let the origin send whole rows: in PostgreSQL, with REPLICA IDENTITY FULL"));
         }
-        let is_real = self.is_whole || is_key || is_added(&input.name) || self.is_primary(input);
+        let is_real =
+            self.is_whole || is_key || is_added(&input.name) || self.image.is_primary(self.metadata, input);
         if is_real { self.image.get(input) } else { Ok(None) }
     }
-}
-
-/// Whether a field comes from Debezium, and not from the table.
-fn is_added(name: &str) -> bool {
-    name.starts_with("__")
 }
 
 /// Whether a value is the dummy of a column without a default.

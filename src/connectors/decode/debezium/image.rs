@@ -4,7 +4,7 @@ use base64::{Engine, engine::general_purpose::STANDARD};
 
 use super::event::Event;
 use crate::decode::{
-    Field, Fields, Input, Mapping,
+    Field, Fields, Input, Mapping, Metadata,
     tree::{Datum, Row, infinite_time},
 };
 use embergrid_base::{
@@ -41,6 +41,24 @@ impl<'a> Image<'a> {
     pub(super) fn column(&self, input: &Input) -> Option<&'a Datum<'a>> {
         input.splits().find_map(|(name, _)| self.row.datum.member(name))
     }
+
+    /// Whether a field is in the table's primary key. If the record's key does not name that, the map's key stands for it.
+    pub(super) fn is_primary(&self, metadata: &Metadata<'_>, input: &Input) -> bool {
+        match metadata.has_key_fields() {
+            true => matches!(metadata.in_key(input), Ok(Some(_))),
+            false => self.row.mapping.id_inputs().any(|id| id.name == input.name),
+        }
+    }
+
+    /// Whether a field is in a column of the table, but outside its primary key.
+    pub(super) fn is_outside_key(&self, metadata: &Metadata<'_>, input: &Input) -> bool {
+        self.column(input).is_some() && !is_added(&input.name) && !self.is_primary(metadata, input)
+    }
+}
+
+/// Whether a field comes from Debezium, and not from the table.
+pub(super) fn is_added(name: &str) -> bool {
+    name.starts_with("__")
 }
 
 impl Fields for Image<'_> {

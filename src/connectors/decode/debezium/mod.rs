@@ -82,10 +82,10 @@ impl Debezium {
                 }
                 writes => writes,
             },
-            (Op::Update, _, Some(new)) => {
-                let whole = before.as_ref().filter(|old| old.width() >= new.width());
-                change(Change::Update { old: whole.map_or(Old::Unknown, |old| Old::Row(old)), new })
+            (Op::Update, Some(old), Some(new)) if old.width() >= new.width() => {
+                change(Change::Update { old: Old::Row(old), new })
             }
+            (Op::Update, _, Some(new)) => update_without_before(mapping, metadata, new),
             (Op::NewKey, _, Some(new)) => match change(Change::Update { old: Old::Row(new), new }) {
                 // Its delete may have been skipped.
                 Writes { write: Some(Ok(None)), .. } => change(Change::Update { old: Old::Unknown, new }),
@@ -131,6 +131,17 @@ fn follow_new_key(mapping: &Mapping, metadata: &Metadata<'_>, event: &Event<'_>,
         let to = Box::new(to);
         removal.op = if removal.op.is_removal() { RecordOp::Withdraw(to) } else { RecordOp::Track(Some(to)) };
     }
+}
+
+/// Debezium reports a new primary key as a delete and an insert, so only other columns can move the row unnoticed.
+fn update_without_before(mapping: &Mapping, metadata: &Metadata<'_>, new: &Image<'_>) -> Writes {
+    let mut writes = mapping.change(metadata, Change::Update { old: Old::Unknown, new });
+    if let Some(Ok(Some(written))) = &mut writes.write
+        && let RecordOp::Replace(replacement) = &mut written.op
+    {
+        replacement.may_have_moved = mapping.key_inputs().any(|input| new.is_outside_key(metadata, input));
+    }
+    writes
 }
 
 fn with_delete_hint(writes: Writes) -> Writes {

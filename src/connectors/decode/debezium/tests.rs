@@ -50,6 +50,19 @@ fn a_new_affinity_moves_the_row() {
 }
 
 #[test]
+fn an_update_may_have_moved_unless_it_shows_its_old_affinity() {
+    let (id, row) = (json!({"id": 1}), json!({"id": 1, "shop": 2}));
+    for (key, before, expected) in
+        [(&id, &Value::Null, true), (&row, &Value::Null, false), (&id, &row, false)]
+    {
+        let written = writes("", key.clone(), json!({"op": "u", "before": before, "after": row})).single();
+        assert!(
+            matches!(written.unwrap().unwrap().op, RecordOp::Replace(new) if new.may_have_moved == expected)
+        );
+    }
+}
+
+#[test]
 fn text_is_a_number_unless_it_is_also_base64() {
     let reads = |spec, n| writes(spec, json!(1), json!({"id": 1, "shop": 2, "n": n})).write.unwrap().is_ok();
     assert_eq!(

@@ -14,7 +14,7 @@ impl RecordCounts {
         record: &SourceRecord,
         changes: &[Change],
         map: &MapView,
-        has_row: impl FnOnce() -> bool,
+        has_row: impl Fn() -> bool,
     ) {
         let change = changes.first().and_then(Change::row).filter(|(table, ..)| *table == map.map.id);
         let (old, new) = change.map_or((None, None), |(_, old, new)| (old, new));
@@ -25,6 +25,10 @@ impl RecordCounts {
             let loses_values = record.op.replacement_kind() == Some(ReplacementKind::Move)
                 && (!map.map.enrichment.labels.is_empty() || !map.deciders.is_empty());
             self.recreated += u32::from(loses_values || map.counts_events());
+        }
+        if let RecordOp::Replace(replacement) = &record.op {
+            let is_missing = || old.is_none() && !is_restored() && (new.is_some() || !has_row());
+            self.untraced += u32::from(replacement.may_have_moved && is_missing());
         }
         match (&record.op, &map.rolling) {
             (RecordOp::Remove | RecordOp::Withdraw(_), _) if record.is_filtered => {

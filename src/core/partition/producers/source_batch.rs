@@ -144,6 +144,8 @@ pub struct Replacement {
     pub unchanged: Vec<u16>,
     /// The `bool` labels that were true at the origin before, and no longer are.
     pub revoked: Vec<u16>,
+    /// Whether the origin may have changed the key or the affinity without telling the old one.
+    pub may_have_moved: bool,
     /// Its cause, which decides its effect if the map lacks the row.
     pub kind: ReplacementKind,
 }
@@ -279,6 +281,8 @@ pub struct RecordCounts {
     pub skipped: u32,
     /// The puts over an event of another time, which were therefore not counted.
     pub overwrites: u32,
+    /// The replacements that [may have moved](Replacement::may_have_moved), and found no row.
+    pub untraced: u32,
     /// The [markers](RecordOp::is_marker), and the [filtered](SourceRecord::is_filtered) removals that found no row.
     pub markers: u32,
 }
