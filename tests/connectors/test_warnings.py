@@ -108,6 +108,21 @@ def test_a_dropped_upsert_removes_only_the_row_of_its_key(node, kafka):
 
 
 @pytest.mark.long
+@pytest.mark.parametrize("start", ["earliest", "latest"])
+def test_a_tombstone_under_a_foreign_key_is_a_dead_letter(node, kafka, start):
+    name = f"foreign_{start}"
+    create_topic(kafka, name)
+    kafka_helpers.send(kafka, name, [{"key": "7", "value": '{"id": 1, "value": 0}'}])
+    source = connector("source", name, "kafka", f'tombstones = "remove"\nstart = "{start}"')
+    node.apply(kafka_helpers.connection(kafka) + kafka_helpers.table(name, "id i64, value i64") + source)
+    eventually(lambda: node.status(name)["splits"] > 0)
+    kafka_helpers.send(kafka, name, [{"value": '{"id": 7, "value": 0}'}, {"key": "7"}])
+    until_warnings(node, name, ["key_mismatch"], dead_letters=1)
+    eventually(lambda: 7 in [row["id"] for row in node.rows(name)])
+    assert "wrong row" in node.rows(f"{name}-dead")[0]["error"]
+
+
+@pytest.mark.long
 def test_apply_names_absent_fields_and_common_mistakes(node):
     append(node, "tried", noted(range(3)))
 

@@ -66,8 +66,8 @@ impl FieldWatch {
             warnings.push(Warning::new(WarningKind::FieldStopped, text));
         }
         if self.has_key_mismatch.load(Relaxed) {
-            let text = "a record's key is not the key of its row, so tombstones remove the wrong row or none: \
-                        take the map's key from `@key`, or leave out `tombstones`";
+            let text = "a record's key is not the key of its row, so tombstones become dead letters: \
+                        take the map's key from `@key`, key the topic by the map's key, or leave out `tombstones`";
             warnings.push(Warning::new(WarningKind::KeyMismatch, text));
         }
         warnings

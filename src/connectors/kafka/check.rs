@@ -7,6 +7,7 @@ use super::{
     checkpoints::Checkpoints,
     client::Endpoint,
     compaction::Compaction,
+    ffi::Topic,
     reader::Reader,
     records::RecordDecoder,
     registry::Registry,
@@ -21,8 +22,8 @@ use embergrid_api::resource::{connection::KafkaConnection, sink::Delivery, sourc
 use embergrid_base::types::{Error, Result};
 use embergrid_core::catalog::MAX_SPLITS;
 
-/// A preview shows the records that have come within this time.
-const PREVIEW_TIMEOUT: Duration = Duration::from_secs(3);
+/// A sample has the records that have come within this time.
+const SAMPLE_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Logs in to a broker, and to the schema registry.
 pub(crate) async fn check_connection(options: &Arc<Options>, connection: &KafkaConnection) -> Result<()> {
@@ -49,21 +50,39 @@ pub(crate) async fn check_source(
             topic.partitions
         )));
     }
-    let mut items = Vec::new();
     if preview == 0 {
-        return Ok(items);
+        return Ok(Vec::new());
     }
-    let starts = admin.offsets(topic.partitions, source.entry.spec.start).await?;
+    let mut items =
+        sample(source, &endpoint, &admin, topic, source.entry.spec.start, &mut decoder, preview).await?;
+    for item in &mut items {
+        decoder.make_readable(item).await?;
+    }
+    Ok(items)
+}
+
+/// Decodes up to `count` records from `start` on, with a consumer of its own.
+pub(super) async fn sample(
+    source: &SourceDefinition,
+    endpoint: &Endpoint,
+    admin: &Admin,
+    topic: Topic,
+    start: Start,
+    decoder: &mut RecordDecoder,
+    count: usize,
+) -> Result<Vec<Item>> {
+    let (name, mut items) = (source.entry.spec.location(), Vec::new());
+    let starts = admin.offsets(topic.partitions, start).await?;
     let ends = admin.offsets(topic.partitions, Start::Latest).await?;
     let mut unread: Vec<_> =
         (0..).zip(starts).filter(|(partition, start)| *start < ends[*partition as usize]).collect();
     let (reader, mut batches) =
-        Reader::start(&endpoint, &source.external_name(), name, unread.clone()).await?;
+        Reader::start(endpoint, &source.external_name(), name, unread.clone()).await?;
     let read = async {
-        while items.len() < preview && !unread.is_empty() {
+        while items.len() < count && !unread.is_empty() {
             let mut batch = batches.next().await?;
-            for record in batch.records.iter_mut().take(preview) {
-                let split = splits::identity(name, topic, record.partition as usize);
+            for record in batch.records.iter_mut().take(count) {
+                let split = splits::identity(name, topic, record.partition as usize).into();
                 items.extend(decoder.decode(&split, std::slice::from_mut(record)).await?);
             }
             if let Some(failure) = batch.failure.filter(|failure| !failure.is_unreachable()) {
@@ -75,11 +94,8 @@ pub(crate) async fn check_source(
         }
         Ok(())
     };
-    tokio::time::timeout(PREVIEW_TIMEOUT, read).await.unwrap_or(Ok(()))?;
-    items.truncate(preview);
-    for item in &mut items {
-        decoder.make_readable(item).await?;
-    }
+    tokio::time::timeout(SAMPLE_TIMEOUT, read).await.unwrap_or(Ok(()))?;
+    items.truncate(count);
     Ok(items)
 }
 

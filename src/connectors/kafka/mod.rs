@@ -45,6 +45,7 @@ mod errors;
 mod ffi;
 mod http;
 mod key;
+mod key_check;
 mod message;
 mod oauth;
 mod probe;

@@ -12,6 +12,7 @@ use xxhash_rust::xxh3::xxh3_128;
 
 use super::{
     key::KeyDecoder,
+    key_check::KeyCheck,
     reader::Record,
     registry::{Registry, SchemaId},
 };
@@ -31,8 +32,6 @@ use embergrid_base::types::{Error, Offset, Result};
 
 /// The header that has the schema id of a value without a prefix.
 const SCHEMA_HEADER: &str = "__value_schema_id";
-/// The keys of the first so many records, and then of one in so many, are compared with those of their rows.
-const KEY_SAMPLE: u64 = 127;
 
 /// Decodes the records of one source.
 pub(super) struct RecordDecoder {
@@ -46,6 +45,8 @@ pub(super) struct RecordDecoder {
     /// The subject whose defaults complete old values. An update has none: it sets only the fields that its record has.
     subject: Option<String>,
     tombstones: TombstoneRule,
+    /// None unless tombstones remove rows whose keys come from the values.
+    pub(super) key_check: Option<KeyCheck>,
     watch: Arc<FieldWatch>,
 }
 
@@ -68,7 +69,15 @@ impl RecordDecoder {
             })?),
             _ => None,
         };
+        let tombstones = match (spec.envelope, spec.tombstones) {
+            (Some(_), _) if spec.write == WriteMode::Update => TombstoneRule::Never,
+            (Some(_), _) => TombstoneRule::UnlessDeleted(HashMap::new()),
+            (None, Tombstones::Remove) => TombstoneRule::Always,
+            (None, Tombstones::Ignore) => TombstoneRule::Never,
+        };
+        let checks_keys = !matches!(tombstones, TombstoneRule::Never) && decoder.mapping().is_key_a_field();
         Ok(RecordDecoder {
+            key_check: checks_keys.then(KeyCheck::default),
             topic: spec.location().to_owned(),
             keys: KeyDecoder::new(source, connection)?,
             reads_keys: spec.envelope.is_some() || decoder.mapping().reads_key(),
@@ -76,19 +85,13 @@ impl RecordDecoder {
             watch: source.watch.clone(),
             registry,
             subject: (spec.write == WriteMode::Put).then(|| format!("{}-value", spec.location())),
-            tombstones: match (spec.envelope, spec.tombstones) {
-                (Some(_), _) if spec.write == WriteMode::Update => TombstoneRule::Never,
-                (Some(_), _) => TombstoneRule::UnlessDeleted(HashMap::new()),
-                (None, Tombstones::Remove) => TombstoneRule::Always,
-                (None, Tombstones::Ignore) => TombstoneRule::Never,
-            },
+            tombstones,
         })
     }
 
     /// Decodes records of the split with this identity, each into up to two items. They take its key, headers and value.
     /// It fails only if the schema registry does.
-    pub(super) async fn decode(&mut self, split: &str, records: &mut [Record]) -> Result<Vec<Item>> {
-        let identity = Arc::<str>::from(split);
+    pub(super) async fn decode(&mut self, split: &Arc<str>, records: &mut [Record]) -> Result<Vec<Item>> {
         let mut items = Vec::with_capacity(records.len());
         for record in records {
             if record.value.is_none() && !self.tombstones.removes(record) {
@@ -98,7 +101,7 @@ impl RecordDecoder {
             self.tombstones.note(record, &writes);
             let within = Offset { major: record.offset, minor: 1 };
             let context = Context::Kafka {
-                split: identity.clone(),
+                split: split.clone(),
                 offset: record.offset,
                 time: record.time,
                 key: record.key.take(),
@@ -127,8 +130,7 @@ impl RecordDecoder {
 
     async fn writes(&mut self, split: &str, record: &Record) -> Result<Writes> {
         let (value, header) = (record.value.as_deref(), record.headers.last(SCHEMA_HEADER).flatten());
-        let checks_key = matches!(self.tombstones, TombstoneRule::Always)
-            && (record.offset < KEY_SAMPLE || record.offset.is_multiple_of(KEY_SAMPLE));
+        let checks_key = value.is_some() && self.key_check.as_mut().is_some_and(KeyCheck::samples_next);
         let key = if self.reads_keys || checks_key || value.is_none() {
             self.keys.decode(record).await?
         } else {
@@ -161,12 +163,19 @@ impl RecordDecoder {
             },
             (None, None) => Writes::of_removal(decoder.tombstone(&metadata)),
         };
-        if checks_key
-            && let (Some(Ok(Some(written))), Ok(Some(removal))) =
-                (&writes.write, decoder.tombstone(&metadata))
-            && written.key != removal.key
+        let Some(check) = self.key_check.as_mut().filter(|_| checks_key || value.is_none()) else {
+            return Ok(writes);
+        };
+        if let Some(Ok(Some(written))) = &writes.write
+            && let Ok(Some(removal)) = decoder.tombstone(&metadata)
         {
+            check.note(written.key == removal.key);
+        }
+        if let Err(error) = check.admit_tombstone() {
             self.watch.has_key_mismatch.store(true, Ordering::Relaxed);
+            if value.is_none() && writes.removal.is_some() {
+                return Ok(error.into());
+            }
         }
         Ok(writes)
     }

@@ -12,9 +12,11 @@ use tokio::time::sleep;
 use self::merged::MergedForwarder;
 use super::{
     admin::{Admin, End},
+    check,
     client::Endpoint,
     errors::{Failure, missing_topic},
     ffi::Topic,
+    key_check::KeyCheck,
     progress::Progress,
     queues,
     reader::{Batches, Reader, Record},
@@ -22,6 +24,7 @@ use super::{
     splits,
 };
 use crate::{
+    definition::SourceDefinition,
     fault::{Fallible, Fault},
     source::{Item, SourceTask, SplitWriter},
     status::Lag,
@@ -59,7 +62,7 @@ struct KafkaSource<'a> {
 
 /// A partition that this node reads.
 struct Partition {
-    identity: String,
+    identity: Arc<str>,
     writer: Arc<SplitWriter>,
     progress: Mutex<Progress>,
 }
@@ -151,9 +154,14 @@ impl KafkaSource<'_> {
             let number = splits::partition(self.name, topic, &split)
                 .ok_or_else(|| Error::unavailable("the splits of the source have changed"))?;
             let (writer, progress) = (Arc::new(self.task.open(id, &split).await?), Mutex::default());
-            partitions.insert(number as i32, Partition { identity: split.identity, writer, progress });
+            partitions.insert(number as i32, Partition { identity: split.identity.into(), writer, progress });
         }
-        let decoder = RecordDecoder::new(&self.task.definition, connection)?;
+        let mut decoder = RecordDecoder::new(&self.task.definition, connection)?;
+        if decoder.key_check.is_some()
+            && partitions.values().any(|partition| partition.writer.start().major > 0)
+        {
+            decoder.key_check = self.check_oldest_keys(endpoint, connection, topic).await?;
+        }
         let offsets =
             partitions.iter().map(|(number, partition)| (*number, partition.writer.start().major)).collect();
         let merges = self.task.definition.merges() && partitions.len() > 1;
@@ -174,6 +182,25 @@ impl KafkaSource<'_> {
         };
         reader.assign(offsets).await?;
         tokio::try_join!(forward, self.report(&reader, &partitions)).map(drop)
+    }
+
+    /// Compares the keys of the topic's oldest records, since a task may resume at a tombstone.
+    async fn check_oldest_keys(
+        &self,
+        endpoint: &Endpoint,
+        connection: &KafkaConnection,
+        topic: Topic,
+    ) -> Fallible<Option<KeyCheck>> {
+        const RECORDS: usize = 16;
+        // These records are not written, so they must neither raise warnings of fields nor stop the source.
+        let source = SourceDefinition { watch: Arc::default(), ..self.task.definition.clone() };
+        let mut decoder = RecordDecoder::new(&source, connection)?;
+        if let Err(error) =
+            check::sample(&source, endpoint, &self.admin, topic, Start::Earliest, &mut decoder, RECORDS).await
+        {
+            tracing::warn!(connector = source.entry.connector.name, %error, "failed to sample the keys of a topic");
+        }
+        Ok(decoder.key_check)
     }
 
     /// Fails if a partition ends before a watermark: its next records would be skipped as repeats. The consumer does not
