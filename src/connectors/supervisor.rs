@@ -66,6 +66,7 @@ impl Connectors {
             })?;
         if let Some(net) = grid.net() {
             source::serve(grid, net);
+            sink::serve(grid, net);
             dead_letters::serve(grid, net);
         }
         let shared = Arc::new(Shared {

@@ -79,7 +79,7 @@ pub enum WarningKind {
     OmittedColumn,
     /// A column of a sink's table rounds its values.
     RoundedColumn,
-    /// The key of a sink's table lacks the affinity, which a source may change.
+    /// The key of a sink's target lacks the affinity, so it may have the wrong version of a row.
     MovedRows,
     /// A trigger may divert the rows of a sink's table to its children.
     DivertedRows,

@@ -6,7 +6,7 @@ use rdkafka::message::{Header, OwnedHeaders};
 
 use crate::{
     definition::SinkDefinition,
-    sink::{Change, Op},
+    sink::{Change, Op, Rivals},
 };
 use embergrid_api::resource::sink::Removals;
 use embergrid_base::{
@@ -74,6 +74,13 @@ impl Encoder {
             key: Vec::new(),
             value: Vec::new(),
         }
+    }
+
+    /// A tombstone whose key lacks the affinity may follow the record of its row's new affinity.
+    pub(super) fn rivals(&self) -> Option<Rivals> {
+        let affinity = self.map.map.schema()?.affinity()?;
+        (self.is_mirror && self.key_parts.iter().all(|(_, column)| *column != Some(affinity)))
+            .then_some(Rivals::Moved)
     }
 
     pub(super) fn encode(&mut self, change: &Change) -> Result<Message<'_>> {

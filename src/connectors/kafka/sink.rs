@@ -22,7 +22,7 @@ use super::{
 use crate::{
     definition::SinkDefinition,
     fault::Fallible,
-    sink::{Item, Policy, Rejected, Target},
+    sink::{Item, Policy, Rejected, Rivals, Target},
     status::TaskStatus,
 };
 use embergrid_api::resource::{connection::KafkaConnection, sink::Delivery};
@@ -94,6 +94,10 @@ impl Target for KafkaTarget {
             commits_empty: true,
             is_fencing_durable: true,
         }
+    }
+
+    fn rivals(&self) -> Option<Rivals> {
+        self.encoder.rivals()
     }
 
     fn fence(&mut self) -> BoxFuture<'_, Fallible<()>> {

@@ -18,6 +18,7 @@
 
 mod batch;
 mod letter;
+mod moves;
 mod report;
 pub(crate) mod retry;
 mod target;
@@ -27,8 +28,11 @@ use std::sync::Arc;
 
 use tokio::sync::watch;
 
-pub(crate) use self::target::{Change, Item, Op, Policy, Rejected, Rivals, Target};
-use self::task::Task;
+use self::{moves::Arbiter, task::Task};
+pub(crate) use self::{
+    moves::serve,
+    target::{Change, Item, Op, Policy, Rejected, Rivals, Target},
+};
 use crate::{
     adapter,
     dead_letters::DeadLetters,
@@ -95,7 +99,9 @@ async fn resume(
     status.connected();
     let (reports, checkpoints) = watch::channel(None);
     let dead_letters = DeadLetters::new(grid, &sink.connector, status);
-    let task = Task { grid, definition, status, target, subscription, writer, dead_letters, reports };
+    let arbiter = Arbiter::default();
+    let task =
+        Task { grid, definition, status, target, subscription, writer, dead_letters, reports, arbiter };
     tokio::select! {
         ended = task.run() => ended,
         () = report::keep_reporting(grid, sink, policy, checkpoints) => Ok(()),

@@ -5,7 +5,7 @@ use std::time::Duration;
 use futures_util::future::BoxFuture;
 
 use crate::fault::Fallible;
-use embergrid_base::types::{Error, PartitionId, Position, RowVersion};
+use embergrid_base::types::{Error, Key, PartitionId, Position, RowVersion};
 use embergrid_core::{catalog::Checkpoint, store::Record};
 
 /// A connection to the target of a sink.
@@ -20,6 +20,12 @@ pub(crate) trait Target: Send {
     /// The rows of the map that overwrite each other in the target, in the order in which they happen to be written.
     fn rivals(&self) -> Option<Rivals> {
         None
+    }
+
+    /// The keys of the stored rows that the upserts among `items` would overwrite, and that have another affinity. None unless
+    /// the target identifies rows by the map's key alone, and can tell their affinities.
+    fn stored_rivals<'a>(&'a mut self, _items: &'a [Item]) -> BoxFuture<'a, Fallible<Option<Vec<Key>>>> {
+        Box::pin(async { Ok(None) })
     }
 
     /// Prevents every earlier task from committing. A target whose commit is a compare-and-set has nothing to do.
@@ -51,7 +57,7 @@ pub(crate) trait Target: Send {
 /// Rows of a map that share one key of a target.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Rivals {
-    /// A row before and after a change of its affinity. They are in different partitions, whose changes have no order.
+    /// A row before and after a change of its affinity, in a target that cannot tell [which it has](Target::stored_rivals).
     Moved,
     /// Rows with different keys.
     Distinct,
@@ -83,6 +89,16 @@ pub(crate) enum Item {
     SnapshotBegin(#[cfg_attr(not(feature = "postgres"), expect(dead_code))] PartitionId),
     /// All snapshots that have begun, in this task or an earlier one, are complete. A mirror drops the rows that they lacked.
     SnapshotEnd,
+}
+
+impl Item {
+    /// The change, if it writes a row.
+    pub(crate) fn upsert(&self) -> Option<&Change> {
+        match self {
+            Item::Change(change) if change.op != Op::Delete => Some(change),
+            _ => None,
+        }
+    }
 }
 
 /// The change of one row.

@@ -5,7 +5,9 @@ use std::ops::ControlFlow;
 use futures_util::FutureExt;
 use tokio::sync::watch;
 
-use super::{Item, Rejected, Rivals, Target, batch::Batch, letter::dead_letter, retry::Resend};
+use super::{
+    Item, Rejected, Rivals, Target, batch::Batch, letter::dead_letter, moves::Arbiter, retry::Resend,
+};
 use crate::{
     dead_letters::DeadLetters,
     definition::SinkDefinition,
@@ -37,6 +39,7 @@ pub(super) struct Task<'a> {
     pub(super) target: Box<dyn Target>,
     pub(super) subscription: Subscription,
     pub(super) writer: SinkWriter,
+    pub(super) arbiter: Arbiter,
     pub(super) dead_letters: DeadLetters,
     pub(super) reports: watch::Sender<Option<Checkpoint>>,
 }
@@ -136,12 +139,17 @@ impl Task<'_> {
         ))
     }
 
-    async fn write(&mut self, Batch { items, failed, rows, bytes, .. }: Batch) -> Fallible<()> {
+    async fn write(&mut self, Batch { mut items, failed, rows, bytes, .. }: Batch) -> Fallible<()> {
         self.store_dead_letters(&failed).await?;
         if items.is_empty() {
             return Ok(());
         }
         let read_us = self.grid.mono_us();
+        if let Some(stored) =
+            self.target.stored_rivals(&items).await.inspect_err(|fault| self.stall(fault))?
+        {
+            self.arbiter.drop_outdated(self.grid, self.definition.map.map.id, &mut items, stored).await?;
+        }
         let rejected = self.target.write(items).await.inspect_err(|fault| self.stall(fault))?;
         self.store_dead_letters(&rejected).await?;
         self.writer.written(rows.saturating_sub(rejected.len() as u64), bytes, read_us);
@@ -196,24 +204,27 @@ impl Task<'_> {
                 .update(|observed| (observed.records, observed.stall) = (observed.records + rows, None));
             self.status.connected();
         }
-        if self.target.rivals() == Some(Rivals::Moved) {
-            self.warn_of_moves();
-        }
+        self.status.warn(WarningKind::MovedRows, self.warning_of_moves().map(str::to_owned));
         if report.is_some() {
             self.reports.send_replace(report);
         }
         Ok(())
     }
 
-    /// Warns while the map has a source of changes, which moves a row whose affinity is updated.
-    fn warn_of_moves(&self) {
+    /// The warning of a target that may have the wrong version of a row whose affinity has changed.
+    fn warning_of_moves(&self) -> Option<&'static str> {
+        if self.arbiter.gave_up_us.is_some() {
+            return Some(
+                "the map has had rows that differ only in their affinity, and the table keeps one of them or none: \
+                 remove the outdated ones or add the affinity to the table's key, and reset the sink",
+            );
+        }
+        self.target.rivals().filter(|rivals| *rivals == Rivals::Moved)?;
         let (catalog, map) = (self.grid.catalog(), self.definition.map.map.id);
         let mut sources = catalog.sources().values().filter(|source| source.connector.map == map);
         let may_move = sources.any(|source| source.spec.table.is_some() || source.spec.envelope.is_some());
-        let text = "the table's key lacks the map's affinity, so a row whose affinity a source changes may end up outdated or \
-             missing there: add the affinity to that key, with `removals = \"delete\"`; if it never changes, name the \
-             table's key in the sink's `key`";
-        self.status.warn(WarningKind::MovedRows, may_move.then(|| text.to_owned()));
+        may_move.then_some("the target's key lacks the map's affinity, so a row whose affinity a source changes may end up outdated or \
+             missing there: add the affinity to a topic's `key`, or to a table as a column")
     }
 
     /// Fails if another node may have taken over.

@@ -2,7 +2,7 @@
 
 use std::collections::HashMap;
 
-use tokio_postgres::types::ToSql;
+use tokio_postgres::{Row, types::ToSql};
 
 use super::{cell::Cell, layout::Cells, statement::Statement};
 use crate::postgres::{
@@ -33,6 +33,16 @@ pub(super) async fn execute(
     statement: &Statement,
     rows: &[Cells<'_>],
 ) -> Result<Vec<(usize, Error)>> {
+    query(session, statement, rows, &mut Vec::new()).await
+}
+
+/// Like [`execute`], and adds the rows that the statement returns to `results`.
+pub(super) async fn query(
+    session: &Session,
+    statement: &Statement,
+    rows: &[Cells<'_>],
+    results: &mut Vec<Row>,
+) -> Result<Vec<(usize, Error)>> {
     let (mut refused, mut sent) = (Vec::new(), Vec::with_capacity(rows.len()));
     for (at, row) in rows.iter().enumerate() {
         match statement.refusal(row) {
@@ -52,7 +62,7 @@ pub(super) async fn execute(
         }
         let column = |at: usize| part.iter().map(|row| rows[*row][at]).collect::<Vec<_>>();
         let arrays: Vec<_> = (0..statement.parameters.len()).map(column).collect();
-        let Err(error) = run(session, "", statement, &arrays).await else {
+        let Err(error) = run(session, "", statement, &arrays).await.map(|rows| results.extend(rows)) else {
             session
                 .run(if parts.is_empty() { "RELEASE batch" } else { "RELEASE batch; SAVEPOINT batch" })
                 .await?;
@@ -77,7 +87,10 @@ pub(super) async fn execute(
 
 /// Plans a statement without running it, which checks privileges and the unique index.
 pub(super) async fn explain(session: &Session, statement: &Statement) -> Result<()> {
-    run(session, "EXPLAIN ", statement, &vec![Vec::new(); statement.parameters.len()]).await.map_err(failed)
+    run(session, "EXPLAIN ", statement, &vec![Vec::new(); statement.parameters.len()])
+        .await
+        .map(drop)
+        .map_err(failed)
 }
 
 async fn run(
@@ -85,13 +98,14 @@ async fn run(
     prefix: &str,
     statement: &Statement,
     arrays: &[Vec<Cell<'_>>],
-) -> std::result::Result<(), tokio_postgres::Error> {
+) -> std::result::Result<Vec<Row>, tokio_postgres::Error> {
     let parameters: Vec<_> =
         arrays.iter().map(|array| array as &(dyn ToSql + Sync)).zip(statement.parameters.clone()).collect();
+    let mut rows = Vec::new();
     for step in &statement.steps {
-        session.query_typed(&format!("{prefix}{step}"), &parameters).await?;
+        rows = session.query_typed(&format!("{prefix}{step}"), &parameters).await?;
     }
-    Ok(())
+    Ok(rows)
 }
 
 #[cfg(test)]

@@ -18,7 +18,12 @@ use std::{
 use futures_util::future::BoxFuture;
 use tokio_postgres::types::Type;
 
-use self::{layout::Cells, mirror::Mirror, setup::Tables, statement::Statement};
+use self::{
+    layout::{Cells, parse_key},
+    mirror::Mirror,
+    setup::Tables,
+    statement::Statement,
+};
 use super::{
     error::failed,
     session::{Server, Session},
@@ -30,7 +35,7 @@ use crate::{
     status::TaskStatus,
 };
 use embergrid_api::resource::{connection::PostgresConnection, warning::WarningKind};
-use embergrid_base::types::{Error, Result};
+use embergrid_base::types::{Error, Key, Result};
 use embergrid_core::catalog::Checkpoint;
 
 const POLICY: Policy = Policy {
@@ -155,6 +160,10 @@ impl Target for TableTarget {
         self.tables.rivals
     }
 
+    fn stored_rivals<'a>(&'a mut self, items: &'a [Item]) -> BoxFuture<'a, Fallible<Option<Vec<Key>>>> {
+        Box::pin(async move { Ok(self.find_rivals(items).await?) })
+    }
+
     fn read_checkpoint<'a>(
         &'a mut self,
         _: Option<&'a Checkpoint>,
@@ -235,6 +244,21 @@ impl TableTarget {
         }
         self.is_open = true;
         Ok(())
+    }
+
+    async fn find_rivals(&mut self, items: &[Item]) -> Result<Option<Vec<Key>>> {
+        self.begin().await?;
+        let Some(select) = &self.tables.find_rivals else { return Ok(None) };
+        let (map, mut rows, mut found) = (&self.sink.map.map, Vec::new(), Vec::new());
+        for change in items.iter().filter_map(Item::upsert) {
+            rows.push(self.tables.layout.cells(map, &change.row)?);
+        }
+        // A key that the table refuses gets its dead letter from the upsert.
+        batch::query(&self.session, select, &rows, &mut found).await?;
+        let keys = found
+            .iter()
+            .filter_map(|row| parse_key(map.key_kind, &[row.try_get(0).ok(), row.try_get(1).ok()]));
+        Ok(Some(keys.collect()))
     }
 
     async fn write_items(&mut self, items: Vec<Item>) -> Result<Vec<Rejected>> {

@@ -49,6 +49,7 @@ pub(super) struct Tables {
     pub(super) marks: Option<String>,
     pub(super) layout: Layout,
     pub(super) upsert: Statement,
+    pub(super) find_rivals: Option<Statement>,
     /// Whether all changes of a row have the same key in the table.
     pub(super) has_stable_key: bool,
 }
@@ -78,11 +79,13 @@ pub(super) async fn prepare(session: &Session, sink: &SinkDefinition) -> Result<
     let key = choose_key(spec, &layout, &candidates)?;
     let own_rows = describe::own_rows(session, &table).await?;
     let declared = describe::declared_types(session, &table).await?;
+    let find_rivals = Statement::find_rivals(&layout, &key, &own_rows);
     let tables = Tables {
         target_columns: describe::signature(session, &table).await?,
         omitted,
         diverted: describe::may_divert_rows(session, &table).await?.then(|| diversion(&table.name)),
-        rivals: rivals(spec, &key, &candidates),
+        rivals: rivals(spec, &key, &candidates).filter(|_| find_rivals.is_none()),
+        find_rivals,
         rounded: rounding::warning(&table.name, &layout, &declared),
         upsert: Upsert { layout: &layout, key: &key, map_key: &map_key, time }
             .statement(&table.name, &own_rows),

@@ -37,6 +37,20 @@ impl Statement {
         )
     }
 
+    /// Selects the key and the affinity, as text, of the stored rows that have a given key with another affinity. None unless the
+    /// table has both columns, and is keyed by the first.
+    pub(super) fn find_rivals(layout: &Layout, table_key: &TableKey, own_rows: &str) -> Option<Self> {
+        let keys @ [key, affinity] = layout.key_columns() else { return None };
+        let select = format!(
+            "SELECT stored.{key}::text, stored.{affinity}::text FROM {own_rows} AS stored JOIN (SELECT {}) AS changes (c1, c2) \
+             ON stored.{key} = changes.c1 AND stored.{affinity}::text <> changes.c2::text",
+            unnest(keys),
+            key = quote(&key.name),
+            affinity = quote(&affinity.name)
+        );
+        (table_key.columns == [key.name.as_str()]).then(|| Self::new(vec![select], keys))
+    }
+
     /// The reason not to send a row. Nulls never conflict in a unique index, so each change would add a row.
     pub(super) fn refusal(&self, row: &Cells<'_>) -> Option<Error> {
         let (_, name) = self.required.iter().find(|(at, _)| matches!(row[*at].value, Scalar::Null))?;
