@@ -61,7 +61,7 @@ impl SourceDefinition {
         Self::resolve(source, &source.spec.connection, map, catalog, options)
     }
 
-    /// Whether its splits are merged by event time.
+    /// Whether the source's splits are merged by event time.
     pub(crate) fn merges(&self) -> bool {
         self.entry.merges(&self.map.map)
     }

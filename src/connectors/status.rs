@@ -44,7 +44,7 @@ pub(crate) struct Observed {
     pub(crate) filtered: u64,
     /// Removals that are committed.
     pub(crate) removals: u64,
-    /// Those of them that matched no row.
+    /// The removals that matched no row.
     pub(crate) unmatched: u64,
     /// Puts that overwrote another event of their key, and so were not counted in rolling features.
     pub(crate) overwrites: u64,

@@ -55,7 +55,7 @@ pub struct ResetConnector {
 
 /// Sends the dead letters of a source or a sink again, and removes those that succeed.
 ///
-/// It works for about 10 s. If the reply has `next`, repeat the call with that as `after`.
+/// The call works for about 10 s. If the reply has `next`, repeat the call with that as `after`.
 #[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct RetryConnector {
@@ -74,7 +74,7 @@ pub struct RetryConnector {
 pub struct Retried {
     /// Letters that were delivered, now or before. They are removed.
     pub sent: u64,
-    /// Those of them that came after later events of their entity, whose stored features lack them until a recompute.
+    /// The sent letters that came after later events of their entity, whose stored features lack them until a recompute.
     pub late: u64,
     /// Letters that the connector's present spec leaves out. They are removed.
     pub filtered: u64,

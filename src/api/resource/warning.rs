@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 /// A condition that does not stop a connector, but needs attention.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Warning {
-    /// Its kind, which is also a label of the metric `embergrid_connector_warnings`.
+    /// The warning's kind, which is also a label of the metric `embergrid_connector_warnings`.
     pub kind: WarningKind,
     /// The condition, with the remedy. It never quotes a record.
     pub text: String,
@@ -94,7 +94,7 @@ pub enum WarningKind {
     NoPosition,
 }
 
-/// Its name, as in JSON.
+/// The kind's name, as in JSON.
 impl fmt::Display for WarningKind {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.serialize(f)

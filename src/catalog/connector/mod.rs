@@ -131,7 +131,7 @@ pub struct Source {
     pub spec: SourceSpec,
     /// The position that its home task has to find before anything is read. The next [`SplitChange`] clears it.
     pub seek: Option<Seek>,
-    /// Whether its snapshots skip the absent rows that may have expired, as after a reset without `--force` (protocol rule 97).
+    /// Whether the source's snapshots skip the absent rows that may have expired, as after a reset without `--force` (protocol rule 97).
     pub skips_expired_rows: bool,
     /// The open splits, in the order of their opening.
     pub splits: BTreeMap<SplitId, Split>,

@@ -30,7 +30,7 @@ impl ConnectorSupport {
 }
 
 impl Source {
-    /// Whether it merges its splits by event time (protocol rule 99). `map` is the map that it writes.
+    /// Whether the source merges its splits by event time (protocol rule 99). `map` is the map that it writes.
     pub fn merges(&self, map: &Map) -> bool {
         map.rolling.is_some() && self.spec.write == WriteMode::Put && self.spec.order == Order::Time
     }

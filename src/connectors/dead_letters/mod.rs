@@ -55,7 +55,7 @@ impl DeadLetters {
         Ok(self.put(letters).await?)
     }
 
-    /// The same, whether or not the map is full.
+    /// Stores letters, whether or not the map is full.
     pub(crate) async fn put(&self, letters: Vec<DeadLetter>) -> Result<()> {
         if letters.is_empty() {
             return Ok(());

@@ -17,7 +17,7 @@ pub(super) struct Due {
 #[derive(Debug)]
 pub(crate) struct RowEffect {
     pub(crate) key: Key,
-    /// Its place among events, if it may be one.
+    /// The letter's place among events, if it may be one.
     pub(crate) event: Option<SortKey>,
     /// The columns that it updates; none if it puts or removes the whole row.
     pub(crate) columns: Vec<usize>,

@@ -86,7 +86,7 @@ pub(crate) struct Letter {
 #[derive(Clone, Debug)]
 pub(crate) enum Outcome {
     Sent,
-    /// It was sent as an event, after later ones of its entity.
+    /// The letter was sent as an event, after later ones of its entity.
     Late,
     Filtered,
     Failed(Error),

@@ -17,9 +17,9 @@ use embergrid_base::{
 /// A field that a [`Mapping`](super::Mapping) reads.
 #[derive(Debug)]
 pub(crate) struct Input {
-    /// Its index in [`Mapping::inputs`](super::Mapping::inputs), by which a reader can find a column that it has looked up before.
+    /// The field's index in [`Mapping::inputs`](super::Mapping::inputs), by which a reader can find a column that it has looked up before.
     pub(crate) index: usize,
-    /// Its path without quotes, such as `items[1].sku`. A field of exactly that name comes before a nested one.
+    /// The field's path without quotes, such as `items[1].sku`. A field of exactly that name comes before a nested one.
     pub(crate) name: String,
     pub(crate) path: Vec<Step>,
     /// Whether a header, a file or a table must have it: no row can be made without it, or the source names it.

@@ -25,7 +25,7 @@ const GUARD_BYTES: u64 = 4 << 10;
 /// Decompression bombs: content may have so many times the size of its file, and so many bytes more.
 const MAX_RATIO: u64 = 500;
 const FREE_BYTES: u64 = 64 << 20;
-/// The same for a leading hole. gzip compresses zeros about 1,030 times.
+/// The greatest compression ratio of a leading hole. gzip compresses zeros about 1,030 times.
 const MAX_HOLE_RATIO: u64 = 1_100;
 const FREE_HOLE_BYTES: u64 = 4 << 30;
 /// zstd's window is at most 8 MiB, which allows for levels up to 19.
@@ -58,13 +58,13 @@ pub(super) struct Access {
 /// The stored bytes of one version of a log.
 #[derive(Clone, Default)]
 pub(super) struct LogBytes {
-    /// Its descriptor, if it is held open.
+    /// The log's descriptor, if it is held open.
     pub(super) handle: Option<Arc<OpenFile>>,
     /// The number of leading zero bytes. After `copytruncate`, a writer without `O_APPEND` goes on at its old offset.
     pub(super) hole: u64,
     /// The hash of the first bytes after them.
     pub(super) guard: u64,
-    /// Whether it is known not to be compressed.
+    /// Whether the log is known not to be compressed.
     pub(super) is_plain: bool,
 }
 
@@ -148,7 +148,7 @@ enum Stream {
 
 /// A forward reader of a file's content.
 ///
-/// Its calls fail with `conflict` or `not_found` if the file is no longer as listed, and with `invalid` if it is damaged.
+/// The content's calls fail with `conflict` or `not_found` if the file is no longer as listed, and with `invalid` if it is damaged.
 pub(super) struct Content {
     stream: Stream,
     pub(super) is_zstd: bool,

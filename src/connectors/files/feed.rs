@@ -39,7 +39,7 @@ pub(super) struct Feed {
 }
 
 struct Cursor {
-    /// Its key in the registry.
+    /// The file's key in the registry.
     key: u64,
     writer: Arc<SplitWriter>,
     /// The version of the file that is being read.

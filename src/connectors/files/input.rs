@@ -152,7 +152,7 @@ impl Input {
         Ok(())
     }
 
-    /// Whether it is a Parquet file that lacks its footer, and so may still be being written.
+    /// Whether a Parquet file lacks its footer, and so may still be being written.
     pub(super) async fn is_unfinished(&self, file: &File) -> Result<bool> {
         let (Body::Lake(object), true) = (&file.body, self.is_on_disk()) else { return Ok(false) };
         match self.access.store.read(object, file.size.saturating_sub(4)..file.size).await {

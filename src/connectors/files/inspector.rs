@@ -29,7 +29,7 @@ pub(super) struct Inspector {
     state: Arc<Mutex<State>>,
 }
 
-/// Its keys begin with the id and the version of a file.
+/// The cache's keys begin with the id and the version of a file.
 #[derive(Default)]
 struct State {
     listed_us: u64,
@@ -92,7 +92,7 @@ impl Inspector {
     }
 }
 
-/// Its calls block.
+/// The inspector's calls block.
 impl Contents for Inspector {
     fn offset(&mut self, file: &Arc<File>, from: Offset, upto: u64) -> Option<Offset> {
         let Some(access) = self.access.as_ref().filter(|_| upto > from.major) else { return Some(from) };

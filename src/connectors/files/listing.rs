@@ -80,10 +80,10 @@ pub(super) struct File {
     pub(super) version: u64,
     /// The time of a log's last write, in seconds and nanoseconds.
     pub(super) modified: (i64, i64),
-    /// Its stored bytes, without a leading hole.
+    /// The file's stored bytes, without a leading hole.
     pub(super) size: u64,
     pub(super) place: Place,
-    /// Whether it may be read as a new file. Otherwise it can only continue a known one.
+    /// Whether the file may be read as a new file. Otherwise it can only continue a known one.
     pub(super) is_wanted: bool,
     /// Whether no more writes are expected, so that its last record needs no line break.
     pub(super) is_complete: bool,
@@ -133,12 +133,12 @@ impl File {
         matches!(self.body, Body::Lake(_))
     }
 
-    /// Whether it is an uncompressed log, whose `size` is the length of its content.
+    /// Whether the file is an uncompressed log, whose `size` is the length of its content.
     pub(super) fn is_plain(&self) -> bool {
         matches!(&self.body, Body::Log(log) if log.is_plain)
     }
 
-    /// Whether it is an earlier file with more bytes, as after an append.
+    /// Whether this file is `earlier` with more bytes, as after an append.
     pub(super) fn extends(&self, earlier: &File) -> bool {
         self.is_plain() && self.id == earlier.id && self.size > earlier.size
     }

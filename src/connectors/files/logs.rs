@@ -37,7 +37,7 @@ struct Log {
     path: String,
     metadata: Metadata,
     place: Place,
-    /// Whether it matches, or did while it was held.
+    /// Whether the log matches, or did while it was held.
     is_wanted: bool,
     /// The time of the last listing that showed a write or a rename.
     changed_us: u64,
@@ -224,7 +224,7 @@ impl Log {
         }
     }
 
-    /// Its present state by its descriptor, if it is held.
+    /// The log's present state by its descriptor, if it is held.
     fn unlisted(self, now_us: u64) -> Option<Log> {
         let metadata = self.handle.as_ref()?.metadata().ok()?;
         let place = if metadata.nlink() == 0 { Place::Deleted } else { Place::Moved };
@@ -233,7 +233,7 @@ impl Log {
         Some(log)
     }
 
-    /// Whether it had neither a path nor a recent write at the time of a listing.
+    /// Whether the log had neither a path nor a recent write at the time of a listing.
     fn is_abandoned(&self, listed_us: u64) -> bool {
         let is_plain = matches!(&self.head, Some(Ok(head)) if head.bytes.is_plain);
         match self.place {

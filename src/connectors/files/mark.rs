@@ -13,7 +13,7 @@ pub(super) enum Extent {
     /// Up to a last record that lacks its line break.
     Tail,
     Read,
-    /// It repeats another file, and is not read.
+    /// The file repeats another file, and is not read.
     Copy,
 }
 
@@ -29,7 +29,7 @@ pub(super) struct Mark {
     pub(super) end: Offset,
     pub(super) extent: Extent,
     pub(super) is_active: bool,
-    /// Whether it has left the listings.
+    /// Whether the file has left the listings.
     pub(super) is_absent: bool,
 }
 

@@ -48,11 +48,11 @@ pub(super) struct OpenSplit {
     pub(super) furthest: Offset,
     /// The mark of an earlier task that read the file to its end and then saw it go.
     pub(super) farewell: Option<Mark>,
-    /// Whether its watermarks lie beyond what any file has. It closes without waiting for their release.
+    /// Whether the split's watermarks lie beyond what any file has. It closes without waiting for their release.
     pub(super) is_cut: bool,
     /// Whether all records that were read are committed.
     pub(super) is_committed: bool,
-    /// Whether they are also no longer needed (protocol rule 74).
+    /// Whether the split's committed records are no longer needed (protocol rule 74).
     pub(super) is_released: bool,
 }
 
@@ -75,14 +75,14 @@ impl Entry {
         self.split.as_ref().map_or(self.mark.end, |split| split.furthest.max(self.mark.end))
     }
 
-    /// Whether its file is missing, or only held open.
+    /// Whether the entry's file is missing, or only held open.
     pub(super) fn has_gone(&self) -> bool {
         self.mark.is_absent
             || self.missing_us.is_some()
             || self.file.as_ref().is_some_and(|file| file.place == Place::Deleted)
     }
 
-    /// Its file, if that has unread records.
+    /// The entry's file, if that has unread records.
     pub(super) fn unread(&self) -> Option<&Arc<File>> {
         self.file.as_ref().filter(|_| self.mark.extent == Extent::Unread)
     }

@@ -82,7 +82,7 @@ impl Store {
         }
     }
 
-    /// Its directory, if it is on disk.
+    /// The store's directory, if it is on disk.
     pub(super) fn directory(&self) -> Option<&Directory> {
         match &self.0 {
             Backend::Directory(directory) => Some(directory),

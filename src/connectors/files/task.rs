@@ -30,7 +30,7 @@ pub(super) struct FileTask<'a> {
     input: Input,
     registry: Registry,
     feed: Feed,
-    /// Whether it is decided if the feed merges.
+    /// Whether the task has decided whether the feed merges.
     is_order_chosen: bool,
     first_events: FirstEvents,
     warnings: Warnings,

@@ -31,24 +31,24 @@ pub(super) enum Finding {
     NoMatch,
     /// The record at this position is incomplete.
     Tail(String, u64),
-    /// It cannot be read, for this reason.
+    /// The file cannot be read, for this reason.
     Bad(String, String),
-    /// Its split has unread records, and no file.
+    /// The file's split has unread records, and no file.
     Lost(String),
     /// A lake file has another version than the one that was read.
     Changed(String),
     Copy(String),
     /// Files wait for a split.
     Crowded,
-    /// It has gone while it waited for a split.
+    /// The file has gone while it waited for a split.
     Vanished(String),
     /// A log has gone while the source was stopped. Marks do not keep its name.
     Gap,
-    /// Its path has other content now, and no file has the former.
+    /// The file's path has other content now, and no file has the former.
     Replaced(String),
-    /// It is read as new, although it begins like another file.
+    /// The file is read as new, although it begins like another file.
     Alike(String),
-    /// It continues a known file after so many bytes, without the signs of a rotation.
+    /// The file continues a known file after so many bytes, without the signs of a rotation.
     Continued(String, u64),
     /// A merge has gone on without the files that wait for a split.
     Overtaken,

@@ -30,7 +30,7 @@ pub(super) struct Message {
     pub(super) topic: Bytes,
     /// The packet identifier to acknowledge; none with QoS 0.
     pub(super) id: Option<u16>,
-    /// Its user properties.
+    /// The message's user properties.
     pub(super) properties: Headers,
     pub(super) payload: Bytes,
     /// Whether it was too long, and `payload` is only its beginning.

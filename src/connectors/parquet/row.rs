@@ -118,7 +118,7 @@ fn no_column(footer: &Footer, input: &Input) -> Error {
 /// One row of a file.
 pub(super) struct Row<'a> {
     decoder: &'a RowDecoder,
-    /// Its number in the file, from 1.
+    /// The row's number in the file, from 1.
     pub(super) number: u64,
     values: Values<'a>,
 }
@@ -129,7 +129,7 @@ enum Values<'a> {
 }
 
 impl Row<'_> {
-    /// Its write or removal; none if the source's `where` drops it.
+    /// The row's write or removal; none if the source's `where` drops it.
     pub(super) fn decode(&self) -> Result<Option<Decoded>> {
         let RowDecoder { mapping, op, .. } = self.decoder;
         let change = match op.map(|op| self.value(op)) {
@@ -144,7 +144,7 @@ impl Row<'_> {
         self.with_metadata(|metadata| mapping.change(metadata, change).single())
     }
 
-    /// Its key and the value of the column `time`; none if either is invalid.
+    /// The row's key and the value of the column `time`; none if either is invalid.
     pub(super) fn sort_key(&self, time: usize) -> Option<SortKey> {
         self.with_metadata(|metadata| self.decoder.mapping.sort_key(time, metadata, self))
     }

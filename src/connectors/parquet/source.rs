@@ -101,7 +101,7 @@ impl ParquetFile {
         self.shared.footer.rows()
     }
 
-    /// Whether its rows are the changes that a sink has written.
+    /// Whether the file's rows are the changes that a sink has written.
     pub(crate) fn is_change_log(&self) -> bool {
         self.shared.decoder.is_change_log()
     }
@@ -131,7 +131,7 @@ impl ParquetFile {
         }
     }
 
-    /// Whether it holds sorted rows for which the disk has ample space. Opening it again would repeat the sort.
+    /// Whether the reader holds sorted rows for which the disk has ample space. Opening it again would repeat the sort.
     pub(crate) fn is_worth_keeping(&self) -> bool {
         self.offset.minor != 0 && self.shared.scratch.capacity().is_ok_and(|bytes| bytes >= SPARE_BYTES)
     }

@@ -5,7 +5,7 @@
 //!
 //! # Source
 //!
-//! It reads a table, with its partitions and children, through the replication slot `embergrid_CLUSTER_ID`. Unless its spec names a
+//! The source reads a table, with its partitions and children, through the replication slot `embergrid_CLUSTER_ID`. Unless its spec names a
 //! publication, it keeps one of that name too. A reset creates them again, and deleting the source drops them. **A slot keeps WAL
 //! while its source is paused or has failed**; otherwise it is confirmed about a minute after the rows are committed.
 //!

@@ -45,7 +45,7 @@ pub(super) struct Table {
 /// A column of a table.
 pub(super) struct TableColumn {
     pub(super) name: String,
-    /// Its `attnum`, which a later column of the same name does not have.
+    /// The column's `attnum`, which a later column of the same name does not have.
     pub(super) number: i16,
     pub(super) type_id: u32,
     /// Its type in SQL, without a length or a domain: a cast to `varchar(5)` would cut a value that an assignment refuses.

@@ -38,7 +38,7 @@ pub(crate) trait RetryDecoder: Send {
     /// The writes of a record. An error of the record is among them; any other ends the retry.
     fn decode(&mut self, record: Bytes, context: Context) -> BoxFuture<'_, Result<Writes>>;
 
-    /// Whether it gives the present state of the record's row at the origin.
+    /// Whether the decoder gives the present state of the record's row at the origin.
     fn is_current(&self) -> bool {
         false
     }

@@ -32,7 +32,7 @@ pub struct DeadLetter {
     pub error: String,
     /// The record.
     pub record: Bytes,
-    /// Its place among the letters of its connector.
+    /// The letter's place among the letters of its connector.
     pub place: Place,
     /// Whether an earlier reader, perhaps with another spec, may have applied the record.
     pub is_reread: bool,
@@ -139,7 +139,7 @@ impl DeadLetter {
         &text[..text.floor_char_boundary(TEXT_BYTES)]
     }
 
-    /// Its packed row, sealed with the key of its connector.
+    /// The letter's packed row, sealed with the key of its connector.
     ///
     /// # Errors
     /// `invalid` if the schema is not that of dead letters.

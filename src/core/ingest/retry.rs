@@ -62,26 +62,26 @@ pub struct Retry {
 /// The decision about a record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Ruling {
-    /// It is written, unless its key changes meanwhile.
+    /// The letter is written, unless its key changes meanwhile.
     Write,
-    /// It stays a letter, unless its user insists.
+    /// The record stays a letter, unless its user insists.
     Hold(Hold),
 }
 
 /// The reason why a letter may be outdated.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Hold {
-    /// Its row has other values.
+    /// The letter's row has other values.
     Overwritten,
     /// A key of its bucket was removed after it.
     Removed,
     /// An erasure began after it.
     Erased,
-    /// It is older than the lifetime of rows.
+    /// The letter is older than the lifetime of rows.
     Expired,
-    /// It comes from a backup, which has no removal times.
+    /// The letter comes from a backup, which has no removal times.
     Restored,
-    /// Its record may have been applied before it became a letter, so its postmark is too recent.
+    /// The letter's record may have been applied before it became a letter, so its postmark is too recent.
     Reread,
 }
 

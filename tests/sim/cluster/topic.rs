@@ -1,6 +1,6 @@
 //! The upstream of the source: a topic whose splits grow, and never lose a record.
 //!
-//! It may be the change log of a table. Then only its last split grows, and each new split begins with a resync.
+//! The topic may be the change log of a table. Then only its last split grows, and each new split begins with a resync.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -44,7 +44,7 @@ pub(crate) enum Content {
     Refused(Write),
     /// It cannot be decoded.
     Garbled,
-    /// It only takes an offset, like the end of a transaction or a record that `where` drops.
+    /// The record only takes an offset, like the end of a transaction or a record that `where` drops.
     Marker,
     /// A row of a snapshot of which only the key can be read.
     Kept(Write),

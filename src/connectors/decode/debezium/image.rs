@@ -14,7 +14,7 @@ use embergrid_base::{
 
 /// Debezium's placeholder for a large value that an update has not changed.
 const UNAVAILABLE: &str = "__debezium_unavailable_value";
-/// The same as bytes in base64 and in hex, as a UUID, and as an `hstore`.
+/// The placeholder as bytes in base64 and in hex, as a UUID, and as an `hstore`.
 const ENCODED_UNAVAILABLE: [&str; 4] = [
     "X19kZWJleml1bV91bmF2YWlsYWJsZV92YWx1ZQ==",
     "5f5f646562657a69756d5f756e617661696c61626c655f76616c7565",
@@ -32,7 +32,7 @@ impl<'a> Image<'a> {
         Image { row: Row { datum, mapping }, event }
     }
 
-    /// The number of its columns.
+    /// The number of the row's columns.
     pub(super) fn width(&self) -> usize {
         self.row.datum.members().len()
     }

@@ -37,7 +37,7 @@ pub(crate) struct Mapping {
     key_kind: Option<KeyKind>,
     /// The origin of each column that clients write, by the column's index; none if `set` leaves it out.
     columns: Vec<Option<Origin>>,
-    /// For each of those, whether the status should warn when no record has its fields.
+    /// For each of `columns`, whether the status should warn when no record has its fields.
     is_expected: Vec<bool>,
     model_inputs: Vec<usize>,
     labels: Vec<usize>,

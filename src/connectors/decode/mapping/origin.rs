@@ -26,7 +26,7 @@ pub(super) struct Formula {
     pub(super) operands: Vec<Operand>,
     /// See [`RecordExpr::field_groups`].
     pub(super) groups: Vec<usize>,
-    /// Whether it gives the key or the affinity. Without one of their parts, different records would share a row.
+    /// Whether the formula gives the key or the affinity. Without one of their parts, different records would share a row.
     pub(super) is_key: bool,
 }
 
@@ -35,9 +35,9 @@ pub(super) struct Operand {
     /// The path as messages show it.
     pub(super) name: Arc<str>,
     pub(super) place: Place,
-    /// Whether its expression provides for its absence.
+    /// Whether the operand's expression provides for its absence.
     pub(super) is_optional: bool,
-    /// Present if it is watched.
+    /// Present if the operand is watched.
     pub(super) gaps: Option<Arc<Gaps>>,
 }
 

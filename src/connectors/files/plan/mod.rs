@@ -42,9 +42,9 @@ pub(super) struct Waiting {
 /// The relation of a waiting file to the known ones.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Origin {
-    /// It continues the entry of this key.
+    /// The file continues the entry of this key.
     Known(u64),
-    /// It begins like another file, and then differs.
+    /// The file begins like another file, and then differs.
     Alike,
     New,
 }

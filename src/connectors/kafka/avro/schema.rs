@@ -39,9 +39,9 @@ pub(super) enum Type {
 pub(super) struct RecordField {
     pub(super) name: String,
     pub(super) origin: Origin,
-    /// Its earlier names.
+    /// The field's earlier names.
     pub(super) aliases: Vec<String>,
-    /// Its value in the records of earlier schemas.
+    /// The field's value in the records of earlier schemas.
     pub(super) default: Option<Value>,
 }
 

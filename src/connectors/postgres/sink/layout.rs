@@ -22,7 +22,7 @@ pub(super) struct Output {
     /// Its type in SQL.
     pub(super) type_name: String,
     pub(super) kind: Kind,
-    /// Whether it is the map's key or affinity.
+    /// Whether the column is the map's key or affinity.
     is_key: bool,
     origin: Origin,
 }

@@ -3,7 +3,7 @@
 use super::layout::{Layout, type_name};
 use embergrid_base::row::Kind;
 
-/// A warning of these columns. `declared` has the name and the type of each column of the table.
+/// A warning of the imprecise columns. `declared` has the name and the type of each column of the table.
 pub(super) fn warning(table: &str, layout: &Layout, declared: &[(String, String)]) -> Option<String> {
     let losses = declared.iter().filter_map(|(name, declared)| {
         let kind = layout.column(name)?.kind;

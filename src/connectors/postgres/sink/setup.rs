@@ -39,7 +39,7 @@ pub(super) struct Tables {
     pub(super) target_columns: Vec<String>,
     /// A warning of the map's columns that are not written.
     pub(super) omitted: Option<String>,
-    /// A warning of those that lose precision.
+    /// A warning of the columns that lose precision.
     pub(super) rounded: Option<String>,
     /// A warning of a trigger that may write the rows to other tables.
     pub(super) diverted: Option<String>,

@@ -12,7 +12,7 @@ use embergrid_base::{row::Scalar, types::Error};
 /// SQL that takes an array for each of the first columns of a layout. It is never prepared under a name, as a connection pooler
 /// may give each transaction another session.
 pub(super) struct Statement {
-    /// Its steps, which succeed or fail together.
+    /// The statement's steps, which succeed or fail together.
     pub(super) steps: Vec<String>,
     pub(super) parameters: Vec<Type>,
     /// The index and the name of each column that must not be null.

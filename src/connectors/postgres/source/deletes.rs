@@ -24,7 +24,7 @@ pub(super) type RowId = NonZeroU64;
 /// The changes behind the delete of a key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Cause {
-    /// The number of the first one in the transaction.
+    /// The number of the first change in the transaction.
     pub(super) change: u64,
     /// Whether the last one is an update whose row fails `where`.
     pub(super) is_filtered: bool,

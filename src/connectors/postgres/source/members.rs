@@ -1,6 +1,6 @@
 //! The members of a table: itself, its partitions and the tables that inherit from it, at any depth.
 //!
-//! They are read from the catalog's tables, since `pg_partition_tree` and `pg_publication_tables` take locks.
+//! The members are read from the catalog's tables, since `pg_partition_tree` and `pg_publication_tables` take locks.
 
 use serde::Deserialize;
 
@@ -12,12 +12,12 @@ use embergrid_base::types::Result;
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
 pub(super) struct Member {
     pub(super) id: u32,
-    /// Its name in SQL.
+    /// The table's name in SQL.
     pub(super) name: String,
-    /// Whether it stores rows, which a partitioned table does not.
+    /// Whether the table stores rows, which a partitioned table does not.
     pub(super) is_leaf: bool,
     pub(super) is_logged: bool,
-    /// Whether it was created as a partition or a child, and not attached later.
+    /// Whether the table was created as a partition or a child, and not attached later.
     pub(super) is_native: bool,
     pub(super) has_primary_key: bool,
     pub(super) has_full_identity: bool,
@@ -25,17 +25,17 @@ pub(super) struct Member {
     pub(super) has_column_list: bool,
     /// The columns of the index that is its replica identity.
     pub(super) identity: Vec<String>,
-    /// Its `relfilenode`, which a rewrite and `TRUNCATE` change.
+    /// The table's `relfilenode`, which a rewrite and `TRUNCATE` change.
     pub(super) file: u32,
     /// A hash that changes when a column that the source reads is altered.
     pub(super) definition: i64,
-    /// The same for the columns of the key, the affinity and `where`.
+    /// Like `definition`, a hash of the columns of the key, the affinity and `where`.
     pub(super) selection: i64,
     /// A hash that changes when it is attached or published again.
     pub(super) link: i64,
     /// The table under whose name its changes are published, if they are.
     pub(super) published_as: Option<u32>,
-    /// Whether it is published through an ancestor, its schema or `FOR ALL TABLES`.
+    /// Whether the table is published through an ancestor, its schema or `FOR ALL TABLES`.
     pub(super) is_covered: bool,
     /// The row of `pg_publication_rel` with its row filter.
     pub(super) filter: Option<u32>,
@@ -60,7 +60,7 @@ impl Member {
         format!("{first}run `ALTER TABLE {} REPLICA IDENTITY FULL`", self.name)
     }
 
-    /// Whether it has rows; true if the role may not look.
+    /// Whether the table has rows; true if the role may not look.
     pub(super) async fn may_have_rows(&self, session: &Session) -> Result<bool> {
         const READABLE: &str =
             "SELECT 1 WHERE has_table_privilege($1::oid, 'SELECT') AND NOT row_security_active($1::oid)";

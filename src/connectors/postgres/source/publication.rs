@@ -15,7 +15,7 @@ use embergrid_base::types::Result;
 /// The settings of a publication. One that does not exist has those of a source's own.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
 pub(super) struct Publication {
-    /// Its OID; 0 if it does not exist.
+    /// The publication's OID; 0 if it does not exist.
     pub(super) id: u32,
     /// The transaction that last changed its settings.
     pub(super) version: u32,

@@ -67,7 +67,7 @@ pub(super) struct Relation {
     pub(super) layout: Layout,
     /// A field that its rows lack, and probably have under an earlier name.
     pub(super) renamed: Option<String>,
-    /// Whether its replica identity has the columns of the map's key and affinity.
+    /// Whether the table's replica identity has the columns of the map's key and affinity.
     pub(super) has_old_key: bool,
     has_old_row: bool,
     /// The columns of old tuples that tell apart rows with one key; none if keys are unique.

@@ -37,7 +37,7 @@ pub(super) struct Snapshot {
     /// Attempt 0 never has records: it says that a snapshot is due.
     attempt: u64,
     pub(super) inserts: Inserts,
-    /// Whether it has events that are older than the stream's next ones. If not, the stream catches up before each attempt.
+    /// Whether the snapshot has events that are older than the stream's next ones. If not, the stream catches up before each attempt.
     precedes_stream: bool,
     /// None unless the attempt may create rows.
     pub(super) overlap: Option<Overlap>,

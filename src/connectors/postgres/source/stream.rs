@@ -134,7 +134,7 @@ impl Stream<'_> {
             match changes.obstacle.take() {
                 Some(Obstacle::UnknownTable(table)) => match self.role_of(table, cursor).await? {
                     Role::Member => return Ok(false),
-                    // It stays unknown, since it may be attached later.
+                    // The table stays unknown, since it may be attached later.
                     Role::Foreign => {}
                     role => changes.relations.set_role(table, role),
                 },

@@ -22,11 +22,11 @@ const MAX_CHUNK_BYTES: usize = 256 << 10;
 /// The state of a split beyond the records that were pushed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Tail {
-    /// It has unread records, or its end is unknown.
+    /// The split has unread records, or its end is unknown.
     Behind,
-    /// It has no unread records, but may get some.
+    /// The split has no unread records, but may get some.
     AtEnd,
-    /// It gets no further records.
+    /// The split gets no further records.
     Finished,
     /// Another split continues it. It is [wanted](Merge::wanted) once its records have passed, so that the caller can turn to that one.
     Continued,
@@ -35,7 +35,7 @@ pub enum Tail {
 /// A record in a [`Merge`].
 #[derive(Debug)]
 pub struct Held<K, T> {
-    /// Its sort key; none if it is no event. It then directly follows the record before it in its split.
+    /// The record's sort key; none if it is no event. It then directly follows the record before it in its split.
     pub key: Option<K>,
     /// The monotonic time at which it was seen to exist, in microseconds.
     pub seen_us: u64,
@@ -47,7 +47,7 @@ pub struct Held<K, T> {
 
 /// Merges records of type `T` by sort keys of type `K`, and keeps the order of each split.
 ///
-/// Its memory is bounded if the caller pushes a [chunk](Self::chunk_bytes) at a time, to splits that [have capacity](Self::has_capacity).
+/// The merge's memory is bounded if the caller pushes a [chunk](Self::chunk_bytes) at a time, to splits that [have capacity](Self::has_capacity).
 #[derive(Debug)]
 pub struct Merge<K, T> {
     idle_wait_us: u64,

@@ -9,9 +9,9 @@ pub(super) const LOOKAHEAD_BYTES: usize = 32 << 10;
 
 /// The state of a split's next record.
 pub(super) enum Head<K> {
-    /// It is queued, and is merged by this key.
+    /// The record is queued, and is merged by this key.
     Ready { key: Option<K>, seen_us: u64 },
-    /// It, or its lookahead, has yet to be read.
+    /// The record, or its lookahead, has yet to be read.
     Unread,
     /// There has been no event since this idle wait of the merge.
     Idle { since_wait: u64 },

@@ -132,13 +132,13 @@ impl RecordExpr {
         nodes(self.expr.node()).into_iter().filter_map(numeric).collect()
     }
 
-    /// Whether it ends by turning an instant into the local time of a zone other than UTC.
+    /// Whether the expression ends by turning an instant into the local time of a zone other than UTC.
     pub fn gives_local_time(&self) -> bool {
         matches!(self.expr.node(), Node::Call { function: Function::AtTimeZone { is_local: false, .. }, of, .. }
             if !matches!(of.last(), Some(Node::Constant(Value::Str(zone))) if zone.eq_ignore_ascii_case("UTC")))
     }
 
-    /// Its value, given an argument for each of its fields. `None` if it depends on one that is not disclosed.
+    /// The expression's value, given an argument for each of its fields. `None` if it depends on one that is not disclosed.
     ///
     /// # Errors
     /// Those of [`Expr::eval`], and `invalid` for a field that does not convert to the type that is demanded.

@@ -52,7 +52,7 @@ pub enum Step {
 }
 
 impl Part {
-    /// Its name in expressions. That of the value is empty.
+    /// The part's name in expressions. That of the value is empty.
     pub fn name(self) -> &'static str {
         match self {
             Part::Value => "",

@@ -37,7 +37,7 @@ const MAX_FIXED_BYTES: i32 = 64 << 10;
 const ENTRY_BYTES: u64 = 32;
 /// The charge for an element of a list: run-length encoding lets a tiny page hold a huge row.
 const ELEMENT_BYTES: u64 = 16;
-/// The same if the list keeps its entries, and does not become a vector.
+/// The charge for an element if its list keeps its entries, and does not become a vector.
 const KEPT_ELEMENT_BYTES: u64 = 64;
 
 /// The memory of the pages of one row group, in bytes.

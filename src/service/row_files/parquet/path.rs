@@ -85,7 +85,7 @@ impl Place {
         keys.chain([self.field])
     }
 
-    /// Its cell, given those of a row's fields; none if a list or a map lacks the item.
+    /// The place's cell, given those of a row's fields; none if a list or a map lacks the item.
     pub(super) fn cell<'a>(&self, cell_of: impl Fn(usize) -> &'a Cell) -> Option<&'a Cell> {
         if self.picks.is_empty() {
             return Some(cell_of(self.field));
