@@ -46,7 +46,7 @@ impl Decoded {
 
     /// The place of the written row in the order of `map load`; none unless the map has rolling features.
     pub(super) fn sort_key(&self, map: &MapView) -> Option<SortKey> {
-        Some(SortKey { time: self.op.stated_time(map.rolling.as_ref()?)?, key: self.key.clone() })
+        Some(SortKey { time: map.rolling.as_ref()?.time_in(self.op.row()?)?, key: self.key.clone() })
     }
 }
 

@@ -106,6 +106,12 @@ impl Plan {
         Timestamp(row.i64(self.time).unwrap_or(i64::MIN))
     }
 
+    /// The time that a packed row states; none if it is null, or the plan's schema cannot read the row.
+    #[inline]
+    pub fn time_in(&self, row: &[u8]) -> Option<Timestamp> {
+        RowRef::trusted(&self.schema, row).ok()?.i64(self.time).map(Timestamp)
+    }
+
     /// Classifies an event of this time at partition time `now`; none if it is in order.
     pub fn untimely(&self, state: WindowState<'_>, time: Timestamp, now: Timestamp) -> Option<Untimely> {
         if is_future(time, now) {

@@ -1,7 +1,5 @@
 //! Counts the records whose effects deserve a warning.
 
-use embergrid_base::row::RowRef;
-
 use crate::{
     partition::{Change, MapView, RecordCounts, RecordOp, ReplacementKind, SourceRecord},
     store::Record,
@@ -51,7 +49,7 @@ impl RecordCounts {
                 if let Some((old, new)) = old.zip(new)
                     && old.source_mark() == new.source_mark() =>
             {
-                let time = |row: &Record| RowRef::trusted(&plan.schema, row.value()).ok()?.i64(plan.time);
+                let time = |row: &Record| plan.time_in(row.value());
                 self.overwrites += u32::from(time(old) != time(new));
             }
             _ => self.markers += u32::from(record.op.is_marker()),

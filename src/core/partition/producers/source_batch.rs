@@ -7,8 +7,8 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use embergrid_base::{
-    row::{Patch, RowRef},
-    types::{Class, ConnectorId, Error, Key, MapId, Offset, SplitId, Timestamp, Turn},
+    row::Patch,
+    types::{Class, ConnectorId, Error, Key, MapId, Offset, SplitId, Turn},
 };
 use serde::{Deserialize, Serialize};
 
@@ -16,7 +16,6 @@ use super::positions::{Monotonic, id_of, key_of};
 use crate::{
     catalog::Source,
     partition::{KeyVersion, Op, PutMode, SourceRules, View},
-    rolling::Plan,
     store::Record,
 };
 
@@ -185,12 +184,6 @@ impl RecordOp {
     #[inline]
     pub fn event_row(&self) -> Option<&Bytes> {
         self.row().filter(|_| matches!(self.replacement_kind(), None | Some(ReplacementKind::Upsert)))
-    }
-
-    /// The event time in the row that the operation writes, if it writes one.
-    #[inline]
-    pub fn stated_time(&self, plan: &Plan) -> Option<Timestamp> {
-        RowRef::trusted(&plan.schema, self.row()?).ok()?.i64(plan.time).map(Timestamp)
     }
 
     /// The whole row that it writes.

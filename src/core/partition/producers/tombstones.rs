@@ -6,7 +6,6 @@
 
 use embergrid_base::{
     mutant::Mutant,
-    row::RowRef,
     types::{Key, RowVersion, Timestamp},
 };
 use xxhash_rust::xxh3::xxh3_64;
@@ -110,12 +109,8 @@ impl Tombstones<'_> {
     }
 
     fn of_row(self, row: &Record) -> Tombstone {
-        let time = self
-            .map
-            .rolling
-            .as_ref()
-            .and_then(|plan| RowRef::trusted(&plan.schema, row.value()).ok()?.i64(plan.time));
-        Tombstone { time: time.map(Timestamp), row: Some(row.clone()) }
+        let time = self.map.rolling.as_ref().and_then(|plan| plan.time_in(row.value()));
+        Tombstone { time, row: Some(row.clone()) }
     }
 
     /// The change that stores a tombstone, or removes it if it is empty.

@@ -1,6 +1,6 @@
 //! Decides whether a source's record is an event, if the map lacks its row (protocol rule 97).
 
-use embergrid_base::{mutant::Mutant, row::RowRef, types::Timestamp};
+use embergrid_base::{mutant::Mutant, types::Timestamp};
 
 use crate::partition::{
     MapView, RecordOp, ReplacementKind, SourceRecord, SourceRules, primary::log_writer::LogWriter,
@@ -38,7 +38,7 @@ impl Novelty {
             return (kind != Some(ReplacementKind::Refresh)).then_some(Novelty::New);
         };
         let removed = removed.filter(|_| !Mutant::IgnoresTombstones.is_on());
-        let time = || RowRef::trusted(&plan.schema, record.op.row()?).ok()?.i64(plan.time).map(Timestamp);
+        let time = || plan.time_in(record.op.row()?);
         let expired = || newest_expired(log, view.map.id, plan.time);
         let is_whole = || matches!(&record.op, RecordOp::Replace(new) if new.unchanged.is_empty());
         // A retried letter may be that of a move, whose old row was counted.
