@@ -87,7 +87,7 @@ impl Debezium {
             }
             (Op::Update, _, Some(new)) => update_without_before(mapping, metadata, new),
             (Op::NewKey, _, Some(new)) => match change(Change::Update { old: Old::Row(new), new }) {
-                // Its delete may have been skipped.
+                // The delete of the old primary key may have been skipped.
                 Writes { write: Some(Ok(None)), .. } => change(Change::Update { old: Old::Unknown, new }),
                 writes => writes,
             },

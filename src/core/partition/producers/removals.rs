@@ -63,7 +63,7 @@ pub struct KeyState {
 pub enum KeyVersion {
     /// The key has a row of this version.
     Row(RowVersion),
-    /// It has none, and this [`KeyState::removed_at`].
+    /// The key has no row, and this [`KeyState::removed_at`].
     Absent(Option<Timestamp>),
 }
 
@@ -75,7 +75,7 @@ impl KeyState {
         Ok(KeyState { row, removed_at: RemovalTime::of(removal.as_ref()).0 })
     }
 
-    /// Its version, for a compare-and-set.
+    /// The key's version, for a compare-and-set.
     pub fn version(&self) -> KeyVersion {
         self.row
             .as_ref()

@@ -56,7 +56,7 @@ pub struct SourceRecord {
     pub op: RecordOp,
     /// The columns whose fields it lacks, by their indices in the schema that has packed its row.
     pub absent: Vec<u16>,
-    /// Whether it is a removal for a record that the source's `where` has dropped. Most of those have no row.
+    /// Whether the record is a removal for a record that the source's `where` has dropped. Most of those have no row.
     pub is_filtered: bool,
     /// The record's turns in its round, which the reader fills in (rule 93).
     pub turns: Vec<Turn>,
@@ -145,7 +145,7 @@ pub struct Replacement {
     pub revoked: Vec<u16>,
     /// Whether the origin may have changed the key or the affinity without telling the old one.
     pub may_have_moved: bool,
-    /// Its cause, which decides its effect if the map lacks the row.
+    /// The replacement's cause, which decides its effect if the map lacks the row.
     pub kind: ReplacementKind,
 }
 
@@ -174,7 +174,7 @@ impl RecordOp {
         }
     }
 
-    /// Its kind, if it is a replacement.
+    /// The operation's kind, if it is a replacement.
     #[inline]
     pub fn replacement_kind(&self) -> Option<ReplacementKind> {
         if let RecordOp::Replace(replacement) = self { Some(replacement.kind) } else { None }
@@ -266,7 +266,7 @@ pub struct RecordCounts {
     pub removals: u32,
     /// The replacements under the same key, in a map with rolling features.
     pub replacements: u32,
-    /// Those of both that found no row.
+    /// The removals and replacements that found no row.
     pub unmatched: u32,
     /// The rows that have moved or returned without their features, decisions and the labels of other writers.
     pub recreated: u32,

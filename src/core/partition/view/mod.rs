@@ -167,7 +167,7 @@ impl MapView {
         self.rolling.iter().map(|plan| (self.map.id, plan)).chain(others)
     }
 
-    /// Whether it has a rolling feature that is not retired.
+    /// Whether the map has a rolling feature that is not retired.
     pub(crate) fn counts_events(&self) -> bool {
         self.plans().any(|(_, plan)| !plan.is_retired())
     }

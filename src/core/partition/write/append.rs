@@ -17,7 +17,7 @@ pub(crate) struct Completion {
     pub(crate) changes: SmallVec<[Change; 1]>,
     /// The longest wait of a client's reply for the delivery of those events, in microseconds.
     pub(crate) delivery_wait_us: u64,
-    /// Whether its event is older than its entity's newest, but within the lateness.
+    /// Whether the write's event is older than its entity's newest, but within the lateness.
     pub(crate) is_late: bool,
 }
 

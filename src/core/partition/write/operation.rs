@@ -141,7 +141,7 @@ pub(crate) struct Write {
     pub(super) novelty: Novelty,
     /// The event, if it creates a row in a map with rolling features.
     pub(crate) event: Option<AdmittedEvent>,
-    /// Whether its event is older than its entity's newest, but within the lateness.
+    /// Whether the write's event is older than its entity's newest, but within the lateness.
     pub(super) is_late: bool,
     /// Whether it creates a row that is too late to get rolling features, or is a dry run of one.
     pub(super) is_too_late: bool,
