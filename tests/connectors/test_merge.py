@@ -60,6 +60,7 @@ def scored(cluster):
     return {row["id"]: {name: row[name] for name in names} for row in rows}
 
 
+@pytest.mark.long
 def test_a_skewed_backlog_beyond_all_buffers_equals_a_load(node, grid, kafka):
     path, count = grid.directory / "payments.csv", 2_000
     grid.run("demo", "--write-payments", path, "--rows", count)
@@ -153,7 +154,8 @@ def test_the_partitions_move_to_one_node_when_the_map_gains_rolling_features(thr
     eventually(lambda: check_readings(three.rows("later"), 1_000))
 
 
-@pytest.mark.parametrize("count, faults", [(6_000, [kill_the_reader]), pytest.param(60_000, NODE_FAULTS, marks=pytest.mark.long)])
+@pytest.mark.long
+@pytest.mark.parametrize("count, faults", [(6_000, [kill_the_reader]), (60_000, NODE_FAULTS)])
 def test_a_filtered_merge_of_a_topic_and_of_logs_outlasts_faults(three, kafka, count, faults):
     records = []
     for number in range(count):

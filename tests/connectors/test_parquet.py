@@ -101,6 +101,7 @@ def test_many_unsorted_files_go_on_after_their_samples(node):
     assert values(node, "sampled", "n") == values(node, "whole", "n")
 
 
+@pytest.mark.long
 def test_many_overlapping_files_are_read_ahead(node):
     # The first file is longer than one read-ahead.
     for part, (rows, filler) in enumerate([(1_500, 20_000)] + [(1_100, 1)] * 17):
@@ -111,6 +112,7 @@ def test_many_overlapping_files_are_read_ahead(node):
     assert values(node, "many", "n") == [(id, n) for n, id in enumerate(ids)]
 
 
+@pytest.mark.long
 def test_a_file_goes_on_in_the_order_in_which_it_was_begun(node):
     for name in "ranked", "stored":
         write(node, name, f"select *, time - to_hours(id % 9) as other from ({shuffled(2_000)})")

@@ -296,6 +296,7 @@ def test_a_reset_after_a_lost_slot_counts_the_missed_events_and_no_expired_one(p
     pipe.until_equal("select id from t")
 
 
+@pytest.mark.long
 def test_partitions_come_and_go(pipe):
     pipe.sql(PARTITIONED)
     pipe.apply()
@@ -549,7 +550,8 @@ def test_a_reload_that_spills_to_disk_and_is_read_twice_is_no_event(grid, postgr
     delete_source(grid, postgres, "reloaded")
 
 
-@pytest.mark.parametrize("size", ["grid", pytest.param("three", marks=pytest.mark.long)])
+@pytest.mark.long
+@pytest.mark.parametrize("size", ["grid", "three"])
 def test_kills_during_a_filtered_resync_lose_and_repeat_no_event(request, postgres, size):
     cluster, table, end = request.getfixturevalue(size), f"resynced_{size}", 1000
     create(postgres, table)

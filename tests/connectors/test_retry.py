@@ -202,7 +202,8 @@ def test_a_sink_holds_a_row_that_is_gone(node, kafka):
     eventually(lambda: target() == [1, 2])
 
 
-@pytest.mark.parametrize("size", [1, pytest.param(3, marks=pytest.mark.long)])
+@pytest.mark.long
+@pytest.mark.parametrize("size", [1, 3])
 def test_retries_that_overlap_and_are_killed_count_each_event_once(tmp_path, size):
     with closing(Cluster(tmp_path, size)) as cluster, ThreadPoolExecutor() as pool:
         count, source = 600, connector("source", "readings", "files")
