@@ -10,7 +10,7 @@ use embergrid_types::{Incarnation, NodeId, codec};
 
 /// The version of the peer protocol. Every change increases it. Adjacent versions interoperate: a newer node
 /// uses new messages only once the cluster's format shows that all nodes understand them (protocol rule 44).
-pub(super) const VERSION: u16 = if cfg!(feature = "next-release") { 29 } else { 28 };
+pub(super) const VERSION: u16 = if cfg!(feature = "next-release") { 30 } else { 29 };
 /// The first version that supports rolling upgrades.
 const FIRST_COMPATIBLE: u16 = 28;
 /// The longest hello, in bytes.
