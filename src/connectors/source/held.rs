@@ -49,6 +49,15 @@ impl HeldDeletes {
         (!held.item.write().zip(next.write()).is_some_and(cancels)).then_some(held)
     }
 
+    /// Ends the hold of the key of `next` in another split, so that the delete is not overtaken.
+    #[inline]
+    pub(super) fn release_key_of(&mut self, next: &Item) -> Option<(SplitId, HeldDelete)> {
+        let has_key =
+            |held: &HeldDelete| held.item.write().zip(next.write()).is_some_and(|(a, b)| a.key == b.key);
+        let split = *self.by_split.iter().find(|(_, held)| has_key(held))?.0;
+        self.by_split.remove_entry(&split)
+    }
+
     /// Ends the holds that have lasted long enough.
     pub(super) fn release_due(&mut self, now_us: u64) -> Vec<(SplitId, HeldDelete)> {
         self.by_split.extract_if(.., |_, held| !self.has_waiting_records && held.due_us <= now_us).collect()
@@ -110,6 +119,15 @@ mod tests {
         for (id, transaction, is_sent) in [(1, 1, false), (2, 1, true), (1, 2, true)] {
             let (mut held, insert) = delete_and_insert(id, transaction);
             assert_eq!((held.release_before(SPLIT, &insert).is_some(), held.offset(SPLIT)), (is_sent, None));
+        }
+    }
+
+    #[test]
+    fn a_record_of_its_key_in_another_split_releases_a_delete() {
+        for (id, released) in [(1, Some(SPLIT)), (2, None)] {
+            let (mut held, insert) = delete_and_insert(id, 2);
+            assert!(held.release_before(SplitId(2), &insert).is_none());
+            assert_eq!(held.release_key_of(&insert).map(|(split, _)| split), released);
         }
     }
 

@@ -141,6 +141,9 @@ impl Driver {
                 if let Some(delete) = state.held.release_before(split, &item) {
                     queued += usize::from(self.push(&mut state, observed, split, delete.item));
                 }
+                if let Some((other, delete)) = state.held.release_key_of(&item) {
+                    self.release(&mut state, observed, other, delete);
+                }
                 match item.write().and_then(|write| write.half) {
                     Some(Half::Delete) => state.held.hold(split, item, now_us),
                     _ => queued += usize::from(self.push(&mut state, observed, split, item)),
@@ -154,12 +157,16 @@ impl Driver {
 
     /// Queues the held deletes that no record has followed in time.
     pub(super) fn release_deletes(&self, state: &mut State, now_us: u64) {
-        for (split, HeldDelete { item, upto, .. }) in state.held.release_due(now_us) {
-            self.status.update(|observed| _ = self.push(state, observed, split, item));
-            state.reader.advance(split, upto);
-            // A repeat gets no reply that would wake the writers.
-            self.committed.notify_waiters();
+        for (split, delete) in state.held.release_due(now_us) {
+            self.status.update(|observed| self.release(state, observed, split, delete));
         }
+    }
+
+    fn release(&self, state: &mut State, observed: &mut Observed, split: SplitId, delete: HeldDelete) {
+        self.push(state, observed, split, delete.item);
+        state.reader.advance(split, delete.upto);
+        // A repeat gets no reply that would wake the writers.
+        self.committed.notify_waiters();
     }
 
     /// Passes a record to the reader. Returns whether it will be sent to a partition.

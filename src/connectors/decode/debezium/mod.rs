@@ -42,12 +42,18 @@ const ENVELOPE_HINT: &str =
 pub(super) struct Debezium {
     /// Whether the source puts and removes rows, and does not only set columns.
     owns_rows: bool,
+    /// Whether several nodes may read the source's splits.
+    is_spread: bool,
     reinserts: Reinserts,
 }
 
 impl Debezium {
     pub(super) fn new(source: &SourceDefinition) -> Self {
-        Debezium { owns_rows: source.entry.spec.write == WriteMode::Put, reinserts: Reinserts::default() }
+        Debezium {
+            owns_rows: source.entry.spec.write == WriteMode::Put,
+            is_spread: source.connection.spreads_splits() && !source.merges(),
+            reinserts: Reinserts::default(),
+        }
     }
 
     /// The writes that make the map follow the event in a record's value.
@@ -103,6 +109,13 @@ impl Debezium {
         };
         follow_new_key(mapping, metadata, &event, &mut writes);
         self.relate_to_earlier(mapping, &event, &mut writes);
+        if self.is_spread
+            && let (Some(Ok(removal)), Some(old)) = (&mut writes.removal, &before)
+            && mapping.id_inputs().any(|id| old.is_outside_key(metadata, id))
+        {
+            // Another node may read the next row of this key, which would overtake a held delete.
+            removal.half = None;
+        }
         Ok(writes)
     }
 
