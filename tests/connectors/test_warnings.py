@@ -120,6 +120,7 @@ def test_a_tombstone_under_a_foreign_key_is_a_dead_letter(node, kafka, start):
     until_warnings(node, name, ["key_mismatch"], dead_letters=1)
     eventually(lambda: 7 in [row["id"] for row in node.rows(name)])
     assert "wrong row" in node.rows(f"{name}-dead")[0]["error"]
+    assert retry(node, name) == {"held": 1}
 
 
 @pytest.mark.long

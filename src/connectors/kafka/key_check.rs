@@ -24,6 +24,11 @@ impl KeyCheck {
         self.owed_matches = if is_match { self.owed_matches.saturating_sub(1) } else { RUN };
     }
 
+    /// The check that follows a sample of old records. One match clears their mismatch, since the producer may have been mended.
+    pub(super) fn resumed(self) -> Self {
+        KeyCheck { records: 0, owed_matches: self.owed_matches.min(1) }
+    }
+
     /// Fails if a recent key has named another row than its value.
     pub(super) fn admit_tombstone(&self) -> Result<()> {
         if self.owed_matches == 0 {

@@ -200,7 +200,7 @@ impl KafkaSource<'_> {
         {
             tracing::warn!(connector = source.entry.connector.name, %error, "failed to sample the keys of a topic");
         }
-        Ok(decoder.key_check)
+        Ok(decoder.key_check.map(KeyCheck::resumed))
     }
 
     /// Fails if a partition ends before a watermark: its next records would be skipped as repeats. The consumer does not
