@@ -18,8 +18,6 @@ use embergrid_service::gather::{self, PartitionRequest, Parts, gather};
 
 /// The longest wait while the map has both versions, in microseconds: a removal may commit after the put of its move.
 const SETTLE_US: u64 = 2_000_000;
-/// After a wait in vain there is none for so many microseconds, so that lasting duplicates do not throttle the sink.
-const BACKOFF_US: u64 = 60_000_000;
 const POLL: Duration = Duration::from_millis(20);
 const KEYS_PER_CALL: usize = 512;
 
@@ -30,8 +28,8 @@ pub(crate) fn serve(grid: &Grid, net: &Net) {
 
 #[derive(Default)]
 pub(super) struct Arbiter {
-    /// The monotonic time at which a wait last ended with both versions in the map.
-    pub(super) gave_up_us: Option<u64>,
+    /// A group of keys that has outlasted a wait. While the map has them, there is no further wait, which would throttle the sink.
+    pub(super) duplicates: Vec<Key>,
 }
 
 impl Arbiter {
@@ -47,15 +45,14 @@ impl Arbiter {
             stored.push(Key::from_packed(change.row.key())?);
         }
         let (mut contests, began_us) = (Contests::among(stored)?, grid.mono_us());
-        let may_wait = self.gave_up_us.is_none_or(|gave_up_us| gave_up_us + BACKOFF_US <= began_us);
         loop {
             let present = find(grid, map, &contests.open.concat()).await?;
             contests.decide(&present);
-            if contests.open.is_empty() || !may_wait {
+            if contests.open.is_empty() || find(grid, map, &self.duplicates).await?.len() > 1 {
                 break;
             }
             if began_us + SETTLE_US <= grid.mono_us() {
-                self.gave_up_us = Some(grid.mono_us());
+                self.duplicates = contests.open.swap_remove(0);
                 break;
             }
             tokio::time::sleep(POLL).await;

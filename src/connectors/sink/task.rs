@@ -213,7 +213,7 @@ impl Task<'_> {
 
     /// The warning of a target that may have the wrong version of a row whose affinity has changed.
     fn warning_of_moves(&self) -> Option<&'static str> {
-        if self.arbiter.gave_up_us.is_some() {
+        if !self.arbiter.duplicates.is_empty() {
             return Some(
                 "the map has had rows that differ only in their affinity, and the table keeps one of them or none: \
                  remove the outdated ones or add the affinity to the table's key, and reset the sink",
