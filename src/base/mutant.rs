@@ -392,10 +392,10 @@ mutants! {
     OvertakesUnreadSplit,
     /// Rule 97: a removed row that a source writes again is a second event.
     IgnoresTombstones,
-/// Rule 97: a row that the origin still has returns without its values.
-ForgetsWithdrawnRows,
-/// Rule 97: a tombstone keeps the values of a row that the origin has deleted.
-RetainsDeletedRows,
+    /// Rule 97: a row that the origin still has returns without its values.
+    ForgetsWithdrawnRows,
+    /// Rule 97: a tombstone keeps the values of a row that the origin has deleted.
+    RetainsDeletedRows,
     /// Rule 98: a sweep removes rows without a mark too.
     SweepsUnmarkedRows,
     /// Rule 98: the row of a refused record keeps its old mark.

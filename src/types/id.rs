@@ -237,6 +237,7 @@ impl MapId {
     }
 
     /// The table that holds, for each partition, the number of the last event of this map that was delivered from there.
+    /// It also has the times of expired events, and tombstones, which may retain whole rows.
     pub fn marks(self) -> MapId {
         self.part(Self::MARKS).window_states()
     }

@@ -165,7 +165,7 @@ def test_a_row_that_enters_the_filter_twice_counts_once(shared, postgres, follow
     insert(postgres, "flapping", 0, 1)
     shared.until_size("flapping", 1)
     sql(postgres, "update flapping set value = -1")
-    sql(postgres, "update flapping set value = 1")
+    sql(postgres, "update flapping set value = 1, time = time + interval '1 ms'")
     insert(postgres, "flapping", 50, 51)
     until_rows(shared, "flapping", "n", {0: (0,), 50: (1,)})
     assert "recreated_rows" not in shared.status("flapping").get("warning_kinds", [])

@@ -224,12 +224,15 @@ impl<'a> SourceRetry<'a> {
     async fn write(
         &self,
         place: Place,
-        Decoded { key, op, absent, .. }: Decoded,
+        Decoded { key, op, absent, enters_filter, .. }: Decoded,
         expected: KeyVersion,
     ) -> Result<Outcome> {
         let partition = self.grid.partition_of(&key);
-        let record =
-            SourceRecord { absent, ..SourceRecord::new(SplitId(place.split), place.offset, key, op) };
+        let record = SourceRecord {
+            absent,
+            enters_filter,
+            ..SourceRecord::new(SplitId(place.split), place.offset, key, op)
+        };
         // The source may have failed or opened splits since the call began.
         let (known, catalog) = (&self.source.entry, self.grid.catalog());
         let latest = catalog

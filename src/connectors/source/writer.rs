@@ -35,13 +35,23 @@ pub(crate) struct Decoded {
     pub(crate) has_time_in_1970: bool,
     /// See [`SourceRecord::is_filtered`].
     pub(crate) is_filtered: bool,
+    /// See [`SourceRecord::enters_filter`].
+    pub(crate) enters_filter: bool,
     pub(crate) half: Option<Half>,
 }
 
 impl Decoded {
     #[inline]
     pub(crate) fn new(key: Key, op: RecordOp) -> Self {
-        Decoded { key, op, absent: Vec::new(), has_time_in_1970: false, is_filtered: false, half: None }
+        Decoded {
+            key,
+            op,
+            absent: Vec::new(),
+            has_time_in_1970: false,
+            is_filtered: false,
+            enters_filter: false,
+            half: None,
+        }
     }
 
     /// The place of the written row in the order of `map load`; none unless the map has rolling features.
@@ -175,14 +185,18 @@ impl Driver {
         let Item { offset, decoded, payload, context } = item;
         let original = Original { record: payload, context };
         match decoded {
-            Ok(Some(Decoded { key, op, absent, has_time_in_1970, is_filtered, .. })) => {
+            Ok(Some(Decoded { key, op, absent, has_time_in_1970, is_filtered, enters_filter, .. })) => {
                 observed.has_time_in_1970 |= has_time_in_1970;
                 observed.has_row |= !op.is_removal() && !op.is_marker();
                 if let Some(entity) = key.affinity().filter(|_| self.samples_entities) {
                     observed.sample_entity(xxh3_64(entity), split);
                 }
-                let record =
-                    SourceRecord { absent, is_filtered, ..SourceRecord::new(split, offset, key, op) };
+                let record = SourceRecord {
+                    absent,
+                    is_filtered,
+                    enters_filter,
+                    ..SourceRecord::new(split, offset, key, op)
+                };
                 let (partition, event) =
                     (self.grid.partition_of(&record.key), RecordEvent::of(&self.map, &record));
                 let is_new = state.reader.push(partition, record, event, original);

@@ -187,6 +187,9 @@ impl Mapping {
         let removal = if matches!(old, Old::Unknown) { None } else { before.removal().ok() };
         let next_key = || after.removal().ok().map(|new| new.key);
         if had_passed == Some(false) {
+            if let Ok(Some(written)) = &mut write {
+                written.enters_filter = true;
+            }
             let (Old::Key(fields) | Old::Row(fields)) = old else { return Writes::of_write(write) };
             let moved = removal.zip(next_key()).filter(|(old, new)| old.key != *new);
             let track = moved.and_then(|(old, new)| self.track(metadata, fields, old, Some(new)));

@@ -142,7 +142,7 @@ impl<'a> Record<'a> {
                 RecordOp::Replace(Box::new(Replacement { row: row.into(), unchanged, ..Default::default() }))
             }
         };
-        Ok(Decoded { key, op, absent, has_time_in_1970, is_filtered: false, half: None })
+        Ok(Decoded { absent, has_time_in_1970, ..Decoded::new(key, op) })
     }
 
     /// Refuses a put that lacks the field of a column that cannot be null, or that a model reads. For a model, only a default

@@ -114,7 +114,7 @@ fn amended(own: Option<&Decoded>, transition: Transition, last: &Decoded) -> Opt
         (_, Transition::Update) => last.op.clone(),
         _ => return None,
     };
-    Some(Decoded { op, ..last.clone() })
+    Some(Decoded { op, enters_filter: own.is_some_and(|own| own.enters_filter), ..last.clone() })
 }
 
 #[cfg(test)]

@@ -35,7 +35,16 @@ impl WritePath<'_> {
         match step {
             EraseStep::RetainedRows(keys) => {
                 let tombstones = Tombstones { log: &self.log, map: known };
-                Ok(Stored::new(keys.iter().filter_map(|key| tombstones.strip(key.packed())).collect()))
+                let mut changes = SmallVec::new();
+                for row in keys.iter().filter_map(|key| tombstones.get(key.packed()).row) {
+                    let is_erased = known.is_erased(eraser, &row)?;
+                    changes.extend(if is_erased {
+                        tombstones.erase(row.key())
+                    } else {
+                        tombstones.strip(row.key())
+                    });
+                }
+                Ok(Stored::new(changes))
             }
             EraseStep::Rows(keys) => self.erase_rows(known, eraser, &keys),
             EraseStep::PendingEvents => {

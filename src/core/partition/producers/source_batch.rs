@@ -58,6 +58,8 @@ pub struct SourceRecord {
     pub absent: Vec<u16>,
     /// Whether the record is a removal for a record that the source's `where` has dropped. Most of those have no row.
     pub is_filtered: bool,
+    /// Whether the record is a put for an update that makes its row pass `where`, and not for an insert.
+    pub enters_filter: bool,
     /// The record's turns in its round, which the reader fills in (rule 93).
     pub turns: Vec<Turn>,
     /// Set if it is a dead letter that is sent again.
@@ -105,6 +107,7 @@ impl SourceRecord {
             op,
             absent: Vec::new(),
             is_filtered: false,
+            enters_filter: false,
             turns: Vec::new(),
             guard: None,
         }
@@ -159,7 +162,7 @@ pub enum ReplacementKind {
     Move,
     /// The source cannot tell whether the row is new to the map.
     Upsert,
-    /// A resync has read the row again. It creates no row, and keeps the expiry of a stored one.
+    /// A resync has read the row again. It only rewrites a stored or retained row, and keeps its expiry.
     Refresh,
 }
 

@@ -70,7 +70,13 @@ pub(crate) struct Tombstones<'a> {
 
 impl Tombstones<'_> {
     pub(crate) fn get(self, key: &[u8]) -> Tombstone {
+        self.get_newer(key, None)
+    }
+
+    /// The tombstone of a key, unless its `stored` row was written later.
+    pub(crate) fn get_newer(self, key: &[u8], stored: Option<&Record>) -> Tombstone {
         let mark = self.log.latest_by_key(self.map.map.id.marks(), mark_key(key).packed());
+        let mark = mark.filter(|mark| stored.is_none_or(|row| row.row_version() < mark.row_version()));
         let found = mark.as_ref().and_then(Tombstone::unpack);
         // Another key may have the same hash.
         found.filter(|found| found.row.as_ref().is_none_or(|row| row.key() == key)).unwrap_or_default()
@@ -85,6 +91,11 @@ impl Tombstones<'_> {
     pub(crate) fn strip(self, key: &[u8]) -> Option<Change> {
         let found = Some(self.get(key)).filter(|found| found.row.is_some())?;
         self.put(key, &found.stripped()).filter(|_| !Mutant::RetainsDeletedRows.is_on())
+    }
+
+    /// The change that leaves no trace of a key.
+    pub(crate) fn erase(self, key: &[u8]) -> Option<Change> {
+        self.put(key, &Tombstone::default())
     }
 
     /// The changes for a row that the origin has under the key `to`, in this partition. The same entry has `removed` it from the

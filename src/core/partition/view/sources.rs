@@ -28,6 +28,8 @@ pub(crate) struct SourceRules {
     /// Whether the source reads a table from a snapshot on, with every change of a key. Only then does an update without a
     /// row prove a missed insert.
     pub(crate) sees_all_rows: bool,
+    /// Whether its rows can neither move nor leave a `where`, which spares its inserts the search for a retained row.
+    pub(crate) never_withdraws: bool,
 }
 
 impl SourceRules {
@@ -46,6 +48,7 @@ impl SourceRules {
                 .then(|| xxh3_64(format!("{} {}", connector.name, spec.location()).as_bytes())),
             set_by_others: sets.clone().flatten().flatten().filter_map(|name| schema?.column(name)).collect(),
             keeps_absent: sets.any(Option::is_none),
+            never_withdraws: !can_resync && spec.envelope.is_none() && spec.filter.is_none(),
             sees_all_rows: can_resync && spec.start == Start::Earliest,
         }
     }

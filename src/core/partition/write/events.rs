@@ -84,10 +84,8 @@ impl<'a, 'b> Events<'a, 'b> {
         let row = RowRef::trusted(&plan.schema, old.value())?;
         let mut editor = Editor::new(&plan.schema, new)?;
         editor.copy(row, plan.columns())?;
-        // No backfill reaches a retained row.
-        let features = || self.view.plans().flat_map(|(_, plan)| plan.columns_of(0..plan.layout.series()));
         let lacks_windows =
-            is_windowless(row, plan.created) || (is_restored && features().any(|at| row.lacks(at)));
+            is_windowless(row, plan.created) || (is_restored && self.has_missed_backfill(row));
         set_created(&mut editor, plan.created, created(plan, old), lacks_windows)?;
         let (stored, stated) = (plan.stated_time(row), plan.stated_time(RowRef::trusted(&plan.schema, new)?));
         if stated != stored && self.view.counts_events() {
@@ -97,6 +95,16 @@ impl<'a, 'b> Events<'a, 'b> {
             }
         }
         editor.finish()
+    }
+
+    /// Whether a row lacks a feature that the map has gained. No backfill reaches a retained row.
+    #[cold]
+    fn has_missed_backfill(&self, row: RowRef<'_>) -> bool {
+        let added = self.view.map.features_added(None);
+        self.view
+            .plans()
+            .flat_map(|(_, plan)| plan.columns_named(&added))
+            .any(|at| row.is_null(at) && row.lacks(at))
     }
 
     /// Reads the features again that an overwrite renews, such as `unseen` of another value.

@@ -161,12 +161,19 @@ impl WritePath<'_> {
         // A table's deletes come last in their transaction, so a move may find another row at its key. In a log that is read
         // again, it finds its own.
         let may_return = current.is_none() || (kind == Some(ReplacementKind::Move) && mark.is_some());
-        let tombstone = match may_return && has_own_values(view, rules) {
-            true => Tombstones { log: &self.log, map: view }.get(record.key.packed()),
+        let may_have_trace =
+            view.rolling.is_some() || (!rules.never_withdraws && has_own_values(view, rules));
+        let tombstone = match may_return && may_have_trace {
+            true => Tombstones { log: &self.log, map: view }.get_newer(record.key.packed(), current),
             false => Tombstone::default(),
         };
-        let is_restored = tombstone.row.is_some();
-        let old = tombstone.row.or_else(|| current.cloned());
+        // An insert with another time uses the key again, for a new event.
+        let time = || view.rolling.as_ref()?.time_in(row);
+        let retained = tombstone.row.filter(|_| {
+            kind.is_some() || record.enters_filter || tombstone.time.is_none_or(|then| time() == Some(then))
+        });
+        let is_restored = retained.is_some();
+        let old = retained.or_else(|| current.cloned());
         let novelty = match &old {
             Some(_) if is_restored => Some(Novelty::Changed),
             Some(stored) if is_refresh && is_unchanged(row, stored, view)? => None,

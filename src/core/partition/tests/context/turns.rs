@@ -171,6 +171,7 @@ impl Payments {
                 op: RecordOp::Put(value),
                 absent: Vec::new(),
                 is_filtered: false,
+                enters_filter: false,
                 guard: None,
                 turns,
             }

@@ -61,6 +61,18 @@ fn a_move_takes_nothing_of_the_row_at_its_new_key_or_to_another_entity() {
 }
 
 #[test]
+fn an_insert_with_another_time_is_not_the_retained_row() {
+    let mut map = open(Payments::new());
+    put(&mut map, OLD, 1, "a1");
+    send(&mut map, OLD, 2, "a1", RecordOp::Withdraw(key("a1")));
+    let Op::Put { value, .. } = map.payment("a1", 5, 1.0).op else { unreachable!() };
+    send(&mut map, OLD, 3, "a1", RecordOp::Put(value));
+    assert_eq!(map.integer("a1", "n"), Some(1));
+    replace(&mut map, 4, "a1", ReplacementKind::Move);
+    assert_eq!(map.integer("a1", "n"), Some(1));
+}
+
+#[test]
 fn a_delete_an_expiry_and_a_sweep_leave_only_the_trace() {
     let ends: [fn(&mut Payments); 5] = [
         |map| drop(send(map, OLD, 3, "a1", RecordOp::Remove)),
