@@ -63,6 +63,7 @@ pub use producers::{
         BatchReply, RecordCounts, RecordOp, Replacement, ReplacementKind, RetryGuard, SourceBatch,
         SourceRecord, SplitRange, SplitView, Watermark, is_refusal,
     },
+    tombstones::retained_row,
     update_job::{JobPosition, UpdateJob, UpdatePlan},
 };
 pub use replica::{
@@ -87,7 +88,6 @@ pub use view::{Cutover, MapView, View, drift::NewLabel, redaction::redact_error}
 pub use write::invocation::{ProcessorOutput, ProcessorTask, RowEdit};
 
 pub(crate) use jobs::journal::journalled;
-pub(crate) use producers::tombstones::retained_row;
 pub(crate) use replica::{
     packed::Packer,
     window_states::{created, entity_of},

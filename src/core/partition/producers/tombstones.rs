@@ -53,7 +53,7 @@ impl Tombstone {
 }
 
 /// The record that a row of a table of marks retains.
-pub(crate) fn retained_row(mark: &Record) -> Option<Record> {
+pub fn retained_row(mark: &Record) -> Option<Record> {
     Tombstone::unpack(mark)?.row
 }
 
