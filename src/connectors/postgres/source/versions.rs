@@ -84,7 +84,8 @@ fn settle(row: &[Version], items: &mut [Item]) {
         [Version { transition: Transition::Enter, .. }, .., Version { transition: Transition::Filter, .. }]
     );
     let mut last = None;
-    for version in row.iter().rev() {
+    // A record at the offset of a `Filter` is the removal from a former key.
+    for version in row.iter().rev().filter(|version| version.transition != Transition::Filter) {
         let Ok(at) = items.binary_search_by_key(&version.offset, |item| item.offset) else { continue };
         let decoded = &mut items[at].decoded;
         let own = decoded.as_ref().ok().and_then(Option::as_ref);
@@ -135,8 +136,7 @@ mod tests {
                 Arrive | Update => op.mark_as(ReplacementKind::Upsert),
                 Filter | Leave => continue,
             }
-            let decoded =
-                Decoded { key, op, absent: Vec::new(), has_time_in_1970: false, is_filtered: false };
+            let decoded = Decoded::new(key, op);
             let decoded = if row == "!" { Err(Error::invalid("bad")) } else { Ok(Some(decoded)) };
             items.push(Item { offset, decoded, payload: row.into(), context: Context::None });
         }
