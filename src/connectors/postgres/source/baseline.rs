@@ -18,6 +18,8 @@ pub(super) struct Baseline {
     pub(super) fingerprint: Fingerprint,
     /// The source's fields that the table had when it was last described. Losing one fails the source.
     pub(super) fields: BTreeSet<String>,
+    /// The resource version that has failed for a lost field. A later one, as after `resume`, accepts the loss.
+    pub(super) failed_version: Option<u64>,
     /// Whether the source began with the table's rows, and not at `latest`.
     pub(super) has_history: bool,
     /// Whether the stream has passed a change that only a resync can apply, such as `TRUNCATE`.

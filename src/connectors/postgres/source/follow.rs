@@ -96,16 +96,21 @@ impl Follower<'_> {
             .inputs()
             .iter()
             .find(|input| known.contains(&input.name) && !fields.contains(&input.name));
-        match lost {
+        let version = reading.source.entry.connector.resource_version;
+        let accepted = Baseline { fields, failed_version: None, ..baseline.clone() };
+        match lost.filter(|_| baseline.failed_version.is_none_or(|failed| failed == version)) {
             Some(input) => Err(self.lose_field(&input.name).await?),
-            None if fields == baseline.fields => Ok(()),
-            None => Ok(self.store(Baseline { fields, ..baseline.clone() }).await?),
+            None if accepted == *baseline => Ok(()),
+            None => Ok(self.store(accepted).await?),
         }
     }
 
-    /// The fault for a lost field. The stored fields are forgotten, so that `resume` accepts the table as it is.
+    /// Records the loss of a field, and returns its fault.
     pub(super) async fn lose_field(&self, field: &str) -> Result<Fault> {
-        self.store(Baseline { fields: BTreeSet::new(), ..splits::baseline(self.task)? }).await?;
+        let mut baseline = splits::baseline(self.task)?;
+        baseline.fields.insert(field.to_owned());
+        baseline.failed_version = Some(self.task.definition.entry.connector.resource_version);
+        self.store(baseline).await?;
         Ok(faults::lost_field(&self.task.definition, field))
     }
 

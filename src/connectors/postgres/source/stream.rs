@@ -141,8 +141,6 @@ impl Stream<'_> {
                 Some(Obstacle::NoIdentity) => return Ok(false),
                 Some(Obstacle::Reload) => return Err(faults::reloaded(self.reading.source)),
                 Some(Obstacle::LostField(field)) => {
-                    // A crash during this wait must find the field still stored.
-                    self.follower.writer.settle(cursor.reached).await;
                     return Err(self.follower.lose_field(&field).await?);
                 }
                 None if changes.has_passed(end) => return Ok(true),
