@@ -297,6 +297,19 @@ def test_a_reset_after_a_lost_slot_counts_the_missed_events_and_no_expired_one(p
 
 
 @pytest.mark.long
+@pytest.mark.long
+def test_a_row_keeps_its_windows_through_partitions_outside_the_filter(pipe):
+    pipe.sql(f"""{EVENTS} partition by list (value); create table rest partition of t default; create table held partition of t for values in (0);
+        alter table rest replica identity full; alter table held replica identity full; insert into t values (1), (2), (3)""")
+    pipe.grid.apply(readings(pipe.name) + pipe.source('where = "value > 0"'))
+    pipe.until_counts({1: 0, 2: 1, 3: 2})
+    for value in 0, -1, 0, 1:
+        pipe.sql(f"update t set value = {value} where id = 2")
+    pipe.sql("update t set value = -1 where id = 3; update t set value = 1 where id = 3; update t set value = -1, id = 30 where id = 3")
+    pipe.sql("insert into t values (4)")
+    pipe.until_counts({1: 0, 2: 1, 4: 3})
+
+
 def test_partitions_come_and_go(pipe):
     pipe.sql(PARTITIONED)
     pipe.apply()

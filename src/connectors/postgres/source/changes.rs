@@ -6,7 +6,7 @@ use bytes::{Buf, Bytes};
 use pg_walstream::protocol::{LogicalReplicationMessage as Message, LogicalReplicationParser, TupleData};
 
 use super::{
-    deletes::{Cause, Deletes, RowId},
+    deletes::{Cause, Deletes, Removal, RowId},
     position::{self, Step},
     reading::Reading,
     relations::{Relation, Relations, Role, Scope},
@@ -220,10 +220,14 @@ impl<'a> Changes<'a> {
                 self.reach(Offset::new(end_lsn));
                 break;
             }
-            if let Some((Cause { change, is_filtered }, key)) = self.deletes.pop().map_err(spill_failed)? {
-                let op =
-                    if is_filtered { RecordOp::Withdraw(Box::new(key.clone())) } else { RecordOp::Remove };
-                let removal = Decoded { is_filtered, ..Decoded::new(key, op) };
+            if let Some((Cause { change, removal }, key)) = self.deletes.pop().map_err(spill_failed)? {
+                let op = match removal {
+                    Removal::Delete => RecordOp::Remove,
+                    Removal::Filter => RecordOp::Withdraw(Box::new(key.clone())),
+                    Removal::HiddenDelete => RecordOp::Track(None),
+                    Removal::HiddenUpdate => continue,
+                };
+                let removal = Decoded { is_filtered: removal != Removal::Delete, ..Decoded::new(key, op) };
                 let offset = position::held_offset(commit_lsn, change);
                 self.push(Item {
                     offset,
@@ -271,6 +275,14 @@ impl<'a> Changes<'a> {
             Some(field) => Err(predates(field)),
             None => self.reading.mapping.write(&self.metadata(&id), &row),
         };
+        // A row that leaves `where` for another partition comes as a delete and an insert.
+        if matches!(decoded, Ok(None))
+            && !self.deletes.is_drained()
+            && let Ok(Decoded { key, .. }) = self.reading.mapping.remove(&self.metadata(&id), &row)
+            && self.deletes.hide(&key).map_err(spill_failed)?
+        {
+            return Ok(());
+        }
         let item = row.item(Operation::Insert, self.time, id.offset, decoded);
         if (self.holds_inserts || shares_keys || !self.deletes.is_drained())
             && let Some(key) = self.key_of(&item, &row)
@@ -339,7 +351,10 @@ impl<'a> Changes<'a> {
             return Ok(removal);
         };
         if let RecordOp::Track(to) = op {
-            if !self.deletes.is_filtered(key).map_err(spill_failed)? {
+            if to.is_none() && self.deletes.hold_hidden(key, at.change).map_err(spill_failed)? {
+                return Ok(None);
+            }
+            if self.deletes.held(key).map_err(spill_failed)? != Some(Removal::Filter) {
                 return Ok(removal);
             }
             // The row has left `where` in this transaction, so the map still has it.
@@ -348,7 +363,8 @@ impl<'a> Changes<'a> {
         let (key, is_filtered) = (&*key, *is_filtered);
         let cause = match op.next_key() {
             Some(to) if to != key => None,
-            to => Some(Cause { change: at.change, is_filtered: to.is_some() }),
+            Some(_) => Some(Cause { change: at.change, removal: Removal::Filter }),
+            None => Some(Cause { change: at.change, removal: Removal::Delete }),
         };
         let had_key = self.deletes.vacate(key, row, cause).map_err(spill_failed)?;
         let transition = if is_filtered && had_key { Transition::Filter } else { Transition::Leave };

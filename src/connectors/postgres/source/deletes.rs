@@ -14,8 +14,8 @@ use embergrid_base::types::Key;
 const FANOUT: usize = 4;
 /// The position of [`Entry::row`] in an entry.
 const ROW_AT: usize = 8 * FANOUT;
-/// The position of [`Cause::is_filtered`].
-const FILTERED_AT: usize = ROW_AT + 16;
+/// The position of [`Cause::removal`].
+const REMOVAL_AT: usize = ROW_AT + 16;
 const HEADER_BYTES: usize = ROW_AT + 29;
 
 /// A hash that tells apart the table's rows that have one key of the map, as while a row is copied and then deleted.
@@ -26,8 +26,24 @@ pub(super) type RowId = NonZeroU64;
 pub(super) struct Cause {
     /// The number of the first change in the transaction.
     pub(super) change: u64,
-    /// Whether the last one is an update whose row fails `where`.
-    pub(super) is_filtered: bool,
+    /// The effect of the last one.
+    pub(super) removal: Removal,
+}
+
+/// The kinds of held removal.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Removal {
+    Delete,
+    /// The row has left `where`, and the table still has it.
+    Filter,
+    /// The delete of a row outside `where`.
+    HiddenDelete,
+    /// Such a row was inserted again, still outside `where`: nothing is removed.
+    HiddenUpdate,
+}
+
+impl Removal {
+    const ALL: [Self; 4] = [Removal::Delete, Removal::Filter, Removal::HiddenDelete, Removal::HiddenUpdate];
 }
 
 /// The keys that one transaction has deleted.
@@ -53,6 +69,7 @@ enum Lookup {
     Found {
         at: u64,
         row: Option<RowId>,
+        removal: Removal,
     },
     /// `link` is the position of the child pointer for the key; none in an empty trie.
     Vacant {
@@ -68,7 +85,7 @@ impl Deletes {
             (Lookup::Found { row: Some(row), .. }, _) if row != old => return Ok(false),
             (Lookup::Found { at, .. }, Some(cause)) => {
                 self.set_row(at, None)?;
-                self.entries.overwrite(at + FILTERED_AT as u64, &[cause.is_filtered.into()])?;
+                self.set_removal(at, cause.removal)?;
             }
             (Lookup::Vacant { link }, Some(cause)) => self.add(link, key, None, cause)?,
             (_, None) => {}
@@ -76,19 +93,40 @@ impl Deletes {
         Ok(true)
     }
 
-    /// Whether the row of a key has left `where`, and its removal is held back.
-    pub(super) fn is_filtered(&self, key: &Key) -> io::Result<bool> {
-        let Lookup::Found { at, row: None } = self.find(key)? else { return Ok(false) };
-        Ok(self.entry(at)?.cause.is_filtered)
+    /// The held removal of a key.
+    pub(super) fn held(&self, key: &Key) -> io::Result<Option<Removal>> {
+        let Lookup::Found { row: None, removal, .. } = self.find(key)? else { return Ok(None) };
+        Ok(Some(removal))
     }
 
-    /// Cancels the delete of a key that is written, and returns whether there was one. With the number of its `change`, the write
+    /// Holds back a [`Removal::HiddenDelete`], unless the transaction has touched the key before. Returns whether it is held.
+    pub(super) fn hold_hidden(&mut self, key: &Key, change: u64) -> io::Result<bool> {
+        let Lookup::Vacant { link } = self.find(key)? else { return Ok(false) };
+        self.add(link, key, None, Cause { change, removal: Removal::HiddenDelete }).map(|()| true)
+    }
+
+    /// Notes the insert of a row outside `where`. Returns whether that turns a held delete into a [`Removal::Filter`].
+    pub(super) fn hide(&mut self, key: &Key) -> io::Result<bool> {
+        match self.find(key)? {
+            Lookup::Found { at, row: None, removal: Removal::Delete } => {
+                self.set_removal(at, Removal::Filter).map(|()| true)
+            }
+            Lookup::Found { at, row: None, removal: Removal::HiddenDelete } => {
+                self.set_removal(at, Removal::HiddenUpdate).map(|()| false)
+            }
+            _ => Ok(false),
+        }
+    }
+
+    /// Cancels the delete of a key that is written, and returns whether the map had that row. With the number of its `change`, the write
     /// is also remembered for a later delete of the key's former row.
     pub(super) fn cancel(&mut self, key: &Key, new: RowId, change: Option<u64>) -> io::Result<bool> {
         match (self.find(key)?, change) {
-            (Lookup::Found { at, row }, _) => self.set_row(at, Some(new)).map(|()| row.is_none()),
+            (Lookup::Found { at, row, removal }, _) => self
+                .set_row(at, Some(new))
+                .map(|()| row.is_none() && matches!(removal, Removal::Delete | Removal::Filter)),
             (Lookup::Vacant { link }, Some(change)) => {
-                self.add(link, key, Some(new), Cause { change, is_filtered: false }).map(|()| false)
+                self.add(link, key, Some(new), Cause { change, removal: Removal::Delete }).map(|()| false)
             }
             (Lookup::Vacant { .. }, None) => Ok(false),
         }
@@ -115,7 +153,7 @@ impl Deletes {
         loop {
             let (entry, branch) = (self.entry(at)?, path % FANOUT);
             if entry.hash == hash && self.key(at, &entry)? == *key {
-                return Ok(Lookup::Found { at, row: entry.row });
+                return Ok(Lookup::Found { at, row: entry.row, removal: entry.cause.removal });
             }
             match entry.children[branch] {
                 0 => return Ok(Lookup::Vacant { link: Some(at + 8 * branch as u64) }),
@@ -130,7 +168,7 @@ impl Deletes {
         entry.put_bytes(0, ROW_AT);
         entry.put_u64(row.map_or(0, RowId::get));
         entry.put_u64(cause.change);
-        entry.put_u8(cause.is_filtered.into());
+        entry.put_u8(cause.removal as u8);
         entry.put_u64(xxh3_64(key));
         entry.put_u32(key.len() as u32);
         entry.put_slice(key);
@@ -142,6 +180,10 @@ impl Deletes {
         self.entries.overwrite(at + ROW_AT as u64, &row.map_or(0, RowId::get).to_be_bytes())
     }
 
+    fn set_removal(&mut self, at: u64, removal: Removal) -> io::Result<()> {
+        self.entries.overwrite(at + REMOVAL_AT as u64, &[removal as u8])
+    }
+
     fn entry(&self, at: u64) -> io::Result<Entry> {
         let mut header = [0; HEADER_BYTES];
         self.entries.read(at, &mut header)?;
@@ -149,7 +191,10 @@ impl Deletes {
         Ok(Entry {
             children: std::array::from_fn(|_| header.get_u64()),
             row: RowId::new(header.get_u64()),
-            cause: Cause { change: header.get_u64(), is_filtered: header.get_u8() != 0 },
+            cause: Cause {
+                change: header.get_u64(),
+                removal: *Removal::ALL.get(usize::from(header.get_u8())).ok_or(io::ErrorKind::InvalidData)?,
+            },
             hash: header.get_u64(),
             key_bytes: header.get_u32(),
         })
@@ -167,7 +212,7 @@ mod tests {
     use super::*;
 
     fn cause(change: u64) -> Cause {
-        Cause { change, is_filtered: change.is_multiple_of(2) }
+        Cause { change, removal: Removal::ALL[change as usize % 2] }
     }
 
     fn drain(mut deletes: Deletes) -> Vec<(Cause, Key)> {
@@ -201,6 +246,6 @@ mod tests {
         deletes.vacate(&gone, old, Some(cause(2))).unwrap();
         assert!(deletes.cancel(&gone, new, None).unwrap() && !deletes.cancel(&gone, new, None).unwrap());
         deletes.vacate(&gone, new, Some(cause(5))).unwrap();
-        assert_eq!(drain(deletes), [(Cause { change: 2, is_filtered: false }, gone)]);
+        assert_eq!(drain(deletes), [(Cause { change: 2, ..cause(5) }, gone)]);
     }
 }
