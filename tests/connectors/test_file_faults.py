@@ -403,16 +403,16 @@ def test_many_overlapping_zstd_files_take_little_memory(node, source):
     def peak_mib():
         return int((process / "status").read_text().split("VmHWM:")[1].split()[0]) >> 10
 
-    # Each file fills a window of 2 MiB. Random notes keep its temporary file from staying in memory.
-    files, count = 100, 5_000
+    # A hole fills each file's window of 8 MiB. Random notes keep its temporary file from staying in memory.
+    files, count = 64, 2_560
     for at in range(files):
-        records = (json.dumps({**reading(number), "note": os.urandom(500).hex()}) for number in range(at, count, files))
-        (source / f"{at}.json").write_text("".join(record.ljust(42_000) + "\n" for record in records))
-    subprocess.run(["/usr/bin/zstd", "--quiet", "--rm", *source.directory.iterdir()], check=True)
+        records = (json.dumps({**reading(number), "note": os.urandom(1_200).hex()}) for number in range(at, count, files))
+        (source / f"{at}.json").write_text("\0" * (8 << 20) + "\n".join(records))
+    subprocess.run(["/usr/bin/zstd", "--quiet", "--rm", "--zstd=wlog=23", *source.directory.iterdir()], check=True)
     process = Path(f"/proc/{node.nodes[0].process.pid}")
     (process / "clear_refs").write_text("5")
     before = peak_mib()
     source.apply("*", is_rolling=True)
     source.until(count)
-    assert peak_mib() - before < 2 * files
+    assert peak_mib() - before < 6 * files
     check_readings(node.rows(source.map), count)
