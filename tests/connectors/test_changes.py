@@ -235,5 +235,5 @@ def test_a_declined_row_that_returns_is_never_approved(shared, postgres, follow)
     until_rows(shared, "decided", "n decision faulty", rows)
     assert {row["id"] for row in shared.rows("decided") if row["risk"] is None} == {5, 6, 7}
     eventually(lambda: "recreated_rows" in shared.status("decided").get("warning_kinds", []))
-    shared.run("job", "backfill", "decided", "--recompute")
+    shared.run("job", "backfill", "decided", "--recompute", "--yes")
     eventually(lambda: all(row["risk"] is not None for row in shared.rows("decided")))
