@@ -70,6 +70,10 @@ impl Connectors {
                 source.splits.clear();
                 self.awaiting_reset.insert(source.connector.id);
             }
+            // The replication slot of a table belongs to the old cluster.
+            if source.spec.table.is_some() {
+                self.awaiting_reset.insert(source.connector.id);
+            }
             source.generations = generations.to_vec();
         }
         for sink in self.sinks.values_mut().map(Arc::make_mut) {
