@@ -1,5 +1,8 @@
 //! Counts the records whose effects deserve a warning.
 
+use embergrid_base::row::RowRef;
+
+use super::tombstones::retained_row;
 use crate::{
     partition::{Change, MapView, RecordCounts, RecordOp, ReplacementKind, SourceRecord},
     store::Record,
@@ -23,6 +26,13 @@ impl RecordCounts {
             let loses_values = record.op.replacement_kind() == Some(ReplacementKind::Move)
                 && (!map.map.enrichment.labels.is_empty() || !map.deciders.is_empty());
             self.recreated += u32::from(loses_values || map.counts_events());
+        }
+        // Windows find a label by the key of its row, so they miss a reversal under another key.
+        if let RecordOp::Withdraw(to) | RecordOp::Track(Some(to)) = &record.op
+            && to.packed() != record.key.packed()
+        {
+            let moved = old.cloned().or_else(|| retained_row(changes.first()?.row()?.2?));
+            self.recreated += u32::from(moved.is_some_and(|row| has_counted_label(&row, map)));
         }
         if let RecordOp::Replace(replacement) = &record.op {
             let is_missing = || old.is_none() && !is_restored() && (new.is_some() || !has_row());
@@ -55,4 +65,11 @@ impl RecordCounts {
             _ => self.markers += u32::from(record.op.is_marker()),
         }
     }
+}
+
+/// Whether a row has a true label that windows count.
+fn has_counted_label(row: &Record, map: &MapView) -> bool {
+    let (Some(schema), Some(enricher)) = (map.map.schema(), &map.enricher) else { return false };
+    let Ok(row) = RowRef::trusted(schema, row.value()) else { return false };
+    enricher.windows().any(|(_, windows)| windows.on.is_some_and(|label| label.is_true(row)))
 }

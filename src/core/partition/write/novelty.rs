@@ -49,7 +49,10 @@ impl Novelty {
             None => Some(Novelty::New),
             Some(ReplacementKind::Refresh) => None,
             Some(ReplacementKind::Move) => Some(Novelty::Counted),
-            Some(ReplacementKind::Upsert) if removed.is_some() => Some(Novelty::Counted),
+            // A tombstone outlives the return of its row, which may have expired since.
+            Some(ReplacementKind::Upsert) if removed.is_some() => {
+                (expired() < removed).then_some(Novelty::Counted)
+            }
             Some(ReplacementKind::Upsert) => (expired() < time()).then_some(Novelty::New),
             // An update may have changed the time, so any expiry leaves a doubt.
             Some(ReplacementKind::Update)

@@ -92,7 +92,8 @@ fn columns(row: RowRef<'_>, indices: &[u16]) -> impl Iterator<Item = usize> {
         .filter_map(move |index| Some(row.schema().columns_at(row.schema_id()).nth(usize::from(*index))?.0))
 }
 
-fn check_complete(replacement: &Replacement, row: RowRef<'_>) -> Result<()> {
+/// Refuses a replacement that leaves out unchanged columns.
+pub(super) fn check_complete(replacement: &Replacement, row: RowRef<'_>) -> Result<()> {
     let Some(at) = columns(row, &replacement.unchanged).next() else { return Ok(()) };
     let name = &row.schema().columns()[at].name;
     Err(Error::not_found(format!("the update leaves out the unchanged column `{name}`, and the map has no row to take it from"))

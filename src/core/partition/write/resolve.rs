@@ -20,7 +20,7 @@ use super::{
     operation::{Operation, Write},
     policy::Issuer,
     process::ProcessorCall,
-    record::{is_unchanged, row_to_write},
+    record::{check_complete, is_unchanged, row_to_write},
     removal::has_own_values,
 };
 use crate::{
@@ -173,6 +173,14 @@ impl WritePath<'_> {
             kind.is_some() || record.enters_filter || tombstone.time.is_none_or(|then| time() == Some(then))
         });
         let is_restored = retained.is_some();
+        // A retained row has missed the updates outside of `where`, so its large values may be outdated.
+        if is_restored
+            && kind != Some(ReplacementKind::Move)
+            && let RecordOp::Replace(replacement) = &record.op
+            && let Some(schema) = view.map.schema()
+        {
+            check_complete(replacement, RowRef::trusted(schema, row)?)?;
+        }
         let old = retained.or_else(|| current.cloned());
         let novelty = match &old {
             Some(_) if is_restored => Some(Novelty::Changed),

@@ -154,8 +154,22 @@ fn an_unchanged_column_needs_a_stored_row() {
     let op = RecordOp::Replace(Box::new(Replacement { row, unchanged: vec![1], ..Replacement::default() }));
     assert_eq!(send(&mut map, OLD, 1, "a1", op.clone()).unwrap().unwrap_err().class, Class::NotFound);
     map.pay("a1", 7);
-    assert_eq!(send(&mut map, OLD, 2, "a1", op), Some(Ok(1)));
+    assert_eq!(send(&mut map, OLD, 2, "a1", op.clone()), Some(Ok(1)));
     assert_eq!(map.integer("a1", "time"), Some(WALL + 7));
+    // The value of a retained row may be outdated.
+    send(&mut map, OLD, 3, "a1", RecordOp::Withdraw(Box::new(remove("a1").key)));
+    assert_eq!(send(&mut map, OLD, 4, "a1", op).unwrap().unwrap_err().class, Class::NotFound);
+}
+
+#[test]
+fn an_upsert_skips_a_row_that_has_returned_and_then_expired() {
+    let mut map = expiring();
+    put(&mut map, OLD, 1, "a1");
+    send(&mut map, OLD, 2, "a1", RecordOp::Withdraw(Box::new(remove("a1").key)));
+    put(&mut map, OLD, 3, "a1");
+    map.pass_until(2_000);
+    replace(&mut map, 4, "a1", ReplacementKind::Upsert);
+    assert_eq!(rows(&map), 0);
 }
 
 #[test]
