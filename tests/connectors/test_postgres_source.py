@@ -310,6 +310,18 @@ def test_a_row_keeps_its_windows_through_partitions_outside_the_filter(pipe):
     pipe.until_counts({1: 0, 2: 1, 4: 3})
 
 
+@pytest.mark.long
+@pytest.mark.parametrize(("key", "counts"), [("primary key (id)", {1: 0, 2: 1}), ("attempt serial primary key", {1: 1, 2: 2})])
+def test_only_a_unique_key_identifies_a_row_that_returns_with_another_time(pipe, key, counts):
+    pipe.sql(f"{EVENTS}; alter table t replica identity full; alter table t add {key}; insert into t values (1)")
+    pipe.grid.apply(readings(pipe.name) + pipe.source('where = "value > 0"'))
+    pipe.until_counts({1: 0})
+    pipe.sql("update t set value = 0")
+    pipe.sql("delete from t; insert into t values (1)")
+    pipe.sql("insert into t values (2)")
+    pipe.until_counts(counts)
+
+
 def test_partitions_come_and_go(pipe):
     pipe.sql(PARTITIONED)
     pipe.apply()

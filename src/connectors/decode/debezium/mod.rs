@@ -81,7 +81,13 @@ impl Debezium {
                 return Err(Error::invalid("the change has no row in `after`")
                     .hint("for MongoDB, add Debezium's transformation `ExtractNewDocumentState`"));
             }
-            (Op::Insert, _, Some(new)) => change(Change::Insert(new)),
+            (Op::Insert, _, Some(new)) => match change(Change::Insert(new)) {
+                Writes { write: Some(Ok(None)), .. } => {
+                    let as_update = || change(Change::Update { old: Old::Unknown, new });
+                    Writes::of_removal(Ok(self.reinserts.match_dropped(&event, as_update)))
+                }
+                writes => writes,
+            },
             (Op::Read, _, Some(new)) => match change(Change::Insert(new)) {
                 Writes { write: Some(Ok(None)), .. } => {
                     Writes::of_removal(Ok(mapping.superseded(metadata, new)))

@@ -9,7 +9,10 @@ use embergrid_core::partition::{RecordOp, ReplacementKind};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::event::Event;
-use crate::{decode::Writes, source::Half};
+use crate::{
+    decode::Writes,
+    source::{Decoded, Half},
+};
 
 /// At this many deletes, all are forgotten.
 const MAX_DELETES: usize = 1024;
@@ -28,6 +31,20 @@ impl Reinserts {
         }
         self.0.insert(hash);
         removal.half = (removal.op == RecordOp::Remove).then_some(Half::Delete);
+    }
+
+    /// The withdrawal for an insert outside `where`, if it follows its delete.
+    pub(super) fn match_dropped(
+        &self,
+        event: &Event<'_>,
+        as_update: impl FnOnce() -> Writes,
+    ) -> Option<Decoded> {
+        if self.0.is_empty() {
+            return None;
+        }
+        let removal = as_update().removal?.ok()?;
+        let follows_delete = self.0.contains(&hash(event, &removal.key)?);
+        follows_delete.then_some(Decoded { half: Some(Half::Insert), ..removal })
     }
 
     /// Turns the put of an insert into a replacement, if it follows its delete.

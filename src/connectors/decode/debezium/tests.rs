@@ -121,3 +121,16 @@ fn a_member_that_a_document_lacks_is_null() {
     let written = writes("columns.n = 'doc.n'", json!(1), json!({"id": 1, "shop": 2, "doc": "{}"}));
     assert!(written.single().unwrap().unwrap().absent.is_empty());
 }
+
+#[test]
+fn a_reinsert_outside_the_filter_withdraws_its_row() {
+    let source = SourceDefinition::from_toml(MAP, "envelope = 'debezium'\nwhere = 'n > 0'");
+    let mut decoder = Decoder::new(&source).unwrap();
+    let events = [
+        json!({"op": "d", "before": {"id": 1, "shop": 2, "n": 1}, "source": {"txId": 1}}),
+        json!({"op": "c", "after": {"id": 1, "shop": 2, "n": 0}, "source": {"txId": 1}}),
+    ];
+    let [_, insert] = events
+        .map(|event| decoder.writes(&Metadata::of("t"), event.to_string().as_bytes()).single().unwrap());
+    assert!(matches!(insert.unwrap().op, RecordOp::Withdraw(_)));
+}

@@ -218,9 +218,17 @@ impl Mapping {
         // The update may mend a row that was a dead letter.
         let was_invalid = || self.has_events && matches!(old, Old::Row(_)) && before.write().is_err();
         if let Ok(Some(written)) = &mut write {
+            // Within one affinity, the trace that follows a row to its new key tells whether it was counted.
+            let is_traced = self.has_events
+                && matches!(written.op, RecordOp::Put(_))
+                && removal
+                    .as_ref()
+                    .and_then(|old| old.key.affinity())
+                    .is_some_and(|old| written.key.affinity() == Some(old));
+            let may_be_new = (removal.is_none() || is_traced) && (had_passed.is_none() || was_invalid());
             written.op.mark_as(match removal {
+                _ if may_be_new => ReplacementKind::Upsert,
                 Some(_) => ReplacementKind::Move,
-                None if had_passed.is_none() || was_invalid() => ReplacementKind::Upsert,
                 None => ReplacementKind::Update,
             });
             if let (Old::Row(_), RecordOp::Replace(replacement)) = (old, &mut written.op) {

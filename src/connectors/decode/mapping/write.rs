@@ -24,6 +24,13 @@ use embergrid_base::{
 use embergrid_core::partition::{RecordOp, Replacement};
 
 impl Mapping {
+    /// Whether a column of a row that this mapping has packed is true.
+    pub(crate) fn is_true(&self, row: &[u8], at: usize) -> bool {
+        self.schema().is_some_and(|schema| {
+            RowRef::trusted(schema, row).is_ok_and(|row| row.value(at) == Scalar::Bool(true))
+        })
+    }
+
     /// The put or the update, as the source says, that a record stands for; none if `where` drops it. It has passed all checks of
     /// a client's write.
     pub(crate) fn write(&self, metadata: &Metadata<'_>, fields: &dyn Fields) -> Result<Option<Decoded>> {
@@ -96,9 +103,7 @@ impl<'a> Record<'a> {
     pub(super) fn labels_revoked_by(&self, next: &[u8]) -> Vec<u16> {
         let is_revoked = |at: usize| {
             let (schema, origin) = self.mapping.schema().zip(self.mapping.columns[at].as_ref())?;
-            let is_true = |row: &[u8]| {
-                RowRef::trusted(schema, row).is_ok_and(|row| row.value(at) == Scalar::Bool(true))
-            };
+            let is_true = |row: &[u8]| self.mapping.is_true(row, at);
             let mut builder = Builder::new(schema);
             self.set(&mut builder, at, origin).ok()?;
             Some(is_true(&builder.finish_partial().ok()?) && !is_true(next))

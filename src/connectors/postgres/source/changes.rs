@@ -21,7 +21,7 @@ use crate::{
     source::{Context, Decoded, Item, context::Operation},
 };
 use embergrid_base::types::{Error, Key, Offset, Result, Timestamp};
-use embergrid_core::partition::RecordOp;
+use embergrid_core::partition::{RecordOp, ReplacementKind};
 
 /// PostgreSQL counts microseconds from the year 2000.
 const EPOCH_MS: i64 = 946_684_800_000;
@@ -139,7 +139,7 @@ impl<'a> Changes<'a> {
     /// Takes the records that are final, and the offset up to which there are no others.
     pub(super) fn take(&mut self) -> (Vec<Item>, Offset) {
         if !matches!(self.obstacle, None | Some(Obstacle::UnknownTable(_))) {
-            self.versions.release(&mut self.items);
+            self.release_versions();
         }
         let Some(first) = self.versions.first() else {
             return (std::mem::take(&mut self.items), self.reached);
@@ -153,7 +153,7 @@ impl<'a> Changes<'a> {
             Event::Keepalive(lsn) if self.transaction.is_none() => self.reach(Offset::new(lsn)),
             Event::Keepalive(_) => {}
             Event::Oversized(payload) => {
-                self.versions.release(&mut self.items);
+                self.release_versions();
                 let (at, table) = (self.next_change()?, payload.get(1..5).map_or(0, |mut id| id.get_u32()));
                 if self.role(table, at).is_applied() {
                     self.push(Item {
@@ -167,7 +167,7 @@ impl<'a> Changes<'a> {
             Event::Data(data) => {
                 // Only changes count, since descriptions of tables differ from one connection to the next.
                 if matches!(data.first(), Some(b'I' | b'U' | b'D')) && self.versions.count(data.len()) {
-                    self.versions.release(&mut self.items);
+                    self.release_versions();
                 }
                 // The parser's own error might quote a row.
                 let parsed = self.parser.parse_wal_message_bytes(data);
@@ -187,7 +187,7 @@ impl<'a> Changes<'a> {
                 self.truncated.clear();
             }
             Message::Commit { end_lsn, .. } => {
-                self.versions.release(&mut self.items);
+                self.release_versions();
                 self.transaction = Some(Transaction { end_lsn: Some(end_lsn), ..self.next_change()? });
                 self.release_deletes()?;
             }
@@ -240,6 +240,26 @@ impl<'a> Changes<'a> {
         Ok(())
     }
 
+    /// Makes the held versions final. A label that is true in its row's last version was never taken back.
+    fn release_versions(&mut self) {
+        let Some(first) = self.versions.first() else { return };
+        self.versions.release(&mut self.items);
+        let mapping = &self.reading.mapping;
+        for item in self.items.iter_mut().rev().take_while(|item| item.offset >= first) {
+            if let Ok(Some(Decoded { op: RecordOp::Replace(new), .. })) = &mut item.decoded {
+                let new = &mut **new;
+                let row = &new.row;
+                new.revoked.retain(|at| !mapping.is_true(row, usize::from(*at)));
+            }
+        }
+    }
+
+    /// Whether a row that enters `where` may be another than the retained one of its key. In a table with partitions or children,
+    /// the lack of a unique index does not suggest that.
+    fn reuses_keys(&self) -> bool {
+        self.relations.shares_keys && !self.reading.table.is_partitioned && !self.reading.has_children()
+    }
+
     fn truncate(&mut self, tables: &[u32]) -> Result<()> {
         let at = self.next_change()?;
         for &table in tables {
@@ -283,10 +303,16 @@ impl<'a> Changes<'a> {
         {
             return Ok(());
         }
-        let item = row.item(Operation::Insert, self.time, id.offset, decoded);
+        let mut item = row.item(Operation::Insert, self.time, id.offset, decoded);
         if (self.holds_inserts || shares_keys || !self.deletes.is_drained())
             && let Some(key) = self.key_of(&item, &row)
         {
+            if let Ok(Some(put)) = &mut item.decoded
+                && !self.reuses_keys()
+            {
+                let held = self.deletes.held(&key).map_err(spill_failed)?;
+                put.enters_filter = matches!(held, Some(Removal::HiddenDelete | Removal::HiddenUpdate));
+            }
             // An insert that a snapshot applies cancels a delete too, which would remove the snapshot's row.
             let (row, change) = (relation.row_id(table, new, None), shares_keys.then_some(at.change));
             if self.deletes.cancel(&key, row, change).map_err(spill_failed)? {
@@ -310,7 +336,16 @@ impl<'a> Changes<'a> {
         new: &TupleData,
     ) -> Result<()> {
         let relation = self.relations.get(table)?;
-        let [removal, write] = self.decode_update(relation, at, old, new);
+        let [removal, mut write] = self.decode_update(relation, at, old, new);
+        if self.returns_incomplete(written(removal.as_ref()), written(write.as_ref()))? {
+            let row = relation.layout.tuple(new, old);
+            write = Some(row.item(
+                Operation::Update,
+                self.time,
+                at.offset(Step::Write),
+                Err(incomplete_return()),
+            ));
+        }
         let key = write.as_ref().and_then(|item| self.key_of(item, &relation.layout.tuple(new, old)));
         let (old_row, new_row) =
             (relation.row_id(table, old.unwrap_or(new), None), relation.row_id(table, new, old));
@@ -323,7 +358,17 @@ impl<'a> Changes<'a> {
         if let Some(key) = key {
             let change =
                 (self.relations.shares_keys && transition == Transition::Arrive).then_some(at.change);
-            self.deletes.cancel(&key, new_row, change).map_err(spill_failed)?;
+            let was_taken = self.deletes.cancel(&key, new_row, change).map_err(spill_failed)?;
+            if let Some(Item { decoded: Ok(Some(decoded)), .. }) = &mut write {
+                decoded.enters_filter &= !self.reuses_keys();
+                // Only a move displaces another row that the map still has at the key.
+                if transition == Transition::Arrive
+                    && (was_taken || self.relations.shares_keys)
+                    && decoded.op.replacement_kind().is_some()
+                {
+                    decoded.op.mark_as(ReplacementKind::Move);
+                }
+            }
             if self.holds_updates {
                 self.versions.hold(key, at.offset(Step::Write), transition);
             }
@@ -332,6 +377,14 @@ impl<'a> Changes<'a> {
             removal.into_iter().chain(write).for_each(|item| self.push(item));
         }
         Ok(())
+    }
+
+    /// Whether an update leaves out a value that may have changed while this transaction had the row outside `where`.
+    fn returns_incomplete(&self, removal: Option<&Decoded>, write: Option<&Decoded>) -> Result<bool> {
+        let Some(Decoded { key, op: RecordOp::Replace(new), .. }) = write else { return Ok(false) };
+        let old_key = removal.map_or(key, |removal| &removal.key);
+        Ok(!new.unchanged.is_empty()
+            && self.deletes.held(old_key).map_err(spill_failed)? == Some(Removal::Filter))
     }
 
     fn delete(&mut self, table: u32, at: Transaction, old: &TupleData) -> Result<()> {
@@ -467,6 +520,11 @@ impl<'a> Changes<'a> {
 /// The effect of a record, unless it is dropped or a dead letter.
 fn written(item: Option<&Item>) -> Option<&Decoded> {
     item?.decoded.as_ref().ok()?.as_ref()
+}
+
+fn incomplete_return() -> Error {
+    Error::invalid("the update leaves out a large value that may have changed outside `where`")
+        .hint("`embergrid connector retry` reads the row again; `REPLICA IDENTITY FULL` prevents this")
 }
 
 fn spill_failed(error: io::Error) -> Error {

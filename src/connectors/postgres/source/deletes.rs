@@ -99,10 +99,16 @@ impl Deletes {
         Ok(Some(removal))
     }
 
-    /// Holds back a [`Removal::HiddenDelete`], unless the transaction has touched the key before. Returns whether it is held.
+    /// Holds back a [`Removal::HiddenDelete`], unless the transaction has touched the key within `where`. Returns whether it is held.
     pub(super) fn hold_hidden(&mut self, key: &Key, change: u64) -> io::Result<bool> {
-        let Lookup::Vacant { link } = self.find(key)? else { return Ok(false) };
-        self.add(link, key, None, Cause { change, removal: Removal::HiddenDelete }).map(|()| true)
+        let removal = Removal::HiddenDelete;
+        match self.find(key)? {
+            Lookup::Vacant { link } => self.add(link, key, None, Cause { change, removal }).map(|()| true),
+            Lookup::Found { at, row: None, removal: Removal::HiddenUpdate } => {
+                self.set_removal(at, removal).map(|()| true)
+            }
+            Lookup::Found { .. } => Ok(false),
+        }
     }
 
     /// Notes the insert of a row outside `where`. Returns whether that turns a held delete into a [`Removal::Filter`].
@@ -234,6 +240,15 @@ mod tests {
         let left =
             numbers.filter(|number| number % 7 != 0).map(|number| (cause(number as u64), Key::from(number)));
         assert!(drain(deletes).into_iter().eq(left));
+    }
+
+    #[test]
+    fn a_hidden_row_can_be_reinserted_twice() {
+        let (mut deletes, key) = (Deletes::default(), Key::from(1_i64));
+        for change in 0..2 {
+            assert!(deletes.hold_hidden(&key, change).unwrap() && !deletes.hide(&key).unwrap());
+        }
+        assert_eq!(deletes.held(&key).unwrap(), Some(Removal::HiddenUpdate));
     }
 
     #[test]
