@@ -88,7 +88,7 @@ pub(super) fn text(job: &report::Job) -> String {
         JobKind::Update => {
             let texts = job.update.iter().chain(&job.processor);
             let with: String = texts.map(|text| format!(" with {text}")).collect();
-            let again = if job.decide_again { ", and decides again" } else { "" };
+            let again = if job.decide_again { ", and decides again where an input changes" } else { "" };
             (format!("updates {}{with}{condition}{again}", job.map), "done")
         }
         JobKind::Rebuild => {

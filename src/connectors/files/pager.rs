@@ -26,7 +26,7 @@ impl Pager {
     }
 
     pub(super) fn options(&self, prefix: &str) -> PaginatedListOptions {
-        // Asked for one key without an offset, MinIO ends the listing at the folder marker of the prefix.
+        // Asked for one key without an offset, MinIO ends the listing at the directory marker of the prefix.
         let first = (self.max_keys == 1 && !prefix.is_empty()).then(|| prefix.to_owned());
         PaginatedListOptions {
             page_token: self.token.clone(),
