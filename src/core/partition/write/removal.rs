@@ -53,12 +53,10 @@ impl WritePath<'_> {
         }
     }
 
-    /// Whether a tombstone may retain a row now. Neither eviction nor an erasure under way would find it there (rule 95), and at
-    /// the memory limit a removal has to free memory.
+    /// Whether a tombstone may retain a row now. Neither eviction nor an erasure under way would find it there (rule 95).
     fn may_retain(&self, map: &MapView, rules: &SourceRules) -> bool {
         has_own_values(map, rules)
             && map.map.when_full != WhenFull::Evict
-            && self.log.refusing_node().is_none()
             && !self.view.erasures.values().any(|erased| *erased == map.map.id)
             && !Mutant::ForgetsWithdrawnRows.is_on()
     }
