@@ -83,7 +83,8 @@ impl SplitState {
 /// The records for one partition, of all splits, in the order in which they are sent.
 #[derive(Debug, Default)]
 struct Lane<P> {
-    queue: VecDeque<Queued<P>>,
+    /// The records are boxed, because the queue grows and shrinks with every batch.
+    queue: VecDeque<Box<Queued<P>>>,
     state: LaneState,
     /// Its watermarks are to catch up with the splits, also where it has no records.
     is_lagging: bool,
@@ -227,7 +228,7 @@ impl<P: Payload> SourceReader<P> {
         let is_new = record.offset > split.read && record.offset > split.watermarks[at];
         if is_new {
             self.rounds.are_needed |= !event.windows.is_empty();
-            let queued = Queued { record, payload, event, number: self.pushed };
+            let queued = Box::new(Queued { record, payload, event, number: self.pushed });
             self.pushed += 1;
             self.bytes += queued.size();
             self.lanes[at].queue.push_back(queued);
@@ -332,7 +333,7 @@ impl<P: Payload> SourceReader<P> {
             is_open
         });
         let (lane, mut bytes) = (&mut self.lanes[at], 0);
-        let fits = |queued: &&mut Queued<P>| {
+        let fits = |queued: &&Queued<P>| {
             let was_full = bytes >= BATCH_BYTES;
             bytes += queued.size();
             !was_full
@@ -343,11 +344,12 @@ impl<P: Payload> SourceReader<P> {
             ..one.record.clone()
         };
         let allowance = self.rounds.allowance(lane);
-        let records: Vec<_> = lane.queue.iter_mut().take(allowance).take_while(fits).map(send).collect();
+        let count = lane.queue.iter().map(Box::as_ref).take(allowance).take_while(fits).count();
+        let records: Vec<_> = lane.queue.range_mut(..count).map(|one| send(one)).collect();
         lane.released = 0;
         let mut ends = BTreeMap::new();
-        for record in &records {
-            ends.insert(record.split, record.offset);
+        for last in records.chunk_by(|a, b| a.split == b.split).filter_map(<[_]>::last) {
+            ends.insert(last.split, last.offset);
         }
         if std::mem::take(&mut lane.is_lagging) {
             let held_back: BTreeSet<_> =
@@ -419,7 +421,9 @@ impl<P: Payload> SourceReader<P> {
     fn commit(&mut self, at: usize, records: usize, ranges: &[SplitRange]) {
         let queue = &mut self.lanes[at].queue;
         let applied = queue.drain(..records).inspect(|queued| self.bytes -= queued.size());
-        let applied = applied.map(|Queued { record, .. }| (record.split, record.offset));
+        // The ranges of a complete batch cover its records.
+        let applied =
+            applied.filter(|_| ranges.is_empty()).map(|queued| (queued.record.split, queued.record.offset));
         for (split, offset) in applied.chain(ranges.iter().map(|range| (range.split, range.upto))) {
             self.splits
                 .entry(split)

@@ -17,6 +17,9 @@ impl RecordCounts {
         map: &MapView,
         has_row: impl Fn() -> bool,
     ) {
+        if matches!(record.op, RecordOp::Put(_)) && map.rolling.is_none() {
+            return;
+        }
         let change = changes.first().and_then(Change::row).filter(|(table, ..)| *table == map.map.id);
         let (old, new) = change.map_or((None, None), |(_, old, new)| (old, new));
         let is_event = || changes.iter().any(|change| matches!(change, Change::Window { .. }));
