@@ -86,6 +86,7 @@ impl Field<'_> {
     }
 
     /// Sets the column `at` to this value.
+    #[inline]
     pub(super) fn set(&self, builder: &mut Builder<'_>, at: usize) -> Result<()> {
         let column = &builder.schema().columns()[at];
         match self {

@@ -153,6 +153,7 @@ impl Node {
     }
 
     /// The index of a child. Most writers keep the order of the columns, so trying `expected` first saves the hash.
+    #[inline]
     fn find(&self, name: &str, expected: usize) -> Option<usize> {
         let is_expected = self.children.get(expected).is_some_and(|child| child.name == name);
         if is_expected { Some(expected) } else { self.by_name.get(name).copied() }
@@ -168,10 +169,10 @@ impl Members<'_> {
             None => in_text(self.text, &input.path),
         }
     }
-}
 
-impl Fields for Members<'_> {
-    fn get(&self, input: &Input) -> Result<Option<Field<'_>>> {
+    /// The field of an input that may be nested, or that the parser may have rounded or cut.
+    #[inline(never)]
+    fn checked(&self, input: &Input) -> Result<Option<Field<'_>>> {
         let field = self.slots[2 * input.index..][..2].iter().flatten().next();
         let Use { float, is_text, is_whole, has_elements, is_key } = self.uses[input.index];
         match field {
@@ -202,6 +203,15 @@ impl Fields for Members<'_> {
     }
 }
 
+impl Fields for Members<'_> {
+    fn get(&self, input: &Input) -> Result<Option<Field<'_>>> {
+        match self.slots[2 * input.index] {
+            Some(Field::Scalar(value)) if !matches!(value, Scalar::F64(_)) => Ok(Some(Field::Scalar(value))),
+            _ => self.checked(input),
+        }
+    }
+}
+
 /// Reads the value of one member into its slots.
 struct Seed<'s, 'de> {
     node: &'s Node,
@@ -210,6 +220,7 @@ struct Seed<'s, 'de> {
 }
 
 impl<'de> Seed<'_, 'de> {
+    #[inline]
     fn keep<E>(self, field: Field<'de>) -> std::result::Result<(), E> {
         if let Some(leaf) = self.node.leaf {
             self.slots[leaf.slot] = Some(field);
