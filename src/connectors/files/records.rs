@@ -111,7 +111,8 @@ impl Records {
     /// Decodes some of the bytes that it was given. Fails if the header does not fit the map.
     pub(super) fn decode(&mut self) -> Result<Vec<Item>> {
         let (mut input, count) = (&self.buffer[..], if self.needs_header() { 1 } else { BATCH_RECORDS });
-        let records = std::iter::from_fn(|| self.framer.next(&mut input)).take(count).collect();
+        let mut records = Vec::with_capacity(count);
+        records.extend(std::iter::from_fn(|| self.framer.next(&mut input)).take(count));
         self.buffer = self.buffer.slice_ref(input);
         self.items(records)
     }
