@@ -247,10 +247,10 @@ impl MapId {
         self == self.outbox()
     }
 
-    /// Whether backups have this table. [Outboxes](MapId::outbox), [marks](MapId::marks), the positions of jobs and the
-    /// times of removals mean nothing in another cluster.
+    /// Whether backups have this table. [Outboxes](MapId::outbox), the positions of jobs and the times of removals mean
+    /// nothing in another cluster.
     pub fn is_backed_up(self) -> bool {
-        !self.is_outbox() && self != self.marks() && self != Self::JOB_POSITIONS && self != Self::REMOVALS
+        !self.is_outbox() && self != Self::JOB_POSITIONS && self != Self::REMOVALS
     }
 
     /// The map that this table or section belongs to.

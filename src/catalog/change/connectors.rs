@@ -132,9 +132,7 @@ fn reset(catalog: &mut Catalog, id: ConnectorId, to: Start, force: bool) -> Chan
             let rules = catalog.reread_rules(&source.spec)?;
             rules.connection.check_start(to)?;
             rules.check_live(to)?;
-            // A restored map does not know which rows had expired, and would skip all since its backup.
-            let can_skip =
-                source.spec.table.is_some() && !catalog.stored.connectors.awaiting_reset.contains(&id);
+            let can_skip = source.spec.table.is_some();
             if !force && !can_skip {
                 rules.check_repeats(to)?;
             }

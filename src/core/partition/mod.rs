@@ -54,6 +54,7 @@ pub use jobs::{
     batch::{JobBatch, JobWork},
     erase::EraseStep,
     journal::Rebuild,
+    restore::restored_partitions,
     swap::RebuiltState,
 };
 pub use limits::{KeyAdmission, KeyLimit, Limits};
@@ -63,7 +64,7 @@ pub use producers::{
         BatchReply, RecordCounts, RecordOp, Replacement, ReplacementKind, RetryGuard, SourceBatch,
         SourceRecord, SplitRange, SplitView, Watermark, is_refusal,
     },
-    tombstones::retained_row,
+    tombstones::{retained_row, stays_with_entity},
     update_job::{JobPosition, UpdateJob, UpdatePlan},
 };
 pub use replica::{

@@ -13,7 +13,7 @@ use embergrid_base::{
 };
 use embergrid_core::{
     catalog::{Catalog, Command},
-    partition::{JobWork, Part, Snapshot, View, Watermark},
+    partition::{JobWork, Part, Snapshot, View, Watermark, retained_row},
     store::Record,
 };
 use parking_lot::Mutex;
@@ -27,7 +27,7 @@ const IDLE_US: u64 = 30_000_000;
 /// The maximum number of open snapshots. Each keeps overwritten rows in memory.
 const MAX_OPEN: usize = 8;
 
-/// Rows of one map, or the window states of its rolling features or of one of its sections, or the watermarks of a partition.
+/// Records of one table: the rows or the marks of a map, the window states of a map or a section, or watermarks.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Block {
     /// The map, or the hidden table.
@@ -174,9 +174,14 @@ impl Grid {
         let map = Arc::clone(view.maps.get(&owner).ok_or_else(undefined)?);
         let work = if table == MapId::WATERMARKS {
             JobWork::RestoreRows(table, rows)
-        } else if table == map.map.id {
+        } else if table == owner || table == owner.marks() {
             if let Some(schema) = map.map.schema() {
-                rows.iter().try_for_each(|row| RowRef::trusted(schema, row.value()).map(drop))?;
+                let row_of = |record: &Record| {
+                    if table == owner { Some(record.clone()) } else { retained_row(record) }
+                };
+                rows.iter()
+                    .filter_map(row_of)
+                    .try_for_each(|row| RowRef::trusted(schema, row.value()).map(drop))?;
             }
             JobWork::RestoreRows(table, rows)
         } else {

@@ -1,10 +1,10 @@
 //! Backup and restore of a running cluster. The client stores the files, and parses only the lists in `metadata.json`:
 //!
 //! - `DIGEST.model`: the bytes of a model;
-//! - `PARTITION.rows`: blocks of rows, window states and watermarks as of one log position, each with a 4-byte length prefix;
+//! - `PARTITION.rows`: blocks of rows, window states, marks and watermarks as of one log position, each with a 4-byte length prefix;
 //! - `metadata.json`: see [`Summary`].
 //!
-//! Outboxes and marks are not saved, so a backup first waits for the events that are in the outboxes.
+//! Outboxes are not saved, so a backup first waits for the events that are in the outboxes.
 //!
 //! Sources keep running. The backup has the splits that were open when it began, so a restored source misses no record; it may
 //! repeat those of a split that was opened or closed during the backup.
@@ -32,7 +32,7 @@ use super::{Caller, Context, Handle, Service, access::Act, gather, stream};
 
 const METADATA: &str = "metadata.json";
 /// The format version of all these files.
-const FORMAT: u32 = 16;
+const FORMAT: u32 = 17;
 
 /// The content of `metadata.json`.
 #[derive(Serialize, Deserialize)]
@@ -42,7 +42,9 @@ struct Summary<M = MetadataJson> {
     id: u64,
     /// An upper bound on the versions of all rows.
     seq: Seq,
-    /// The number of rows and window states in all files. A restore uses it to verify that it is complete.
+    /// The number of partitions in the cluster, including the skipped ones.
+    partitions: u16,
+    /// The number of records in all files. A restore uses it to verify that it is complete.
     records: u64,
     /// The XXH3 checksum of each of the other files.
     files: BTreeMap<String, u64>,

@@ -79,6 +79,7 @@ impl Backup {
             format: FORMAT,
             id: fastrand::u64(..),
             seq: Seq(0),
+            partitions: grid.partition_count(),
             records: 0,
             files: BTreeMap::new(),
             skipped_partitions: Vec::new(),

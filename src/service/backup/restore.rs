@@ -1,19 +1,18 @@
-//! Restores a backup. Rows go to the partitions of their keys, so the cluster may have any size. Watermarks go back to the
-//! partition that they came from.
+//! Restores a backup. Rows go to the partitions of their keys, so the cluster may have any size.
 
-use std::{collections::BTreeSet, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
 
 use bytes::{Buf, BytesMut};
-use embergrid_base::types::codec;
-use embergrid_base::{
-    topology::partition_of_packed,
-    types::{Error, MapId, PartitionId, Result, Seq},
-};
+use embergrid_base::types::{Error, MapId, PartitionId, Result, Seq, codec};
 use embergrid_client::wire::v1::{BackupPiece, RestoreReply};
 use embergrid_control::MetadataJson;
 use embergrid_core::{
     catalog::{Command, RestoreStep},
-    partition::Watermark,
+    partition::{Watermark, restored_partitions},
+    store::Record,
 };
 use embergrid_node::{
     budget::{Owner, Reservation, Tenant},
@@ -33,35 +32,37 @@ const MAX_BYTES: usize = 8 << 20;
 
 /// A request to primaries to store their rows of a block.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(super) struct StoreBlock(Block);
+pub(super) struct StoreBlock {
+    block: Block,
+    /// The partition that has saved the block, if the backup has as many partitions as this cluster.
+    origin: Option<PartitionId>,
+}
+
+impl StoreBlock {
+    /// Each record with each partition that gets it.
+    fn placed(&self, grid: &Grid) -> impl Iterator<Item = (PartitionId, &Record)> {
+        let count = grid.partition_count();
+        self.block.rows.iter().flat_map(move |row| {
+            restored_partitions(self.block.table, row, self.origin, count)
+                .map(move |at| (PartitionId(at), row))
+        })
+    }
+}
 
 impl PartitionRequest for StoreBlock {
     const NAME: &'static str = "server.restore";
     type Part = ();
 
     async fn answer(&self, grid: &Grid, partitions: Vec<PartitionId>) -> Parts<()> {
-        let mut shares = vec![Vec::new(); usize::from(grid.partition_count())];
-        if self.0.table == MapId::WATERMARKS {
-            // The request is sent to their partition alone.
-            for partition in &partitions {
-                if let Some(share) = shares.get_mut(usize::from(partition.0)) {
-                    share.clone_from(&self.0.rows);
-                }
-            }
-        } else {
-            for row in &self.0.rows {
-                shares[usize::from(partition_of_packed(row.key(), grid.partition_count()).0)]
-                    .push(row.clone());
-            }
+        let mut shares = BTreeMap::<_, Vec<_>>::new();
+        for (partition, row) in self.placed(grid) {
+            shares.entry(partition).or_default().push(row.clone());
         }
-        join_all(
-            partitions.into_iter().map(|partition| {
-                let rows = shares.get_mut(usize::from(partition.0)).map(std::mem::take).unwrap_or_default();
-                async move {
-                    (partition, grid.restore_block(partition, Block { table: self.0.table, rows }).await)
-                }
-            }),
-        )
+        join_all(partitions.into_iter().map(|partition| {
+            let block =
+                Block { table: self.block.table, rows: shares.remove(&partition).unwrap_or_default() };
+            async move { (partition, grid.restore_block(partition, block).await) }
+        }))
         .await
     }
 }
@@ -77,6 +78,8 @@ pub(crate) struct Restore {
     memory: Reservation,
     /// The backup's id, once the restore has begun.
     backup: Option<u64>,
+    /// Whether the backup has as many partitions as this cluster.
+    has_same_partitions: bool,
     /// The record count from the metadata.
     expected: u64,
     records: u64,
@@ -92,6 +95,7 @@ impl Restore {
             file: String::new(),
             buffer: BytesMut::new(),
             backup: None,
+            has_same_partitions: false,
             expected: 0,
             records: 0,
             reply: RestoreReply::default(),
@@ -178,6 +182,7 @@ impl Restore {
         let Summary {
             id,
             seq,
+            partitions,
             records,
             skipped_models,
             ready_series,
@@ -196,6 +201,7 @@ impl Restore {
             self.grid.propose(Command::Restore(step)).await?;
         }
         (self.backup, self.expected) = (Some(id), records);
+        self.has_same_partitions = partitions == self.grid.partition_count();
         Ok(())
     }
 
@@ -230,38 +236,29 @@ impl Restore {
         Ok(Some(block))
     }
 
-    async fn store(&mut self, block: Block) -> Result<()> {
+    async fn store(&mut self, mut block: Block) -> Result<()> {
         self.records += block.rows.len() as u64;
         if block.table == MapId::WATERMARKS {
-            return self.store_watermarks(block).await;
-        }
-        let count = self.grid.partition_count();
-        let partitions: BTreeSet<_> =
-            block.rows.iter().map(|row| partition_of_packed(row.key(), count)).collect();
-        if block.table < MapId::HIDDEN {
+            let catalog = self.grid.catalog();
+            let is_open = |split| catalog.sources().values().any(|source| source.splits.contains_key(&split));
+            block.rows.retain(|row| Watermark::split(row).is_some_and(is_open));
+        } else if block.table < MapId::HIDDEN {
             let now = self.grid.time_of_day();
             let expired = block.rows.iter().filter(|row| row.expires_at().is_some_and(|at| at <= now));
             self.reply.rows += block.rows.len() as u64;
             self.reply.expired += expired.count() as u64;
         }
-        gather(&self.grid, &StoreBlock(block), partitions, |_, ()| {}).await
+        let request =
+            StoreBlock { block, origin: self.has_same_partitions.then(|| self.origin()).transpose()? };
+        let partitions: BTreeSet<_> = request.placed(&self.grid).map(|(partition, _)| partition).collect();
+        gather(&self.grid, &request, partitions, |_, ()| {}).await
     }
 
-    /// Stores the watermarks of open splits in the partition of the present file. With another partition count, no split is open.
-    async fn store_watermarks(&mut self, mut block: Block) -> Result<()> {
-        let catalog = self.grid.catalog();
-        block.rows.retain(|row| {
-            Watermark::split(row).is_some_and(|split| {
-                catalog.sources().values().any(|source| source.splits.contains_key(&split))
-            })
-        });
-        if block.rows.is_empty() {
-            return Ok(());
-        }
+    /// The partition of the present file.
+    fn origin(&self) -> Result<PartitionId> {
         let number = self.file.strip_suffix(".rows").and_then(|number| number.parse::<u16>().ok());
-        let number = number.filter(|number| *number < catalog.partition_count);
-        let partition = PartitionId(number.ok_or_else(|| self.invalid("is not named after a partition"))?);
-        gather(&self.grid, &StoreBlock(block), BTreeSet::from([partition]), |_, ()| {}).await
+        let number = number.filter(|number| *number < self.grid.partition_count());
+        number.map(PartitionId).ok_or_else(|| self.invalid("is not named after a partition"))
     }
 
     fn invalid(&self, what: &str) -> Error {

@@ -45,7 +45,7 @@ pub enum JobWork {
     Activate,
     /// A step of an erasure. It is taken at the memory limit too.
     Erase(Arc<Eraser>, EraseStep),
-    /// Rows or watermarks of a backup, with their table. They keep their versions. Those that are there already are skipped.
+    /// Rows, marks or watermarks of a backup, with their table. They keep their versions. Those that are there already are skipped.
     RestoreRows(MapId, Vec<Record>),
     /// Window states of a backup, with the id of their map or [section](MapId::section).
     RestoreWindowStates(MapId, Vec<Record>),

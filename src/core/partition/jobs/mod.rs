@@ -6,5 +6,6 @@ pub(super) mod batch;
 pub(super) mod erase;
 pub(super) mod forget;
 pub(super) mod journal;
+pub(super) mod restore;
 pub(super) mod results;
 pub(super) mod swap;

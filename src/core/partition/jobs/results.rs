@@ -1,20 +1,19 @@
 //! Takes the batches of jobs.
 
-use embergrid_base::types::{Error, MapId, Result};
+use embergrid_base::types::{Error, Result};
 use smallvec::{SmallVec, smallvec};
 
 use super::forget::forget;
 use crate::{
     enrich::Incident,
     partition::{
-        Change, Effect, JobBatch, JobWork, MapView, WindowChange, WorkReply,
+        Change, Effect, JobBatch, JobWork, MapView, WorkReply,
         primary::{
             log_writer::{NewEntry, memory_limit_error},
             pending::PendingReply,
         },
         write::WritePath,
     },
-    store::Record,
 };
 
 /// The longest wait of the reply to a batch for the delivery of its events, in microseconds.
@@ -55,8 +54,8 @@ impl WritePath<'_> {
             JobWork::Swap { rebuild, states, allowance } => self.swap(&map, &rebuild, &states, allowance),
             JobWork::Activate => self.activate(&map),
             JobWork::Erase(eraser, step) => self.erase(&map, &eraser, step),
-            JobWork::RestoreRows(table, rows) => self.restored(&map, table, rows),
-            JobWork::RestoreWindowStates(id, states) => self.restored_window_states(&map, id, states),
+            JobWork::RestoreRows(table, rows) => self.restore_rows(&map, table, rows),
+            JobWork::RestoreWindowStates(id, states) => self.restore_window_states(&map, id, states),
             JobWork::Forget { ids, entities, idle_since } => forget(self, &ids, &entities, idle_since),
         };
         let Stored { changes, reply, incidents } = match resolved {
@@ -84,29 +83,5 @@ impl WritePath<'_> {
         // Each row grows, and moves to other memory.
         let full = self.log.full_node(None, &[]);
         full.map_or(Ok(view), |node| Err(memory_limit_error(node, self.log.env.partition)))
-    }
-
-    fn check_restoring(&self, known: &MapView) -> Result<()> {
-        if self.view.is_restoring { self.amendable(known).map(drop) } else { Err(outdated()) }
-    }
-
-    fn restored_window_states(&self, known: &MapView, map: MapId, states: Vec<Record>) -> Result<Stored> {
-        // A window state with a stale time would soon be dropped as idle.
-        self.log.env.now.wall.known()?;
-        self.check_restoring(known)?;
-        let restore = |state| Change::Window { map, change: WindowChange::Restore(state) };
-        // A backup does not say which rows had expired.
-        let marks = self.raise_expired(known, |_| known.map.may_have_lost_rows().then_some(i64::MAX));
-        Ok(Stored::new(states.into_iter().map(restore).chain(marks).collect()))
-    }
-
-    fn restored(&self, known: &MapView, map: MapId, rows: Vec<Record>) -> Result<Stored> {
-        self.check_restoring(known)?;
-        let log = &self.log;
-        if rows.iter().any(|row| row.row_version().0 >= log.next_seq().0) {
-            return Err(Error::invalid("a row has a later version than its backup"));
-        }
-        let missing = rows.into_iter().filter(|row| log.latest_by_key(map, row.key()).is_none());
-        Ok(Stored::new(missing.map(|new| Change::Put { map, old: None, new }).collect()))
     }
 }

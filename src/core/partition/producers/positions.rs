@@ -22,6 +22,20 @@ pub(crate) trait Monotonic: Default {
     }
 }
 
+impl Monotonic for u64 {
+    fn is_above(&self, other: &Self) -> bool {
+        self > other
+    }
+
+    fn pack(&self) -> impl AsRef<[u8]> {
+        self.to_le_bytes()
+    }
+
+    fn unpack(packed: &[u8]) -> Option<Self> {
+        Some(u64::from_le_bytes(*packed.first_chunk()?))
+    }
+}
+
 /// The key of a position's row.
 #[inline]
 pub(super) fn key_of(id: u64) -> Key {
@@ -29,7 +43,7 @@ pub(super) fn key_of(id: u64) -> Key {
 }
 
 /// The inverse of [`key_of`].
-pub(super) fn id_of(row: &Record) -> Option<u64> {
+pub(crate) fn id_of(row: &Record) -> Option<u64> {
     if let KeyRef::I64(id) = KeyRef::from_packed(row.key()).ok()? { Some(id.cast_unsigned()) } else { None }
 }
 

@@ -10,14 +10,19 @@ use embergrid_base::{
 };
 use xxhash_rust::xxh3::xxh3_64;
 
-use super::positions::{id_of, key_of};
+use super::{
+    positions::{Positions, id_of, key_of},
+    sweep::is_stale,
+};
 use crate::{
     partition::{Change, MapView, primary::log_writer::LogWriter},
-    store::{Parts, Record},
+    store::{Parts, Record, SourceMark},
 };
 
 /// The bit that sets tombstones apart from the other marks.
 const TOMBSTONE: u64 = 1 << 63;
+/// The id of the mark that has the seq at which the last rebuild began.
+const LAST_REBUILD: u64 = TOMBSTONE - 1;
 /// The stored time of a row without an event.
 const NO_TIME: i64 = i64::MIN;
 /// A row is retained for the longest window, and at least for a week: a manual review may outlast short windows.
@@ -35,8 +40,7 @@ pub(crate) struct Tombstone {
 impl Tombstone {
     /// Unpacks a mark; none if it is no tombstone.
     fn unpack(mark: &Record) -> Option<Self> {
-        id_of(mark).filter(|id| id & TOMBSTONE != 0)?;
-        let (time, row) = mark.value().split_first_chunk()?;
+        let (time, row) = mark.value().split_first_chunk().filter(|_| is_tombstone(mark))?;
         let time = Some(i64::from_le_bytes(*time)).filter(|time| *time != NO_TIME);
         Some(Tombstone { time: time.map(Timestamp), row: Record::from_packed(row).ok() })
     }
@@ -52,9 +56,19 @@ impl Tombstone {
     }
 }
 
+/// Whether a row of a table of marks is a tombstone.
+pub(crate) fn is_tombstone(mark: &Record) -> bool {
+    id_of(mark).is_some_and(|id| id & TOMBSTONE != 0)
+}
+
 /// The record that a row of a table of marks retains.
 pub fn retained_row(mark: &Record) -> Option<Record> {
     Tombstone::unpack(mark)?.row
+}
+
+/// Whether two keys are sure to share their partition and their windows, so that a tombstone can follow its row between them.
+pub fn stays_with_entity(from: &Key, to: &Key) -> bool {
+    from == to || (from.affinity().is_some() && from.affinity() == to.affinity())
 }
 
 fn mark_key(packed: &[u8]) -> Key {
@@ -91,6 +105,30 @@ impl Tombstones<'_> {
     pub(crate) fn strip(self, key: &[u8]) -> Option<Change> {
         let found = Some(self.get(key)).filter(|found| found.row.is_some())?;
         self.put(key, &found.stripped()).filter(|_| !Mutant::RetainsDeletedRows.is_on())
+    }
+
+    /// The change that saves the retained record of a key from the sweep of `mark`. Its retention does not start again.
+    pub(crate) fn keep(self, key: &[u8], mark: SourceMark) -> Option<Change> {
+        let (map, Tombstone { time, row }) = (self.map.map.id.marks(), self.get(key));
+        let row = row.filter(|row| is_stale(row, mark))?;
+        let row = Some(Record::new(&Parts { source_mark: Some(mark), ..row.parts() }));
+        let old = self.log.latest_by_key(map, mark_key(key).packed())?;
+        let new = Record::new(&Parts { value: &Tombstone { time, row }.pack(), ..old.parts() });
+        Some(Change::Ttl { map, old, new })
+    }
+
+    /// The change that notes the start of a rebuild, which leaves out the rows of all present tombstones.
+    pub(crate) fn note_rebuild(self) -> Option<Change> {
+        Some(Positions(self.log).raise(self.map.map.id.marks(), LAST_REBUILD, &self.log.next_seq().0)?.0)
+    }
+
+    /// Whether the windows were rebuilt since a key got its tombstone.
+    pub(crate) fn precedes_rebuild(self, key: &[u8]) -> bool {
+        let table = self.map.map.id.marks();
+        let rebuilt: u64 = Positions(self.log).get(table, LAST_REBUILD);
+        self.log
+            .latest_by_key(table, mark_key(key).packed())
+            .is_some_and(|mark| mark.row_version().0 < rebuilt)
     }
 
     /// The change that leaves no trace of a key.

@@ -13,7 +13,7 @@ use crate::{
         Change, Effect, MapView,
         primary::log_writer::{LogWriter, NewEntry},
         producers::{
-            positions::{Monotonic, Positions},
+            positions::{Monotonic, Positions, id_of},
             tombstones::{Tombstones, retained_row},
         },
         write::WritePath,
@@ -24,23 +24,8 @@ use crate::{
 /// The id of the mark of column 0. Lower ids are those of partitions.
 const FIRST_ID: u64 = 1 << 16;
 
-/// An event time, rounded up to seconds so that few expiries raise it.
-#[derive(Default)]
-struct Seconds(u64);
-
-impl Monotonic for Seconds {
-    fn is_above(&self, other: &Self) -> bool {
-        self.0 > other.0
-    }
-
-    fn pack(&self) -> impl AsRef<[u8]> {
-        self.0.to_le_bytes()
-    }
-
-    fn unpack(packed: &[u8]) -> Option<Self> {
-        Some(Seconds(u64::from_le_bytes(*packed.first_chunk()?)))
-    }
-}
+/// The value of a mark: an event time, rounded up to seconds so that few expiries raise it.
+type Seconds = u64;
 
 impl WritePath<'_> {
     /// Appends the expiry of a row. A tombstone outlives the row that it retains.
@@ -52,28 +37,23 @@ impl WritePath<'_> {
             return self.log.append(NewEntry::of(stripped), effects);
         }
         let marks = self.view.maps.get(&map).and_then(|view| {
-            let row = RowRef::trusted(&view.rolling.as_ref()?.schema, old.value()).ok()?;
-            Some(self.raise_expired(view, |column| row.i64(column)))
+            Some(self.raise_expired(view, RowRef::trusted(&view.rolling.as_ref()?.schema, old.value()).ok()?))
         });
         let mut entry = NewEntry::of(Change::Expire { map, old });
         entry.changes.extend(marks.into_iter().flatten());
         self.log.append(entry, effects);
     }
 
-    /// The changes that raise the marks to the times of their columns, but not beyond the present.
-    pub(crate) fn raise_expired(
-        &self,
-        view: &MapView,
-        time_of: impl Fn(usize) -> Option<i64>,
-    ) -> Vec<Change> {
+    /// The changes that raise the marks to the times of a row, but not beyond the present.
+    fn raise_expired(&self, view: &MapView, row: RowRef<'_>) -> Vec<Change> {
         let mut columns = Vec::from_iter(view.plans().filter_map(|(id, _)| time_column(view, id)));
         columns.sort_unstable();
         columns.dedup();
         let raise = |column: usize| {
-            let ms = u64::try_from(time_of(column)?.min(self.log.partition_time().0)).ok()?;
+            let ms = u64::try_from(row.i64(column)?.min(self.log.partition_time().0)).ok()?;
             Some(
                 Positions(&self.log)
-                    .raise(view.map.id.marks(), FIRST_ID + column as u64, &Seconds(ms.div_ceil(1_000)))?
+                    .raise(view.map.id.marks(), FIRST_ID + column as u64, &ms.div_ceil(1_000))?
                     .0,
             )
         };
@@ -98,8 +78,18 @@ impl WritePath<'_> {
 
 /// The mark of a column: no row that has expired here had a later time. None if no row has expired.
 pub(crate) fn newest_expired(log: &LogWriter<'_>, map: MapId, column: usize) -> Option<Timestamp> {
-    let Seconds(expired) = Positions(log).get(map.marks(), FIRST_ID + column as u64);
-    (expired > 0).then(|| Timestamp((expired * 1_000).cast_signed()))
+    let expired: Seconds = Positions(log).get(map.marks(), FIRST_ID + column as u64);
+    (expired > 0).then(|| Timestamp(i64::try_from(expired.saturating_mul(1_000)).unwrap_or(i64::MAX)))
+}
+
+/// Whether a row of a table of marks has the times of expired rows.
+pub(crate) fn is_expiry_mark(mark: &Record) -> bool {
+    id_of(mark).is_some_and(|id| (FIRST_ID..2 * FIRST_ID).contains(&id))
+}
+
+/// The change that raises a mark to that of a backup; none if it is as high already.
+pub(crate) fn merge_expiry_mark(log: &LogWriter<'_>, table: MapId, saved: &Record) -> Option<Change> {
+    Some(Positions(log).raise(table, id_of(saved)?, &Seconds::of(Some(saved)))?.0)
 }
 
 /// The column of the latest time at which a map or a section counts a row.

@@ -1,0 +1,81 @@
+//! The primary's side of a restore, and the partitions that get each record of a backup.
+
+use std::ops::Range;
+
+use embergrid_base::{
+    topology::partition_of_packed,
+    types::{Error, MapId, PartitionId, Result},
+};
+
+use super::results::{Stored, outdated};
+use crate::{
+    partition::{
+        Change, MapView, WindowChange,
+        producers::tombstones::{is_tombstone, retained_row},
+        upkeep::expired_events::{is_expiry_mark, merge_expiry_mark},
+        write::WritePath,
+    },
+    store::Record,
+};
+
+/// The numbers of the partitions that get a record of a backup, in a cluster of `count` partitions.
+///
+/// `origin` is the partition that has saved the record; none if the backup has another number of partitions. Watermarks and
+/// tombstones without a row are then left out, because nothing tells their new partition.
+pub fn restored_partitions(
+    table: MapId,
+    record: &Record,
+    origin: Option<PartitionId>,
+    count: u16,
+) -> Range<u16> {
+    let only = |partition: PartitionId| partition.0..partition.0 + 1;
+    let of_key = |row: &Record| only(partition_of_packed(row.key(), count));
+    if table == MapId::WATERMARKS {
+        origin.map_or(0..0, only)
+    } else if table != table.marks() {
+        of_key(record)
+    } else if is_expiry_mark(record) {
+        origin.map_or(0..count, only)
+    } else if let Some(row) = retained_row(record) {
+        of_key(&row)
+    } else {
+        // The marks of deliveries and rebuilds are positions in the logs of the old cluster.
+        origin.filter(|_| is_tombstone(record)).map_or(0..0, only)
+    }
+}
+
+impl WritePath<'_> {
+    pub(super) fn restore_rows(&self, known: &MapView, table: MapId, rows: Vec<Record>) -> Result<Stored> {
+        self.check_restoring(known)?;
+        let log = &self.log;
+        if rows.iter().any(|row| row.row_version().0 >= log.next_seq().0) {
+            return Err(Error::invalid("a row has a later version than its backup"));
+        }
+        let restore = |new: Record| match table == table.marks() && is_expiry_mark(&new) {
+            true => merge_expiry_mark(log, table, &new),
+            false => log.latest_by_key(table, new.key()).is_none().then_some(Change::Put {
+                map: table,
+                old: None,
+                new,
+            }),
+        };
+        Ok(Stored::new(rows.into_iter().filter_map(restore).collect()))
+    }
+
+    pub(super) fn restore_window_states(
+        &self,
+        known: &MapView,
+        map: MapId,
+        states: Vec<Record>,
+    ) -> Result<Stored> {
+        // A window state with a stale time would soon be dropped as idle.
+        self.log.env.now.wall.known()?;
+        self.check_restoring(known)?;
+        let restore = |state| Change::Window { map, change: WindowChange::Restore(state) };
+        Ok(Stored::new(states.into_iter().map(restore).collect()))
+    }
+
+    fn check_restoring(&self, known: &MapView) -> Result<()> {
+        if self.view.is_restoring { self.amendable(known).map(drop) } else { Err(outdated()) }
+    }
+}
