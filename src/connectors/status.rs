@@ -213,8 +213,8 @@ impl Observed {
                 self.has_recreated_row,
                 WarningKind::RecreatedRows,
                 "rows have moved or returned without all of their values, as after a change of the affinity, a delete or a \
-                 resync. They stay counted where they were, and may lack their windows and the labels of other writers; rules \
-                 that read those windows have fallen back. Set the labels again, run `embergrid job rebuild MAP` for the live \
+                 rebuild. They are not counted again, and may lack their windows and the labels of other writers; rules \
+                 that read missing windows have fallen back. Set the labels again, run `embergrid job rebuild MAP` for the live \
                  windows and `embergrid job backfill MAP --recompute` for those of the rows, and review the decisions. Then \
                  pause and resume the source to clear this warning",
             ),

@@ -108,7 +108,17 @@ pub(super) async fn run(follower: &Follower<'_>, reading: &Reading<'_>) -> Falli
     task.status.set_lag(Lag::default());
     task.status.update(|observed| _ = observed.behind_since_us.get_or_insert(task.mono_us()));
     let scan = Scan::begin(follower.server, follower.session, reading, None).await?;
-    let mut records = Records { reading, scan, inserts: &earlier.inserts, time: task.now(), count: 0 };
+    let is_first = earlier.inserts == Inserts::All
+        && earlier.precedes_stream
+        && !reading.source.entry.skips_expired_rows;
+    let mut records = Records {
+        reading,
+        scan,
+        inserts: &earlier.inserts,
+        is_resync: !is_first,
+        time: task.now(),
+        count: 0,
+    };
     let mut items = records.next_batch().await?;
     let creates_rows = !items.is_empty() && earlier.inserts != Inserts::Of(BTreeSet::new());
     let overlap = creates_rows.then(|| records.scan.overlap.clone());
@@ -133,7 +143,8 @@ pub(super) async fn run(follower: &Follower<'_>, reading: &Reading<'_>) -> Falli
 
 /// The records of a check, each with its text. Their `@time` is 0, since a check has no clock.
 pub(super) async fn preview(reading: &Reading<'_>, scan: Scan) -> Result<Vec<Item>> {
-    let mut records = Records { reading, scan, inserts: &Inserts::All, time: Timestamp(0), count: 0 };
+    let mut records =
+        Records { reading, scan, inserts: &Inserts::All, is_resync: false, time: Timestamp(0), count: 0 };
     let (layout, mut items, mut bytes) = (reading.table_layout(), Vec::new(), 0);
     while bytes < BATCH_BYTES
         && let Some(scanned) = records.scan.next().await?
@@ -150,6 +161,8 @@ struct Records<'a> {
     reading: &'a Reading<'a>,
     scan: Scan,
     inserts: &'a Inserts,
+    /// Whether the map may retain rows that fail `where`. A first snapshot spares the partitions those records.
+    is_resync: bool,
     time: Timestamp,
     count: u64,
 }
@@ -165,9 +178,11 @@ impl Records<'_> {
             let row = scanned.row(&layout);
             bytes += row.size();
             let item = self.decode(&scanned, &row);
-            let kept = if item.decoded.is_err() { self.keep(&row) } else { None };
-            items.push(item);
-            items.extend(kept);
+            match item.decoded {
+                Err(_) => items.extend([item].into_iter().chain(self.keep(&row, false))),
+                Ok(None) if self.is_resync => items.push(self.keep(&row, true).unwrap_or(item)),
+                Ok(_) => items.push(item),
+            }
         }
         Ok(items)
     }
@@ -195,15 +210,15 @@ impl Records<'_> {
         item
     }
 
-    /// The record that saves the earlier version of an undecodable row from the sweep.
-    fn keep(&self, row: &Row<'_>) -> Option<Item> {
+    /// The record that saves the earlier version of an undecodable row from the sweep, or the retained one of a filtered row.
+    fn keep(&self, row: &Row<'_>, is_filtered: bool) -> Option<Item> {
         let removal =
             self.reading.mapping.remove(&self.metadata(), row).ok().filter(|_| self.reading.owns_rows())?;
         Some(row.item(
             Operation::Update,
             None,
             Offset { major: self.count, minor: 1 },
-            Ok(Some(Decoded { op: RecordOp::Keep, ..removal })),
+            Ok(Some(Decoded { op: RecordOp::Keep, is_filtered, ..removal })),
         ))
     }
 

@@ -2,33 +2,50 @@
 
 use embergrid_base::row::RowRef;
 
-use super::tombstones::retained_row;
+use super::tombstones::{Tombstones, retained_row};
 use crate::{
-    partition::{Change, MapView, RecordCounts, RecordOp, ReplacementKind, SourceRecord},
+    partition::{
+        Change, MapView, RecordCounts, RecordOp, ReplacementKind, SourceRecord,
+        primary::log_writer::LogWriter,
+    },
     store::Record,
 };
 
 impl RecordCounts {
-    /// Counts a record, given the changes that it is about to append. `has_row` tells whether its key has a row.
+    /// Counts a record, given the changes that it is about to append.
+    #[inline]
     pub(super) fn note(
         &mut self,
         record: &SourceRecord,
         changes: &[Change],
         map: &MapView,
-        has_row: impl Fn() -> bool,
+        log: &LogWriter<'_>,
     ) {
-        if matches!(record.op, RecordOp::Put(_)) && map.rolling.is_none() {
-            return;
+        if map.rolling.is_some() || !matches!(record.op, RecordOp::Put(_)) {
+            self.note_effects(record, changes, map, log);
         }
+    }
+
+    fn note_effects(
+        &mut self,
+        record: &SourceRecord,
+        changes: &[Change],
+        map: &MapView,
+        log: &LogWriter<'_>,
+    ) {
+        let has_row = || log.latest_by_key(map.map.id, record.key.packed()).is_some();
         let change = changes.first().and_then(Change::row).filter(|(table, ..)| *table == map.map.id);
         let (old, new) = change.map_or((None, None), |(_, old, new)| (old, new));
         let is_event = || changes.iter().any(|change| matches!(change, Change::Window { .. }));
         let is_restored =
             || changes.iter().filter_map(Change::row).any(|(table, ..)| table == map.map.id.marks());
-        if old.is_none() && new.is_some() && !is_event() && !is_restored() {
+        if old.is_none() && new.is_some() && !is_event() {
             let loses_values = record.op.replacement_kind() == Some(ReplacementKind::Move)
                 && (!map.map.enrichment.labels.is_empty() || !map.deciders.is_empty());
-            self.recreated += u32::from(loses_values || map.counts_events());
+            self.recreated += u32::from(match is_restored() {
+                true => Tombstones { log, map }.precedes_rebuild(record.key.packed()),
+                false => loses_values || map.counts_events(),
+            });
         }
         // Windows find a label by the key of its row, so they miss a reversal under another key.
         if let RecordOp::Withdraw(to) | RecordOp::Track(Some(to)) = &record.op

@@ -418,8 +418,7 @@ impl WritePath<'_> {
         };
         let Some(error) = refusal.filter(|_| !Mutant::GoesOnAfterRefusal.is_on()) else {
             if let Some(map) = self.view.maps.get(&run.map) {
-                let has_row = || self.log.latest_by_key(run.map, record.key.packed()).is_some();
-                run.counts.note(record, &changes, map, has_row);
+                run.counts.note(record, &changes, map, &self.log);
             }
             run.counts.late += u32::from(is_late);
             return append_record(&mut self.log, record, changes, effects);

@@ -56,7 +56,7 @@ pub struct SourceRecord {
     pub op: RecordOp,
     /// The columns whose fields it lacks, by their indices in the schema that has packed its row.
     pub absent: Vec<u16>,
-    /// Whether the record is a removal for a record that the source's `where` has dropped. Most of those have no row.
+    /// Whether the record is a removal or a marker for a record that the source's `where` has dropped. Most of those have no row.
     pub is_filtered: bool,
     /// Whether the record is a put for an update that makes its row pass `where`, and not for an insert.
     pub enters_filter: bool,
@@ -131,7 +131,8 @@ pub enum RecordOp {
     /// Follows a row outside of `where` to its new key, or to its deletion. It changes only tombstones: a stored row of the key
     /// is another row of the origin.
     Track(Option<Box<Key>>),
-    /// Saves the row from the sweep of this split: the origin still has it, but its values could not be read (rule 98).
+    /// Saves the stored or retained row from the sweep of this split: the origin still has it, but its values could not be read
+    /// (rule 98). If the record [is filtered](SourceRecord::is_filtered), it saves only a retained row.
     Keep,
     /// Removes the rows that the source has put through older splits (rule 98). The record's key is ignored.
     Sweep,
@@ -271,7 +272,7 @@ pub struct RecordCounts {
     pub replacements: u32,
     /// The removals and replacements that found no row.
     pub unmatched: u32,
-    /// The rows that have moved or returned without their features, decisions and the labels of other writers.
+    /// The rows that have moved or returned without their features, decisions and the labels of other writers, or after a rebuild.
     pub recreated: u32,
     /// The upserts that were skipped, because their rows may have expired.
     pub skipped: u32,

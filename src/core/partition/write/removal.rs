@@ -1,6 +1,6 @@
 //! The traces of a removal from the map of a source: its tombstone (protocol rule 97) and its time (rule 100).
 
-use embergrid_base::{mutant::Mutant, types::Key};
+use embergrid_base::mutant::Mutant;
 
 use super::{WritePath, append::Completion, operation::Operation, policy::Issuer};
 use crate::{
@@ -8,6 +8,7 @@ use crate::{
     partition::{
         Change, MapView, Op, RecordOp, SourceRecord, SourceRules,
         producers::{removals::note_removal, sweep::is_stale, tombstones::Tombstones},
+        stays_with_entity,
     },
     store::Record,
 };
@@ -31,7 +32,10 @@ impl WritePath<'_> {
             Issuer::Client | Issuer::Job(_) => None,
         };
         let (tombstones, key) = (Tombstones { log: &self.log, map }, &op.request.key);
-        let changes = if let Some((record, rules)) = source
+        let changes = if let Some((record, rules)) = source.filter(|(record, _)| record.op == RecordOp::Keep)
+        {
+            [rules.mark(record.split).and_then(|mark| tombstones.keep(key.packed(), mark)), None]
+        } else if let Some((record, rules)) = source
             && let Some(to) = record.op.next_key().filter(|to| stays_with_entity(key, to))
         {
             tombstones.carry(key, to, removed, self.may_retain(map, rules))
@@ -70,11 +74,6 @@ pub(super) fn has_own_values(map: &MapView, rules: &SourceRules) -> bool {
         || !map.map.enrichment.labels.is_empty()
         || !rules.set_by_others.is_empty()
         || rules.keeps_absent
-}
-
-/// Whether two keys are sure to share their partition and their windows.
-fn stays_with_entity(from: &Key, to: &Key) -> bool {
-    from == to || (from.affinity().is_some() && from.affinity() == to.affinity())
 }
 
 fn survives_sweep(row: &Record, record: &SourceRecord, rules: &SourceRules) -> bool {

@@ -136,7 +136,9 @@ impl WritePath<'_> {
             }
             (RecordOp::Remove | RecordOp::Withdraw(_), None) => current.map(remove),
             (RecordOp::Sweep, Some(mark)) => current.filter(|row| is_stale(row, mark)).map(remove),
-            (RecordOp::Keep | RecordOp::Replace(_), Some(mark)) => keep_row(map, current, mark),
+            (RecordOp::Keep | RecordOp::Replace(_), Some(mark)) if !record.is_filtered => {
+                keep_row(map, current, mark)
+            }
             _ => None,
         };
         Ok(Break(match change {

@@ -11,7 +11,7 @@ use crate::partition::{
 /// The split of another source, and two of the source under test.
 const OTHER: SplitId = SplitId(3);
 pub(super) const OLD: SplitId = SplitId(4);
-const NEW: SplitId = SplitId(5);
+pub(super) const NEW: SplitId = SplitId(5);
 
 pub(super) fn open(mut map: Payments) -> Payments {
     map.bench.catalog.version = CatalogVersion(map.bench.catalog.version.0 + 1);

@@ -1,7 +1,7 @@
 //! Rule 97: rows that return with their values, or without windows.
 
 use super::{
-    changes::{OLD, expiring, open, put, replace, send, sweep},
+    changes::{NEW, OLD, expiring, open, put, replace, send, sweep},
     *,
 };
 use crate::{
@@ -92,6 +92,19 @@ fn a_delete_an_expiry_and_a_sweep_leave_only_the_trace() {
         put(&mut map, OLD, 5, "a2");
         assert_eq!(map.integer("a2", "n"), None);
     }
+}
+
+#[test]
+fn a_resync_keeps_the_retained_rows_that_the_origin_still_has() {
+    let mut map = open(Payments::new());
+    for (offset, row) in [(1, "a1"), (3, "a2")] {
+        put(&mut map, OLD, offset, row);
+        send(&mut map, OLD, offset + 1, row, RecordOp::Withdraw(key(row)));
+    }
+    send(&mut map, NEW, 1, "a2", RecordOp::Keep);
+    assert_eq!((sweep(&mut map), retained(&map)), (Some(Ok(1)), 1));
+    put(&mut map, NEW, 10, "a2");
+    assert_eq!(map.integer("a2", "n"), Some(1));
 }
 
 #[test]
