@@ -11,7 +11,7 @@ use crate::{
     source::{Context, Decoded, Item},
 };
 use embergrid_base::types::{Error, Key, KeyKind, Offset, Result};
-use embergrid_core::partition::{RecordOp, ReplacementKind};
+use embergrid_core::partition::RecordOp;
 
 const TOMBSTONE_HINT: &str =
     "the key of a tombstone must identify its row: write a JSON object or an Avro record of key and affinity";
@@ -97,7 +97,7 @@ impl Mapping {
         match change {
             Change::Insert(new) => Writes::of_write(self.write(metadata, new)),
             Change::Update { old, new } if owns_rows && has_stable_key() => {
-                self.replace(metadata, old, &Completed { old, new })
+                self.update(metadata, old, &Completed { old, new })
             }
             Change::Update { old, new } => Writes::of_write(self.write(metadata, &Completed { old, new })),
             Change::Delete(_) if !owns_rows => Writes { removal: None, write: None },
@@ -118,7 +118,7 @@ impl Mapping {
     }
 
     /// The record that follows a row outside of `where` to its next key; none if the change may be about another table.
-    fn track(
+    pub(super) fn track(
         &self,
         metadata: &Metadata<'_>,
         old: &dyn Fields,
@@ -173,70 +173,6 @@ impl Mapping {
         let may_pass = Record::partial(self, metadata, &NoFields).passes().unwrap_or(true);
         Writes::of_write(if may_pass { Err(error) } else { Ok(None) })
     }
-
-    fn replace(&self, metadata: &Metadata<'_>, old: Old<'_>, new: &dyn Fields) -> Writes {
-        let (after, key) = (Record::new(self, metadata, new), KeyFields(metadata));
-        let before = match old {
-            Old::Unknown => Record::partial(self, metadata, &key),
-            Old::Key(key) => Record::partial(self, metadata, key),
-            Old::Row(row) => Record::new(self, metadata, row),
-        };
-        let had_passed = before.passes().ok();
-        let mut write = self.write(metadata, new);
-        // An old row without a valid key never was in the map.
-        let removal = if matches!(old, Old::Unknown) { None } else { before.removal().ok() };
-        let next_key = || after.removal().ok().map(|new| new.key);
-        if had_passed == Some(false) {
-            if let Ok(Some(written)) = &mut write {
-                written.enters_filter = true;
-            }
-            let (Old::Key(fields) | Old::Row(fields)) = old else { return Writes::of_write(write) };
-            let moved = removal.zip(next_key()).filter(|(old, new)| old.key != *new);
-            let track = moved.and_then(|(old, new)| self.track(metadata, fields, old, Some(new)));
-            return match write {
-                Ok(None) => Writes::of_removal(Ok(track)),
-                write => Writes {
-                    removal: track.map(|track| Ok(Decoded { is_filtered: false, ..track })),
-                    write: Some(write),
-                },
-            };
-        }
-        let removal = match &write {
-            Ok(None) if had_passed.is_none() && !self.excludes(metadata, new) => {
-                return Writes::of_write(Ok(None));
-            }
-            Ok(None) => {
-                let removal = removal.or_else(|| after.removal().ok());
-                return Writes::of_removal(Ok(
-                    removal.map(|old| Decoded { is_filtered: true, ..old.withdrawn(next_key()) })
-                ));
-            }
-            Ok(Some(written)) => removal.filter(|old| old.key != written.key),
-            Err(_) => removal.filter(|old| next_key().as_ref() != Some(&old.key)),
-        };
-        let removal = removal.map(|old| old.withdrawn(next_key()));
-        // The update may mend a row that was a dead letter.
-        let was_invalid = || self.has_events && matches!(old, Old::Row(_)) && before.write().is_err();
-        if let Ok(Some(written)) = &mut write {
-            // Within one affinity, the trace that follows a row to its new key tells whether it was counted.
-            let is_traced = self.has_events
-                && matches!(written.op, RecordOp::Put(_))
-                && removal
-                    .as_ref()
-                    .and_then(|old| old.key.affinity())
-                    .is_some_and(|old| written.key.affinity() == Some(old));
-            let may_be_new = (removal.is_none() || is_traced) && (had_passed.is_none() || was_invalid());
-            written.op.mark_as(match removal {
-                _ if may_be_new => ReplacementKind::Upsert,
-                Some(_) => ReplacementKind::Move,
-                None => ReplacementKind::Update,
-            });
-            if let (Old::Row(_), RecordOp::Replace(replacement)) = (old, &mut written.op) {
-                replacement.revoked = before.labels_revoked_by(&replacement.row);
-            }
-        }
-        Writes { removal: removal.map(Ok), write: Some(write) }
-    }
 }
 
 impl Decoded {
@@ -272,7 +208,7 @@ impl Fields for Completed<'_> {
 }
 
 /// The fields of a record's key, in place of those of its value.
-struct KeyFields<'a>(&'a Metadata<'a>);
+pub(super) struct KeyFields<'a>(pub(super) &'a Metadata<'a>);
 
 impl Fields for KeyFields<'_> {
     fn get(&self, input: &Input) -> Result<Option<Field<'_>>> {

@@ -6,6 +6,7 @@
 //! | `origin` | the value of a path or an expression in one record |
 //! | `write` | from those values to a put, an update or a removal |
 //! | `change` | the writes that follow an insert, an update or a delete at the origin |
+//! | `update` | those of an update, by which a row may enter `where`, leave it, or get another key |
 //! | `dropped` | whether a record that `where` drops removes its row |
 //! | `time_hint` | the expression that would read a refused time |
 
@@ -16,6 +17,7 @@ mod plan;
 #[cfg(test)]
 mod tests;
 mod time_hint;
+mod update;
 mod write;
 
 use std::sync::Arc;

@@ -99,16 +99,18 @@ impl<'a> Record<'a> {
         Ok(Decoded::new(key, RecordOp::Remove))
     }
 
-    /// The `bool` labels that are true in this record, and not in the packed row that follows it.
-    pub(super) fn labels_revoked_by(&self, next: &[u8]) -> Vec<u16> {
-        let is_revoked = |at: usize| {
-            let (schema, origin) = self.mapping.schema().zip(self.mapping.columns[at].as_ref())?;
-            let is_true = |row: &[u8]| self.mapping.is_true(row, at);
-            let mut builder = Builder::new(schema);
-            self.set(&mut builder, at, origin).ok()?;
-            Some(is_true(&builder.finish_partial().ok()?) && !is_true(next))
-        };
-        self.mapping.labels.iter().filter(|at| is_revoked(**at) == Some(true)).map(|at| *at as u16).collect()
+    /// The `bool` labels that are true in this record, and not in the one that follows it.
+    pub(super) fn labels_revoked_by(&self, next: &Record<'_>) -> Vec<u16> {
+        let is_revoked = |at: &&usize| self.is_true(**at) == Some(true) && next.is_true(**at) == Some(false);
+        self.mapping.labels.iter().filter(is_revoked).map(|at| *at as u16).collect()
+    }
+
+    /// Whether the value of a column is true; none if it is invalid.
+    fn is_true(&self, at: usize) -> Option<bool> {
+        let (schema, origin) = self.mapping.schema().zip(self.mapping.columns[at].as_ref())?;
+        let mut builder = Builder::new(schema);
+        self.set(&mut builder, at, origin).ok()?;
+        Some(self.mapping.is_true(&builder.finish_partial().ok()?, at))
     }
 
     fn plain(&self, bytes: &[u8]) -> Result<Decoded> {

@@ -1,0 +1,131 @@
+//! The writes that follow an update at the origin (protocol rule 97).
+
+use super::{Mapping, Old, Writes, change::KeyFields, origin::Record};
+use crate::{
+    decode::{Fields, Metadata},
+    source::Decoded,
+};
+use embergrid_base::types::{Key, Result};
+use embergrid_core::partition::{RecordOp, ReplacementKind, stays_with_entity};
+
+/// An update, as far as its old row is known.
+struct Update<'a> {
+    old: Old<'a>,
+    before: Record<'a>,
+    after: Record<'a>,
+    /// Whether the old row has passed `where`; none if that is unknown.
+    had_passed: Option<bool>,
+    /// The removal of the old row. One without a valid key never was in the map.
+    removal: Option<Decoded>,
+    /// The key of the new row, if it is valid.
+    next_key: Option<Key>,
+    /// The labels that the update takes back.
+    revoked: Vec<u16>,
+}
+
+impl Mapping {
+    pub(super) fn update(&self, metadata: &Metadata<'_>, old: Old<'_>, new: &dyn Fields) -> Writes {
+        let (after, key) = (Record::new(self, metadata, new), KeyFields(metadata));
+        let before = match old {
+            Old::Unknown => Record::partial(self, metadata, &key),
+            Old::Key(key) => Record::partial(self, metadata, key),
+            Old::Row(row) => Record::new(self, metadata, row),
+        };
+        let write = self.write(metadata, new);
+        let update = Update {
+            old,
+            had_passed: before.passes().ok(),
+            removal: if matches!(old, Old::Unknown) { None } else { before.removal().ok() },
+            next_key: match &write {
+                Ok(Some(written)) => Some(written.key.clone()),
+                _ => after.removal().ok().map(|new| new.key),
+            },
+            revoked: if matches!(old, Old::Row(_)) { before.labels_revoked_by(&after) } else { Vec::new() },
+            before,
+            after,
+        };
+        match (update.had_passed, write.transpose()) {
+            (Some(false), None) => update.stay_outside(),
+            (Some(false), Some(write)) => update.enter(write),
+            (None, None) if !self.excludes(metadata, new) => Writes::of_write(Ok(None)),
+            (_, None) => update.leave(),
+            (_, Some(write)) => update.stay_within(write),
+        }
+    }
+}
+
+impl Update<'_> {
+    fn stay_outside(mut self) -> Writes {
+        let track = match self.revoked.is_empty() {
+            true => self.track_new_key(),
+            false => self.removal.take().and_then(|old| self.track(old, None)),
+        };
+        Writes::of_removal(Ok(track))
+    }
+
+    fn enter(mut self, mut write: Result<Decoded>) -> Writes {
+        let track = self.track_new_key().map(|track| Ok(Decoded { is_filtered: false, ..track }));
+        if let Ok(written) = &mut write {
+            written.enters_filter = true;
+            if !self.revoked.is_empty() {
+                self.replace(written, ReplacementKind::Upsert);
+            }
+        }
+        Writes { removal: track, write: Some(write.map(Some)) }
+    }
+
+    /// A row that loses a label outside of `where` is not retained: it would return with that label.
+    fn leave(self) -> Writes {
+        let to = self.next_key.filter(|_| self.revoked.is_empty());
+        let removal = self.removal.or_else(|| self.after.removal().ok());
+        Writes::of_removal(Ok(removal.map(|old| Decoded { is_filtered: true, ..old.withdrawn(to) })))
+    }
+
+    fn stay_within(mut self, mut write: Result<Decoded>) -> Writes {
+        let removal = self.removal_from_old_key().map(|old| old.withdrawn(self.next_key.take()));
+        if let Ok(written) = &mut write {
+            let kind = self.kind(removal.as_ref(), written);
+            self.replace(written, kind);
+        }
+        Writes { removal: removal.map(Ok), write: Some(write.map(Some)) }
+    }
+
+    fn kind(&self, removal: Option<&Decoded>, written: &Decoded) -> ReplacementKind {
+        let has_events = self.before.mapping.has_events;
+        // The update may mend a row that was a dead letter.
+        let was_invalid = || has_events && matches!(self.old, Old::Row(_)) && self.before.write().is_err();
+        // The tombstone that follows a row to its new key tells whether it was counted.
+        let is_traced = |old: &Decoded| {
+            has_events && matches!(written.op, RecordOp::Put(_)) && stays_with_entity(&old.key, &written.key)
+        };
+        match removal {
+            _ if removal.is_none_or(is_traced) && (self.had_passed.is_none() || was_invalid()) => {
+                ReplacementKind::Upsert
+            }
+            Some(_) => ReplacementKind::Move,
+            None => ReplacementKind::Update,
+        }
+    }
+
+    fn replace(self, written: &mut Decoded, kind: ReplacementKind) {
+        written.op.mark_as(kind);
+        if let RecordOp::Replace(replacement) = &mut written.op {
+            replacement.revoked = self.revoked;
+        }
+    }
+
+    /// The removal of the old row, unless the new one has its key.
+    fn removal_from_old_key(&mut self) -> Option<Decoded> {
+        self.removal.take().filter(|old| self.next_key.as_ref() != Some(&old.key))
+    }
+
+    /// The record that follows a row outside of `where` to another key.
+    fn track_new_key(&mut self) -> Option<Decoded> {
+        let (old, to) = self.removal_from_old_key().zip(self.next_key.take())?;
+        self.track(old, Some(to))
+    }
+
+    fn track(&self, old: Decoded, to: Option<Key>) -> Option<Decoded> {
+        self.before.mapping.track(self.before.metadata, self.before.fields, old, to)
+    }
+}
