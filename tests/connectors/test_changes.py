@@ -4,7 +4,7 @@ import json
 
 import pytest
 from clients import sql
-from harness import Cluster, eventually, reading, readings
+from harness import SENSORS, Cluster, eventually, reading, readings
 from test_files import directory
 from test_postgres import connection, create, insert
 
@@ -237,3 +237,118 @@ def test_a_declined_row_that_returns_is_never_approved(shared, postgres, follow)
     eventually(lambda: "recreated_rows" in shared.status("decided").get("warning_kinds", []))
     shared.run("job", "backfill", "decided", "--recompute", "--yes")
     eventually(lambda: all(row["risk"] is not None for row in shared.rows("decided")))
+
+
+def change(cluster, name, before, after, op="u"):
+    append(cluster, name, {"op": op, "before": before, "after": after})
+
+
+def follow_changes(cluster, name, text):
+    """Applies a map, and a source of Debezium's changes that drops negative values."""
+    cluster.apply(text + log_source(name, name) + 'envelope = "debezium"\nwhere = "value >= 0"\n')
+
+
+def warnings(cluster, name):
+    return cluster.status(name).get("warning_kinds", [])
+
+
+@pytest.mark.long
+def test_no_row_returns_with_a_label_that_its_origin_took_back(shared):
+    def row(number, value, faulty):
+        return {**reading(number * SENSORS), "value": value, "faulty": faulty}
+
+    # The label is taken back as the row returns, as it leaves, outside, and never.
+    stories = [[(-1, True), (2, False)], [(-1, False), (2, False)], [(-1, True), (-1, False), (2, False)], [(-1, True), (2, True)]]
+    for number, story in enumerate(stories):
+        versions = [row(number, *version) for version in [(1, True), *story]]
+        change(shared, "reversed", None, versions[0], "c")
+        for before, after in zip(versions, versions[1:]):
+            change(shared, "reversed", before, after)
+    follow_changes(shared, "reversed", with_columns("reversed", LABEL))
+    rows = [(2, False, 0), (2, False, None), (2, False, None), (2, True, 3)]
+    until_rows(shared, "reversed", "value faulty n", {number * SENSORS: row for number, row in enumerate(rows)})
+    eventually(lambda: "recreated_rows" in warnings(shared, "reversed"))
+
+
+@pytest.mark.long
+def test_a_row_that_returns_after_a_rebuild_raises_a_warning(shared):
+    inside, outside = reading(0), {**reading(0), "value": -1}
+    change(shared, "rebuilt", None, inside, "c")
+    follow_changes(shared, "rebuilt", readings("rebuilt"))
+    for rebuilds_meanwhile in False, True:
+        shared.until_size("rebuilt", 1)
+        shared.run("job", "rebuild", "rebuilt")
+        assert "recreated_rows" not in warnings(shared, "rebuilt")
+        change(shared, "rebuilt", inside, outside)
+        shared.until_size("rebuilt", 0)
+        if rebuilds_meanwhile:
+            shared.run("job", "rebuild", "rebuilt")
+        change(shared, "rebuilt", outside, inside)
+    eventually(lambda: "recreated_rows" in warnings(shared, "rebuilt"))
+
+
+@pytest.mark.long
+def test_a_retained_row_outlasts_a_resync(shared, postgres, follow):
+    create(postgres, "resynced")
+    insert(postgres, "resynced", 0, 3)
+    follow("resynced", readings("resynced"), 'where = "value >= 0"\n')
+    shared.until_size("resynced", 3)
+    sql(postgres, "update resynced set value = -1 where id = 0")
+    shared.until_size("resynced", 2)
+    shared.run("connector", "pause", "resynced")
+    # The resync alone sees this row leave.
+    sql(postgres, "update resynced set value = -1 where id = 1")
+    shared.run("connector", "reset", "resynced", "--to", "earliest")
+    shared.until_size("resynced", 1)
+    sql(postgres, "update resynced set value = 1")
+    until_rows(shared, "resynced", "n", {0: (0,), 1: (None,), 2: (0,)})
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("partitions", [31, 7])
+def test_a_restored_map_knows_its_retained_and_its_expired_rows(grid, tmp_path, partitions):
+    expired, retained, later = (reading(number * 1000 * SENSORS) for number in range(3))
+    change(grid, "saved", None, expired, "c")
+    grid.apply(directory(grid))
+    follow_changes(grid, "saved", readings("saved").replace("key =", 'ttl = "1s"\nkey ='))
+    eventually(lambda: grid.status("saved")["records"] == 1)
+    grid.until_size("saved", 0)
+    grid.apply(readings("saved").replace("key =", 'ttl = "1h"\nkey ='))
+    change(grid, "saved", None, retained, "c")
+    grid.until_size("saved", 1)
+    change(grid, "saved", retained, {**retained, "value": -1})
+    grid.until_size("saved", 0)
+    grid.run("backup", tmp_path / "backup")
+    grid.nodes[0].kill()
+    new = Cluster(tmp_path / "new", 1, partitions)
+    try:
+        new.files = grid.files
+        new.restart()
+        new.run("restore", tmp_path / "backup")
+        # Without their old rows, these may be the first updates that pass `where`.
+        for row in expired, retained, later:
+            change(new, "again", None, row)
+        new.apply(log_source("again", "saved") + 'envelope = "debezium"\nwhere = "value >= 0"\n', "--force")
+        until_rows(new, "saved", "n", {retained["id"]: (1,), later["id"]: (2,)})
+    finally:
+        new.close()
+
+
+@pytest.mark.long
+def test_a_reset_after_a_restore_counts_the_rows_since_the_backup(grid, tmp_path, postgres):
+    create(postgres, "since")
+    insert(postgres, "since", 0, 1)
+    grid.apply(readings("since").replace("key =", 'ttl = "1h"\nkey =') + connection(postgres.port) + table_source("since"))
+    grid.until_size("since", 1)
+    grid.run("backup", tmp_path / "backup")
+    grid.run("delete", "source", "since", "--yes")
+    insert(postgres, "since", SENSORS, SENSORS + 1)
+    new = Cluster(tmp_path / "new", 1)
+    try:
+        new.run("restore", tmp_path / "backup")
+        assert "connector reset since" in new.command("connector", "resume", "since").stderr
+        new.run("connector", "reset", "since", "--to", "earliest")
+        until_rows(new, "since", "n", {0: (0,), SENSORS: (1,)})
+        new.run("delete", "source", "since", "--yes")
+    finally:
+        new.close()
