@@ -44,6 +44,11 @@ pub(super) enum Removal {
 
 impl Removal {
     const ALL: [Self; 4] = [Removal::Delete, Removal::Filter, Removal::HiddenDelete, Removal::HiddenUpdate];
+
+    /// Whether the row was within `where` before its removal.
+    pub(super) fn is_of_stored_row(self) -> bool {
+        matches!(self, Removal::Delete | Removal::Filter)
+    }
 }
 
 /// The keys that one transaction has deleted.
@@ -124,17 +129,22 @@ impl Deletes {
         }
     }
 
-    /// Cancels the delete of a key that is written, and returns whether the map had that row. With the number of its `change`, the write
-    /// is also remembered for a later delete of the key's former row.
-    pub(super) fn cancel(&mut self, key: &Key, new: RowId, change: Option<u64>) -> io::Result<bool> {
+    /// Cancels and returns the held removal of a key that is written. With the number of its `change`, the write is also remembered
+    /// for a later delete of the key's former row.
+    pub(super) fn cancel(
+        &mut self,
+        key: &Key,
+        new: RowId,
+        change: Option<u64>,
+    ) -> io::Result<Option<Removal>> {
         match (self.find(key)?, change) {
-            (Lookup::Found { at, row, removal }, _) => self
-                .set_row(at, Some(new))
-                .map(|()| row.is_none() && matches!(removal, Removal::Delete | Removal::Filter)),
-            (Lookup::Vacant { link }, Some(change)) => {
-                self.add(link, key, Some(new), Cause { change, removal: Removal::Delete }).map(|()| false)
+            (Lookup::Found { at, row, removal }, _) => {
+                self.set_row(at, Some(new)).map(|()| row.is_none().then_some(removal))
             }
-            (Lookup::Vacant { .. }, None) => Ok(false),
+            (Lookup::Vacant { link }, Some(change)) => {
+                self.add(link, key, Some(new), Cause { change, removal: Removal::Delete }).map(|()| None)
+            }
+            (Lookup::Vacant { .. }, None) => Ok(None),
         }
     }
 
@@ -233,7 +243,7 @@ mod tests {
         }
         for number in (0..51_000_i64).step_by(7) {
             assert_eq!(
-                deletes.cancel(&Key::from(number), RowId::MIN, None).unwrap(),
+                deletes.cancel(&Key::from(number), RowId::MIN, None).unwrap().is_some(),
                 numbers.contains(&number)
             );
         }
@@ -259,7 +269,10 @@ mod tests {
         assert_eq!([old, new].map(|row| deletes.vacate(&moved, row, None).unwrap()), [false, true]);
         deletes.vacate(&moved, old, Some(cause(1))).unwrap();
         deletes.vacate(&gone, old, Some(cause(2))).unwrap();
-        assert!(deletes.cancel(&gone, new, None).unwrap() && !deletes.cancel(&gone, new, None).unwrap());
+        assert_eq!(
+            [(); 2].map(|()| deletes.cancel(&gone, new, None).unwrap()),
+            [Some(Removal::Delete), None]
+        );
         deletes.vacate(&gone, new, Some(cause(5))).unwrap();
         assert_eq!(drain(deletes), [(Cause { change: 2, ..cause(5) }, gone)]);
     }

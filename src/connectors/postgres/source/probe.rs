@@ -42,7 +42,7 @@ impl Probe {
                 changes.relations.set_role(id, Role::Member);
             }
         }
-        let decoded = changes.items.into_iter().filter_map(|item| item.decoded.transpose());
+        let decoded = changes.reconciler.queue.items.into_iter().filter_map(|item| item.decoded.transpose());
         Ok(decoded.map(|decoded| decoded.map(Some).and_then(Self::parts)).collect())
     }
 }

@@ -59,7 +59,7 @@ pub(super) struct Relations<'a> {
     /// Whether the replica identities of all members had the map's key when the table was described.
     pub(super) identifies_rows: bool,
     /// See [`Scope::shares_keys`].
-    pub(super) shares_keys: bool,
+    shares_keys: bool,
 }
 
 /// A table as the stream has last described it.

@@ -5,9 +5,9 @@ use futures_util::future::BoxFuture;
 use tokio_postgres::SimpleQueryMessage;
 
 use super::{
-    changes::Id,
     faults,
     reading::Reading,
+    row_change::Id,
     rows::{Layout, Row},
     scan::{self, Scanned},
 };

@@ -158,7 +158,8 @@ impl Stream<'_> {
         if std::mem::take(&mut changes.is_stale) {
             self.follower.mark_stale(changes.has_missed_rows).await?;
         }
-        self.progress.lock().time = changes.time.filter(|_| !is_idle || !changes.items.is_empty());
+        self.progress.lock().time =
+            changes.time.filter(|_| !is_idle || !changes.reconciler.queue.items.is_empty());
         let (items, reached) = changes.take();
         self.follower.writer.send(items).await;
         self.follower.writer.advance(reached);

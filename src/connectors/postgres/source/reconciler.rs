@@ -1,0 +1,219 @@
+//! Turns the row changes of one transaction into records, by relating the changes of each key to each other.
+//!
+//! Its only I/O is the spilling of [`Deletes`].
+
+use std::io;
+
+use bytes::Bytes;
+use pg_walstream::protocol::TupleData;
+
+use super::{
+    deletes::{Cause, Deletes, Removal, RowId},
+    position::{self, Step},
+    queue::Queue,
+    reading::Reading,
+    row_change::RowChange,
+    versions::Transition,
+};
+use crate::{
+    decode::Part,
+    source::{Context, Decoded, Item},
+};
+use embergrid_base::types::{Error, Offset};
+use embergrid_core::partition::{RecordOp, ReplacementKind};
+
+/// The most deletes that are released at once.
+const RELEASED_DELETES: usize = 1024;
+
+/// The state of the keys that the present transaction has changed.
+pub(super) struct Reconciler {
+    pub(super) queue: Queue,
+    deletes: Deletes,
+    /// Whether an update supersedes the earlier versions of its row. With `@id`, each change stands for itself.
+    holds_updates: bool,
+    /// Whether inserts wait for such updates too, because windows count their values.
+    holds_inserts: bool,
+    /// Whether two rows of the table can have one key of the map.
+    shares_keys: bool,
+    /// Whether a row that enters `where` may be another than the retained one of its key. In a table with partitions or children,
+    /// the lack of a unique index does not suggest that.
+    reuses_keys: bool,
+}
+
+impl Reconciler {
+    /// Queues the records after `start`.
+    pub(super) fn new(reading: &Reading<'_>, start: Offset, shares_keys: bool) -> Self {
+        let holds_updates = reading.owns_rows() && reading.mapping.reader_of(Part::Id).is_none();
+        Reconciler {
+            queue: Queue::new(start),
+            deletes: Deletes::default(),
+            holds_updates,
+            holds_inserts: holds_updates && reading.source.map.map.rolling.is_some(),
+            shares_keys,
+            reuses_keys: shares_keys && !reading.table.is_partitioned && !reading.has_children(),
+        }
+    }
+
+    pub(super) fn insert(&mut self, change: &RowChange<'_>, new: &TupleData) -> io::Result<()> {
+        let (mut item, has_deletes) = (change.insert(new), !self.deletes.is_drained());
+        // A row that leaves `where` for another partition comes as a delete and an insert.
+        if has_deletes
+            && matches!(item.decoded, Ok(None))
+            && let Some(key) = change.key(new, None)
+            && self.deletes.hide(&key)?
+        {
+            return Ok(());
+        }
+        if (self.holds_inserts || self.shares_keys || has_deletes)
+            && let Some(key) = change.written_key(&item, new, None)
+        {
+            // An insert that a snapshot applies cancels a delete too, which would remove the snapshot's row.
+            let number = self.shares_keys.then_some(change.number);
+            let cancelled = self.deletes.cancel(&key, change.row_id(new, None), number)?;
+            if cancelled.is_some_and(Removal::is_of_stored_row) {
+                return self.update(change, None, new);
+            }
+            self.reclassify(&mut item, Transition::Enter, cancelled);
+            if self.holds_inserts {
+                self.queue.versions.hold(key, item.offset, Transition::Enter);
+            }
+        }
+        self.emit(change, [None, Some(item)]);
+        Ok(())
+    }
+
+    pub(super) fn update(
+        &mut self,
+        change: &RowChange<'_>,
+        old: Option<&TupleData>,
+        new: &TupleData,
+    ) -> io::Result<()> {
+        let [removal, mut write] = change.update(old, new);
+        if self.returns_incomplete(written(removal.as_ref()), written(write.as_ref()))? {
+            write = Some(change.refusal(old, new, incomplete_return()));
+        }
+        let transition = match written(write.as_ref()) {
+            Some(Decoded { op: RecordOp::Put(_), .. }) => Transition::Enter,
+            _ if removal.is_some() => Transition::Arrive,
+            _ => Transition::Update,
+        };
+        let old_row = change.row_id(old.unwrap_or(new), None);
+        let removal = self.vacate(change, old_row, removal.filter(|_| change.role.is_applied()))?;
+        if let Some(item) = &mut write
+            && let Some(key) = change.written_key(item, new, old)
+        {
+            let number = (self.shares_keys && transition == Transition::Arrive).then_some(change.number);
+            let cancelled = self.deletes.cancel(&key, change.row_id(new, old), number)?;
+            self.reclassify(item, transition, cancelled);
+            if self.holds_updates {
+                self.queue.versions.hold(key, item.offset, transition);
+            }
+        }
+        self.emit(change, [removal, write]);
+        Ok(())
+    }
+
+    pub(super) fn delete(&mut self, change: &RowChange<'_>, old: &TupleData) -> io::Result<()> {
+        let [removal, dropped] = change.delete(old);
+        let removal = self.vacate(change, change.row_id(old, None), removal)?;
+        self.emit(change, [removal, dropped]);
+        Ok(())
+    }
+
+    /// Turns the next deletes of a committed transaction into records. Returns whether none is left.
+    pub(super) fn release_deletes(&mut self, commit_lsn: u64) -> io::Result<bool> {
+        for _ in 0..RELEASED_DELETES {
+            if self.deletes.is_drained() {
+                self.deletes = Deletes::default();
+                return Ok(true);
+            }
+            let Some((Cause { change, removal }, key)) = self.deletes.pop()? else { continue };
+            let op = match removal {
+                Removal::Delete => RecordOp::Remove,
+                Removal::Filter => RecordOp::Withdraw(Box::new(key.clone())),
+                Removal::HiddenDelete => RecordOp::Track(None),
+                Removal::HiddenUpdate => continue,
+            };
+            let removal = Decoded { is_filtered: removal != Removal::Delete, ..Decoded::new(key, op) };
+            self.queue.push(Item {
+                offset: position::held_offset(commit_lsn, change),
+                decoded: Ok(Some(removal)),
+                payload: Bytes::new(),
+                context: Context::None,
+            });
+        }
+        Ok(false)
+    }
+
+    /// Corrects the `enters_filter` and the kind of a write. The mapping has chosen them from one change, and knows neither the
+    /// table's indexes nor the removal that the write has `cancelled`.
+    fn reclassify(&self, item: &mut Item, transition: Transition, cancelled: Option<Removal>) {
+        let Ok(Some(write)) = &mut item.decoded else { return };
+        let was_stored = cancelled.is_some_and(Removal::is_of_stored_row);
+        let was_hidden = cancelled.is_some() && !was_stored;
+        write.enters_filter = (write.enters_filter || was_hidden) && !self.reuses_keys;
+        // Only a move displaces another row that the map still has at the key.
+        if transition == Transition::Arrive
+            && (was_stored || self.shares_keys)
+            && write.op.replacement_kind().is_some()
+        {
+            write.op.mark_as(ReplacementKind::Move);
+        }
+    }
+
+    /// Whether an update leaves out a value that may have changed while this transaction had the row outside `where`.
+    fn returns_incomplete(&self, removal: Option<&Decoded>, write: Option<&Decoded>) -> io::Result<bool> {
+        let Some(Decoded { key, op: RecordOp::Replace(new), .. }) = write else { return Ok(false) };
+        let old_key = removal.map_or(key, |removal| &removal.key);
+        Ok(!new.unchanged.is_empty() && self.deletes.held(old_key)? == Some(Removal::Filter))
+    }
+
+    /// Takes a row from its key. Returns the removal, unless that waits for the commit, or another row has the key by now.
+    fn vacate(
+        &mut self,
+        change: &RowChange<'_>,
+        row: RowId,
+        mut removal: Option<Item>,
+    ) -> io::Result<Option<Item>> {
+        let Some(Item { decoded: Ok(Some(Decoded { key, op, is_filtered, .. })), .. }) = &mut removal else {
+            return Ok(removal);
+        };
+        if let RecordOp::Track(to) = op {
+            if to.is_none() && self.deletes.hold_hidden(key, change.number)? {
+                return Ok(None);
+            }
+            if self.deletes.held(key)? != Some(Removal::Filter) {
+                return Ok(removal);
+            }
+            // The row has left `where` in this transaction, so the map still has it.
+            *op = to.take().map_or(RecordOp::Remove, RecordOp::Withdraw);
+        }
+        let (key, is_filtered) = (&*key, *is_filtered);
+        let cause = match op.next_key() {
+            Some(to) if to != key => None,
+            Some(_) => Some(Cause { change: change.number, removal: Removal::Filter }),
+            None => Some(Cause { change: change.number, removal: Removal::Delete }),
+        };
+        let had_key = self.deletes.vacate(key, row, cause)?;
+        let transition = if is_filtered && had_key { Transition::Filter } else { Transition::Leave };
+        self.queue.versions.hold(key.clone(), change.offset(Step::Remove), transition);
+        Ok(removal.filter(|_| had_key && cause.is_none()))
+    }
+
+    /// Queues the records of a change, unless it is left to a snapshot.
+    fn emit(&mut self, change: &RowChange<'_>, items: [Option<Item>; 2]) {
+        if change.role.is_applied() {
+            items.into_iter().flatten().for_each(|item| self.queue.push(item));
+        }
+    }
+}
+
+/// The effect of a record, unless it is dropped or a dead letter.
+fn written(item: Option<&Item>) -> Option<&Decoded> {
+    item?.decoded.as_ref().ok()?.as_ref()
+}
+
+fn incomplete_return() -> Error {
+    Error::invalid("the update leaves out a large value that may have changed outside `where`")
+        .hint("`embergrid connector retry` reads the row again; `REPLICA IDENTITY FULL` prevents this")
+}
