@@ -557,7 +557,7 @@ def test_the_source_is_no_synchronous_standby_and_a_resync_keeps_a_commit_that_w
 
 
 @pytest.mark.long
-def test_a_reload_that_spills_to_disk_and_is_read_twice_is_no_event(grid, postgres):
+def test_a_reload_that_spills_to_disk_and_is_read_twice_is_no_event(grid, postgres, monkeypatch):
     create(postgres, "reloaded")
     insert(postgres, "reloaded", 0, 9000)
     # With these keys, the deletes take more than the 2 MiB that stay in memory.
@@ -568,6 +568,7 @@ def test_a_reload_that_spills_to_disk_and_is_read_twice_is_no_event(grid, postgr
     grid.apply(text + "max_rate = 100")
     sql(postgres, "create temp table kept as table reloaded; delete from reloaded; insert into reloaded select * from kept where id < 7500")
     until_flowing(grid)
+    monkeypatch.setenv("TMPDIR", str(grid.directory / "missing"))
     grid.restart()
     grid.apply(text)
     grid.until_size("readings", 7500)

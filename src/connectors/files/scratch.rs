@@ -1,4 +1,4 @@
-//! Scratch space: temporary files for what a merge cannot keep in memory.
+//! Scratch space: temporary files for what a source cannot keep in memory.
 
 use std::{io, path::PathBuf};
 

@@ -1,7 +1,5 @@
 //! Decodes the messages of `pgoutput`: it follows transactions, numbers their changes, and passes them to the [`Reconciler`].
 
-use std::io;
-
 use bytes::Buf;
 use pg_walstream::protocol::{LogicalReplicationMessage as Message, LogicalReplicationParser, TupleData};
 
@@ -16,10 +14,11 @@ use super::{
 };
 use crate::{
     decode::too_long,
+    files::Scratch,
     postgres::error::unexpected,
     source::{Context, Item},
 };
-use embergrid_base::types::{Error, Offset, Result, Timestamp};
+use embergrid_base::types::{Offset, Result, Timestamp};
 
 /// PostgreSQL counts microseconds from the year 2000.
 const EPOCH_MS: i64 = 946_684_800_000;
@@ -192,7 +191,7 @@ impl<'a> Changes<'a> {
         let Some(Transaction { commit_lsn, end_lsn: Some(end_lsn), .. }) = self.transaction else {
             return Ok(());
         };
-        if self.reconciler.release_deletes(commit_lsn).map_err(spill_failed)? {
+        if self.reconciler.release_deletes(commit_lsn).map_err(Scratch::failed)? {
             self.transaction = None;
             self.reconciler.queue.reach(Offset::new(end_lsn));
         }
@@ -236,7 +235,7 @@ impl<'a> Changes<'a> {
             Tuples::Delete(old) if role.is_applied() => self.reconciler.delete(&change, old),
             Tuples::Delete(_) => Ok(()),
         }
-        .map_err(spill_failed)
+        .map_err(Scratch::failed)
     }
 
     /// Whether a change can be applied. If not, it is an obstacle, or is left to a resync.
@@ -276,9 +275,4 @@ impl<'a> Changes<'a> {
     fn is_new(&self, at: Transaction, step: Step) -> bool {
         at.offset(step) > self.reconciler.queue.reached
     }
-}
-
-fn spill_failed(error: io::Error) -> Error {
-    Error::unavailable(format!("failed to keep the keys of a large transaction in a temporary file: {error}"))
-        .hint("set the node's `TMPDIR` to a writable directory with free space")
 }

@@ -9,6 +9,7 @@ use bytes::{Buf, BufMut};
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::spill::SpillBuffer;
+use crate::files::Scratch;
 use embergrid_base::types::Key;
 
 const FANOUT: usize = 4;
@@ -52,7 +53,6 @@ impl Removal {
 }
 
 /// The keys that one transaction has deleted.
-#[derive(Default)]
 pub(super) struct Deletes {
     entries: SpillBuffer,
     /// The position of the first entry that [`Deletes::pop`] has not passed.
@@ -83,6 +83,15 @@ enum Lookup {
 }
 
 impl Deletes {
+    pub(super) fn new(scratch: Scratch) -> Self {
+        Deletes { entries: SpillBuffer::new(scratch), popped: 0 }
+    }
+
+    pub(super) fn clear(&mut self) {
+        self.entries.clear();
+        self.popped = 0;
+    }
+
     /// Takes a key from a row, and with a `cause` holds back its delete. Returns false, and does nothing, if the transaction has
     /// given the key to another row.
     pub(super) fn vacate(&mut self, key: &Key, old: RowId, cause: Option<Cause>) -> io::Result<bool> {
@@ -227,6 +236,10 @@ impl Deletes {
 mod tests {
     use super::*;
 
+    fn empty() -> Deletes {
+        Deletes::new(Scratch(std::env::temp_dir()))
+    }
+
     fn cause(change: u64) -> Cause {
         Cause { change, removal: Removal::ALL[change as usize % 2] }
     }
@@ -237,7 +250,7 @@ mod tests {
 
     #[test]
     fn deletes_that_are_not_cancelled_come_in_order_from_memory_and_disk() {
-        let (mut deletes, numbers) = (Deletes::default(), 0..50_000_i64);
+        let (mut deletes, numbers) = (empty(), 0..50_000_i64);
         for number in numbers.clone() {
             deletes.vacate(&Key::from(number), RowId::MIN, Some(cause(number as u64))).unwrap();
         }
@@ -254,7 +267,7 @@ mod tests {
 
     #[test]
     fn a_hidden_row_can_be_reinserted_twice() {
-        let (mut deletes, key) = (Deletes::default(), Key::from(1_i64));
+        let (mut deletes, key) = (empty(), Key::from(1_i64));
         for change in 0..2 {
             assert!(deletes.hold_hidden(&key, change).unwrap() && !deletes.hide(&key).unwrap());
         }
@@ -263,7 +276,7 @@ mod tests {
 
     #[test]
     fn a_key_is_deleted_only_by_the_row_that_has_it() {
-        let (mut deletes, [moved, gone]) = (Deletes::default(), [1_i64, 2].map(Key::from));
+        let (mut deletes, [moved, gone]) = (empty(), [1_i64, 2].map(Key::from));
         let (old, new) = (RowId::MIN, RowId::MAX);
         deletes.cancel(&moved, new, Some(0)).unwrap();
         assert_eq!([old, new].map(|row| deletes.vacate(&moved, row, None).unwrap()), [false, true]);

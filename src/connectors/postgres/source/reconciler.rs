@@ -17,6 +17,7 @@ use super::{
 };
 use crate::{
     decode::Part,
+    files::Scratch,
     source::{Context, Decoded, Item},
 };
 use embergrid_base::types::{Error, Offset};
@@ -46,7 +47,7 @@ impl Reconciler {
         let holds_updates = reading.owns_rows() && reading.mapping.reader_of(Part::Id).is_none();
         Reconciler {
             queue: Queue::new(start),
-            deletes: Deletes::default(),
+            deletes: Deletes::new(Scratch::new(&reading.source.options)),
             holds_updates,
             holds_inserts: holds_updates && reading.source.map.map.rolling.is_some(),
             shares_keys,
@@ -124,7 +125,7 @@ impl Reconciler {
     pub(super) fn release_deletes(&mut self, commit_lsn: u64) -> io::Result<bool> {
         for _ in 0..RELEASED_DELETES {
             if self.deletes.is_drained() {
-                self.deletes = Deletes::default();
+                self.deletes.clear();
                 return Ok(true);
             }
             let Some((Cause { change, removal }, key)) = self.deletes.pop()? else { continue };

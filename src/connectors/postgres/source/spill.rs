@@ -2,13 +2,15 @@
 
 use std::{fs::File, io, os::unix::fs::FileExt};
 
+use crate::files::Scratch;
+
 /// The bytes from which on records go to the file.
 const MEMORY_BYTES: usize = 2 << 20;
 
 /// An append-only buffer of records that can be overwritten in place. The first records stay in memory, and later ones go to a
 /// temporary file. An access must lie within one record.
-#[derive(Default)]
 pub(super) struct SpillBuffer {
+    scratch: Scratch,
     memory: Vec<u8>,
     /// The file has a hole in place of `memory`, so positions are the same in both.
     file: Option<File>,
@@ -16,6 +18,15 @@ pub(super) struct SpillBuffer {
 }
 
 impl SpillBuffer {
+    pub(super) fn new(scratch: Scratch) -> Self {
+        SpillBuffer { scratch, memory: Vec::new(), file: None, end: 0 }
+    }
+
+    /// Drops all records, and frees their memory and their file.
+    pub(super) fn clear(&mut self) {
+        (self.memory, self.file, self.end) = (Vec::new(), None, 0);
+    }
+
     /// The position of the next record.
     pub(super) fn end(&self) -> u64 {
         self.end
@@ -23,7 +34,7 @@ impl SpillBuffer {
 
     pub(super) fn append(&mut self, record: &[u8]) -> io::Result<()> {
         if self.file.is_none() && self.memory.len() + record.len() > MEMORY_BYTES {
-            self.file = Some(tempfile::tempfile()?);
+            self.file = Some(tempfile::tempfile_in(&self.scratch.0)?);
         }
         match &self.file {
             Some(file) => file.write_all_at(record, self.end)?,
