@@ -297,7 +297,6 @@ def test_a_reset_after_a_lost_slot_counts_the_missed_events_and_no_expired_one(p
 
 
 @pytest.mark.long
-@pytest.mark.long
 def test_a_row_keeps_its_windows_through_partitions_outside_the_filter(pipe):
     pipe.sql(f"""{EVENTS} partition by list (value); create table rest partition of t default; create table held partition of t for values in (0);
         alter table rest replica identity full; alter table held replica identity full; insert into t values (1), (2), (3)""")
@@ -308,6 +307,8 @@ def test_a_row_keeps_its_windows_through_partitions_outside_the_filter(pipe):
     pipe.sql("update t set value = -1 where id = 3; update t set value = 1 where id = 3; update t set value = -1, id = 30 where id = 3")
     pipe.sql("insert into t values (4)")
     pipe.until_counts({1: 0, 2: 1, 4: 3})
+    pipe.sql("update t set value = 1 where id = 30")
+    pipe.until_counts({1: 0, 2: 1, 4: 3, 30: 2})
 
 
 @pytest.mark.long
@@ -322,6 +323,36 @@ def test_only_a_unique_key_identifies_a_row_that_returns_with_another_time(pipe,
     pipe.until_counts(counts)
 
 
+@pytest.mark.long
+def test_a_transaction_without_old_rows_mixes_up_no_values(pipe):
+    pipe.sql(f"{EVENTS}; alter table t add primary key (id, sensor); insert into t values (1), (2), (3); update t set note = {LONG_TEXT} where id = 3")
+    pipe.grid.apply(readings(pipe.name) + pipe.source('where = "value > 0"'))
+    pipe.until_counts({1: 0, 2: 1, 3: 2})
+    # Row 1 displaces a deleted row, and row 4 first enters the filter with a new key.
+    pipe.sql("delete from t where id = 2; update t set id = 2 where id = 1")
+    pipe.sql("insert into t (id, value) values (4, 0); update t set id = 5, value = 1 where id = 4")
+    pipe.until_counts({2: 0, 3: 2, 5: 3})
+    # The last update leaves out the note, which has changed outside the filter.
+    pipe.sql("update t set value = 0 where id = 3; update t set note = note || '!' where id = 3; update t set value = 2 where id = 3")
+    pipe.grid.until_size(f"{pipe.name}-dead", 1)
+    pipe.control("retry")
+    pipe.until_equal("select id, value, note from t")
+
+
+@pytest.mark.long
+def test_a_reversal_that_its_transaction_undoes_takes_no_label_back(pipe):
+    pipe.sql(f"{EVENTS}; alter table t add fraud bool default true, replica identity full; insert into t values (1)")
+    label = 'columns = [{ name = "fraud", type = "bool", nullable = true, label = true },'
+    pipe.grid.apply(readings(pipe.name).replace("columns = [", label) + pipe.source())
+    pipe.until_equal("select id, fraud from t")
+    [before] = pipe.grid.rows(pipe.name)
+    pipe.sql("update t set fraud = false; update t set fraud = true; insert into t values (2)")
+    pipe.until_counts({1: 0, 2: 1})
+    [after] = [row for row in pipe.grid.rows(pipe.name) if row["id"] == 1]
+    assert all(after[name] == before[name] for name in ("fraud", "fraud_at", "fraud_changes"))
+
+
+@pytest.mark.long
 def test_partitions_come_and_go(pipe):
     pipe.sql(PARTITIONED)
     pipe.apply()
