@@ -65,6 +65,14 @@ class Pipe:
     def control(self, verb, *options):
         self.grid.run("connector", verb, self.name, *options)
 
+    def resume_before(self, statements):
+        """Resumes a source that has to resync, and commits these statements while its snapshot waits for the table."""
+        with self.connect() as application:
+            application.execute("begin; lock table only t")
+            self.control("resume")
+            until_blocked(self.postgres, f"{self.name}.t")
+            application.execute(f"{statements}; commit")
+
     def until_equal(self, query="select id, v from t"):
         expected = self.sql(f"{query} order by id")
 
@@ -243,6 +251,21 @@ def test_no_sink_gets_a_value_that_was_never_committed(pipe):
     eventually(lambda: len(pipe.sql("select id from seen where v = 99")) == 20)
     assert pipe.sql("select id from seen where v = 0") == [] and pipe.grid.size(f"{pipe.name}-dead") == 0
     pipe.grid.run("delete", "sink", f"{pipe.name}-out", "--yes")
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("ttl", ["", 'ttl = "1h"'], ids=["inserting", "refreshing"])
+def test_a_key_that_changes_just_before_the_snapshot_of_a_resync_keeps_its_row(pipe, ttl):
+    pipe.sql(f"{EVENTS}; alter table t replica identity full; insert into t values (1), (2)")
+    text = readings(pipe.name).replace("columns =", f"{ttl}\ncolumns =") + pipe.source()
+    pipe.grid.apply(text)
+    pipe.until_counts({1: 0, 2: 1})
+    pipe.control("pause")
+    pipe.grid.apply(text + 'where = "id > 1"')
+    pipe.resume_before("update t set id = 20 where id = 2")
+    pipe.sql("insert into t values (3)")
+    pipe.until_counts({20: 1, 3: 2})
+    assert "recreated_rows" not in pipe.grid.status(pipe.name)["warning_kinds"]
 
 
 @pytest.mark.long

@@ -4,6 +4,7 @@ use bytes::Buf;
 use pg_walstream::protocol::{LogicalReplicationMessage as Message, LogicalReplicationParser, TupleData};
 
 use super::{
+    overlap::Overlap,
     position::{self, Step},
     reading::Reading,
     reconciler::Reconciler,
@@ -29,6 +30,8 @@ pub(super) struct Changes<'a> {
     parser: LogicalReplicationParser,
     pub(super) relations: Relations<'a>,
     transaction: Option<Transaction>,
+    /// See [`Scope::limit`].
+    limit: Option<Overlap>,
     pub(super) reconciler: Reconciler,
     /// The tables that the transaction has truncated, if refilling them is an [`Obstacle::Reload`].
     truncated: Vec<u32>,
@@ -54,6 +57,8 @@ pub(super) enum Obstacle {
     LostField(String),
     /// An update or a delete lacks the old key.
     NoIdentity,
+    /// The next transaction is not within the [limit](Scope::limit).
+    Limit,
 }
 
 /// The transaction that is being received.
@@ -92,6 +97,7 @@ impl<'a> Changes<'a> {
             reading,
             parser: LogicalReplicationParser::with_protocol_version(1),
             reconciler: Reconciler::new(reading, start, scope.shares_keys),
+            limit: scope.limit.clone(),
             relations: Relations::new(reading, scope),
             transaction: None,
             truncated: Vec::new(),
@@ -156,6 +162,11 @@ impl<'a> Changes<'a> {
 
     fn handle_message(&mut self, message: Message) -> Result<()> {
         match message {
+            Message::Begin { final_lsn, xid, .. }
+                if self.limit.as_ref().is_some_and(|limit| !limit.contains(xid, final_lsn)) =>
+            {
+                self.obstacle = Some(Obstacle::Limit);
+            }
             Message::Begin { final_lsn, timestamp, xid, .. } => {
                 self.transaction =
                     Some(Transaction { id: xid, commit_lsn: final_lsn, ..Transaction::default() });

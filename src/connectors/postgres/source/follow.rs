@@ -2,6 +2,9 @@
 //!
 //! A resync begins only when the stream has passed the change that caused it. Else the stream would bring back truncated rows, or
 //! rows that lack a new column. The stream then goes on from where it stopped, so it loses no event.
+//!
+//! Unless a snapshot has older events, its rows wait until the stream has applied the transactions that it contains. To a snapshot,
+//! a row whose key has changed is a new row.
 
 use std::collections::BTreeSet;
 
@@ -14,7 +17,7 @@ use super::{
     slot::Slot,
     snapshot::{self, Inserts, Snapshot},
     splits::{self, Identity},
-    stream::{Cursor, Stream},
+    stream::{Cursor, Stream, Until},
     waits,
 };
 use crate::{
@@ -46,11 +49,16 @@ impl Follower<'_> {
             let reading = self.describe(&baseline).await?;
             let described_lsn = self.verify(&cursor).await?;
             self.task.status.connected();
-            let snapshot = if awaits_stream { None } else { snapshot::run(self, &reading).await? };
+            let snapshot = if awaits_stream {
+                None
+            } else {
+                snapshot::run(self, &reading, &mut cursor, described_lsn).await?
+            };
             self.task.status.update(|observed| observed.behind_since_us = None);
             let is_due =
                 awaits_stream || baseline.is_stale || baseline.fingerprint != Fingerprint::of(&reading);
-            let has_caught_up = Stream::run(self, &reading, &mut cursor, described_lsn, is_due).await?;
+            let until = if is_due { Until::CaughtUp } else { Until::Changed };
+            let has_caught_up = Stream::run(self, &reading, &mut cursor, described_lsn, until).await?;
             drop(snapshot);
             if is_due && has_caught_up {
                 waits::until_visible(self.session, cursor.transactions.make_contiguous()).await?;

@@ -9,6 +9,7 @@ use super::{
     changes::Obstacle,
     check,
     deletes::RowId,
+    overlap::Overlap,
     reading::Reading,
     rows::{Layout, Row},
     snapshot::{self, Snapshot},
@@ -46,6 +47,8 @@ pub(super) struct Scope {
     pub(super) described_lsn: u64,
     /// Whether two rows of the table can have one key of the map.
     pub(super) shares_keys: bool,
+    /// The transactions of a snapshot that waits for the stream. The stream ends at the first other one.
+    pub(super) limit: Option<Overlap>,
 }
 
 /// The tables of one stream.
@@ -90,7 +93,7 @@ impl Relation {
 impl<'a> Relations<'a> {
     pub(super) fn new(
         reading: &'a Reading<'a>,
-        Scope { baseline, snapshot, described_lsn, shares_keys }: Scope,
+        Scope { baseline, snapshot, described_lsn, shares_keys, .. }: Scope,
     ) -> Self {
         let resyncs = baseline.policy(reading) != Policy::Never;
         let present = reading.members.iter().map(|member| {

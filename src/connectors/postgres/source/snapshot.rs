@@ -15,6 +15,7 @@ use super::{
     rows::Row,
     scan::{Scan, Scanned},
     splits::{self, Identity},
+    stream::{Cursor, Stream, Until},
 };
 use crate::{
     decode::{Metadata, too_long},
@@ -96,7 +97,12 @@ pub(super) async fn awaits_stream(task: &SourceTask) -> Result<bool> {
 }
 
 /// Commits the snapshot, unless it is complete. Keep the writer: it notices a partition that loses the rows.
-pub(super) async fn run(follower: &Follower<'_>, reading: &Reading<'_>) -> Fallible<Option<SplitWriter>> {
+pub(super) async fn run(
+    follower: &Follower<'_>,
+    reading: &Reading<'_>,
+    cursor: &mut Cursor,
+    described_lsn: u64,
+) -> Fallible<Option<SplitWriter>> {
     let task = follower.task;
     let Some((id, split, earlier)) = splits::snapshot(task) else { return Ok(None) };
     if let Some(writer) = Some(task.open(id, &split).await?).filter(|writer| writer.start() == COMPLETE) {
@@ -108,6 +114,11 @@ pub(super) async fn run(follower: &Follower<'_>, reading: &Reading<'_>) -> Falli
     task.status.set_lag(Lag::default());
     task.status.update(|observed| _ = observed.behind_since_us.get_or_insert(task.mono_us()));
     let scan = Scan::begin(follower.server, follower.session, reading, None).await?;
+    if !earlier.precedes_stream {
+        // A stream that ends early leaves the rest of the overlap to the next one.
+        Stream::run(follower, reading, cursor, described_lsn, Until::Snapshot(&scan.overlap)).await?;
+        task.status.set_lag(Lag::default());
+    }
     let is_first = earlier.inserts == Inserts::All
         && earlier.precedes_stream
         && !reading.source.entry.skips_expired_rows;

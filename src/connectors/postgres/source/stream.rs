@@ -10,7 +10,9 @@ use super::{
     changes::{Changes, Obstacle},
     check, faults,
     follow::Follower,
-    members, publication,
+    members,
+    overlap::Overlap,
+    publication,
     reading::Reading,
     relations::{Role, Scope},
     replication::{self, Event, Receiver, Sender},
@@ -42,6 +44,17 @@ impl Cursor {
     }
 }
 
+/// The end of a stream.
+#[derive(Clone, Copy)]
+pub(super) enum Until<'a> {
+    /// The table has to be described again.
+    Changed,
+    /// The stream has caught up with the present end of the WAL.
+    CaughtUp,
+    /// The stream has caught up, or has come to a transaction that this snapshot lacks.
+    Snapshot(&'a Overlap),
+}
+
 /// The stream for one description of the table.
 pub(super) struct Stream<'a> {
     follower: &'a Follower<'a>,
@@ -62,14 +75,14 @@ struct Progress {
 }
 
 impl Stream<'_> {
-    /// Runs until the table has to be described again or, if a new baseline `is_due`, until the present end of the WAL. Returns whether
-    /// it has caught up. Its parts are concurrent, so back-pressure does not hold up the status updates.
+    /// Runs until its end, or until the table has to be described again. Returns whether it has reached its end. Its parts are
+    /// concurrent, so back-pressure does not hold up the status updates.
     pub(super) async fn run(
         follower: &Follower<'_>,
         reading: &Reading<'_>,
         cursor: &mut Cursor,
         described_lsn: u64,
-        is_due: bool,
+        until: Until<'_>,
     ) -> Fallible<bool> {
         let (task, slot, reached) = (follower.task, follower.slot(), cursor.reached);
         task.require_lease()?;
@@ -86,10 +99,11 @@ impl Stream<'_> {
         let snapshot = splits::snapshot(task).map(|(.., snapshot)| snapshot);
         let shares_keys =
             reading.has_children() || check::unique_key(follower.session, reading).await?.is_some();
+        let limit = if let Until::Snapshot(overlap) = until { Some(overlap.clone()) } else { None };
         let changes = Changes::new(
             reading,
             reached,
-            Scope { baseline: splits::baseline(task)?, snapshot, described_lsn, shares_keys },
+            Scope { baseline: splits::baseline(task)?, snapshot, described_lsn, shares_keys, limit },
         );
         let progress = Mutex::new(Progress { reached, time: None });
         let stream = Stream {
@@ -103,7 +117,7 @@ impl Stream<'_> {
             ended = stream.receive(receiver, changes, cursor) => ended,
             Err(fault) = stream.report(sender) => return Err(fault),
             Err(fault) = stream.measure() => return Err(fault),
-            Err(fault) = stream.find_end(is_due) => return Err(fault),
+            Err(fault) = stream.find_end(until) => return Err(fault),
         };
         if !matches!(ended, Err(Fault::Transient(_))) {
             // No change may be applied after a snapshot that follows it, and `resume --skip` finds its place in the watermarks.
@@ -139,6 +153,7 @@ impl Stream<'_> {
                     role => changes.relations.set_role(table, role),
                 },
                 Some(Obstacle::NoIdentity) => return Ok(false),
+                Some(Obstacle::Limit) => return Ok(true),
                 Some(Obstacle::Reload) => return Err(faults::reloaded(self.reading.source)),
                 Some(Obstacle::LostField(field)) => {
                     return Err(self.follower.lose_field(&field).await?);
@@ -184,9 +199,11 @@ impl Stream<'_> {
     }
 
     /// Sets the stream's end, once there is a reason.
-    async fn find_end(&self, is_due: bool) -> Fallible<()> {
+    async fn find_end(&self, until: Until<'_>) -> Fallible<()> {
         let Follower { task, session, .. } = self.follower;
-        if is_due {
+        if let Until::Changed = until {
+            self.until_changed().await?;
+        } else {
             let baseline = splits::baseline(task)?;
             let gaps = self
                 .reading
@@ -197,8 +214,6 @@ impl Stream<'_> {
                 .collect();
             waits::for_writers(session, gaps).await?;
             waits::until_flushed(session).await?;
-        } else {
-            self.until_changed().await?;
         }
         self.end.send_replace(self.wal_end().await?);
         Ok(())
