@@ -269,6 +269,18 @@ def test_a_key_that_changes_just_before_the_snapshot_of_a_resync_keeps_its_row(p
 
 
 @pytest.mark.long
+def test_a_key_that_changes_just_before_the_snapshot_of_a_new_child_warns(pipe):
+    pipe.sql(f"{EVENTS}; alter table t replica identity full; insert into t values (1)")
+    pipe.grid.apply(readings(pipe.name) + pipe.source())
+    pipe.until_counts({1: 0})
+    pipe.control("pause")
+    pipe.sql("create table child () inherits (t); alter table child replica identity full; insert into child values (2)")
+    pipe.resume_before("insert into child values (3); update child set id = 30 where id = 3")
+    eventually(lambda: "just before a snapshot" in pipe.warnings())
+    pipe.until_equal("select id from t")
+
+
+@pytest.mark.long
 def test_a_rename_that_breaks_the_snapshot_of_a_resync_fails_the_source(pipe):
     pipe.sql(TABLE)
     pipe.apply(tier="i32")

@@ -236,6 +236,7 @@ impl<'a> Changes<'a> {
             relation: self.relations.get(table)?,
             table,
             role,
+            is_copied: self.relations.is_copied(table, at.id, at.commit_lsn),
             commit_lsn: at.commit_lsn,
             number: at.change,
             time: self.time,

@@ -14,6 +14,7 @@ mod publication;
 mod queue;
 mod reading;
 mod reconciler;
+mod recount;
 mod relations;
 mod replication;
 pub(super) mod retry;

@@ -12,6 +12,7 @@ use super::{
     position::{self, Step},
     queue::Queue,
     reading::Reading,
+    recount::Recount,
     row_change::RowChange,
     versions::Transition,
 };
@@ -29,6 +30,8 @@ const RELEASED_DELETES: usize = 1024;
 /// The state of the keys that the present transaction has changed.
 pub(super) struct Reconciler {
     pub(super) queue: Queue,
+    /// The warning that is due.
+    pub(super) recount: Option<Recount>,
     deletes: Deletes,
     /// Whether an update supersedes the earlier versions of its row. With `@id`, each change stands for itself.
     holds_updates: bool,
@@ -47,6 +50,7 @@ impl Reconciler {
         let holds_updates = reading.owns_rows() && reading.mapping.reader_of(Part::Id).is_none();
         Reconciler {
             queue: Queue::new(start),
+            recount: None,
             deletes: Deletes::new(Scratch::new(&reading.source.options)),
             holds_updates,
             holds_inserts: holds_updates && reading.source.map.map.rolling.is_some(),
@@ -90,6 +94,9 @@ impl Reconciler {
         new: &TupleData,
     ) -> io::Result<()> {
         let [removal, mut write] = change.update(old, new);
+        if change.is_copied && written(removal.as_ref()).is_some_and(changes_key) {
+            self.suspect(change, Recount::Snapshot);
+        }
         if self.returns_incomplete(written(removal.as_ref()), written(write.as_ref()))? {
             write = Some(change.refusal(old, new, incomplete_return()));
         }
@@ -201,6 +208,16 @@ impl Reconciler {
         Ok(removal.filter(|_| had_key && cause.is_none()))
     }
 
+    /// Notes a warning, unless the change was read before, or the map has no values that a row could lose.
+    fn suspect(&mut self, change: &RowChange<'_>, recount: Recount) {
+        let view = &change.reading.source.map;
+        let has_own_values =
+            view.rolling.is_some() || !view.deciders.is_empty() || !view.map.enrichment.labels.is_empty();
+        if has_own_values && self.holds_updates && change.offset(Step::Write) > self.queue.reached {
+            self.recount = Some(recount);
+        }
+    }
+
     /// Queues the records of a change, unless it is left to a snapshot.
     fn emit(&mut self, change: &RowChange<'_>, items: [Option<Item>; 2]) {
         if change.role.is_applied() {
@@ -212,6 +229,10 @@ impl Reconciler {
 /// The effect of a record, unless it is dropped or a dead letter.
 fn written(item: Option<&Item>) -> Option<&Decoded> {
     item?.decoded.as_ref().ok()?.as_ref()
+}
+
+fn changes_key(removal: &Decoded) -> bool {
+    removal.op.next_key().is_some_and(|to| *to != removal.key)
 }
 
 fn incomplete_return() -> Error {

@@ -56,7 +56,7 @@ pub(super) struct Relations<'a> {
     reading: &'a Reading<'a>,
     roles: BTreeMap<u32, Role>,
     described: BTreeMap<u32, Relation>,
-    /// The snapshot whose overlap is left out. None if rows may repeat.
+    /// The last snapshot. Its overlap is left out, unless rows may repeat.
     snapshot: Option<Snapshot>,
     described_lsn: u64,
     /// Whether the replica identities of all members had the map's key when the table was described.
@@ -104,7 +104,7 @@ impl<'a> Relations<'a> {
             reading,
             roles,
             described: BTreeMap::new(),
-            snapshot: snapshot.filter(|_| !snapshot::may_repeat(reading.source)),
+            snapshot,
             described_lsn,
             shares_keys,
             identifies_rows: check::identity(reading).is_ok(),
@@ -113,14 +113,20 @@ impl<'a> Relations<'a> {
 
     /// The role of a table in a transaction.
     pub(super) fn role(&self, table: u32, transaction: u32, commit_lsn: u64) -> Role {
-        let is_copied = self.snapshot.as_ref().is_some_and(|Snapshot { overlap, inserts, .. }| {
-            overlap.as_ref().is_some_and(|overlap| overlap.contains(transaction, commit_lsn))
-                && inserts.contains(table)
-        });
+        let is_copied =
+            self.is_copied(table, transaction, commit_lsn) && !snapshot::may_repeat(self.reading.source);
         match self.roles.get(&table) {
             Some(Role::Member) if is_copied => Role::Copied,
             role => role.copied().unwrap_or(Role::Foreign),
         }
+    }
+
+    /// Whether the last snapshot has inserted the rows that a transaction wrote to a table.
+    pub(super) fn is_copied(&self, table: u32, transaction: u32, commit_lsn: u64) -> bool {
+        self.snapshot.as_ref().is_some_and(|Snapshot { overlap, inserts, .. }| {
+            overlap.as_ref().is_some_and(|overlap| overlap.contains(transaction, commit_lsn))
+                && inserts.contains(table)
+        })
     }
 
     pub(super) fn set_role(&mut self, table: u32, role: Role) {

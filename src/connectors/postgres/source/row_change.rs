@@ -21,6 +21,8 @@ pub(super) struct RowChange<'a> {
     pub(super) relation: &'a Relation,
     pub(super) table: u32,
     pub(super) role: Role,
+    /// Whether the last snapshot has inserted the result of the change.
+    pub(super) is_copied: bool,
     pub(super) commit_lsn: u64,
     /// The number of the change in its transaction.
     pub(super) number: u64,

@@ -22,6 +22,7 @@ use crate::{
     fault::{Fallible, Fault},
     status::Lag,
 };
+use embergrid_api::resource::warning::WarningKind;
 use embergrid_base::types::{Offset, Result, Timestamp};
 
 /// The interval of status updates, of measuring the lag, and at least of polling the catalog.
@@ -172,6 +173,9 @@ impl Stream<'_> {
     async fn forward(&self, changes: &mut Changes<'_>, cursor: &mut Cursor, is_idle: bool) -> Result<()> {
         if std::mem::take(&mut changes.is_stale) {
             self.follower.mark_stale(changes.has_missed_rows).await?;
+        }
+        if let Some(recount) = changes.reconciler.recount.take() {
+            self.follower.task.status.warn(WarningKind::RecreatedRows, [recount.warning()]);
         }
         self.progress.lock().time =
             changes.time.filter(|_| !is_idle || !changes.reconciler.queue.items.is_empty());
