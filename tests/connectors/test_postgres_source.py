@@ -125,6 +125,11 @@ def test_updates_moves_and_reloads_are_no_events(pipe):
     pipe.sql("truncate rest")
     pipe.sql("insert into t values (6)")
     pipe.until_counts({2: 1, 6: 5})
+    pipe.sql("update t set id = 7 where id = 6; update t set note = 'done' where id = 7")
+    pipe.until_counts({2: 1, 7: 5})
+    assert "one UPDATE" not in pipe.warnings()
+    pipe.sql("update t set id = 8, note = null where id = 7")
+    eventually(lambda: "one UPDATE" in pipe.warnings())
 
 
 @pytest.mark.long

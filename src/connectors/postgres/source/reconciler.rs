@@ -21,7 +21,7 @@ use crate::{
     files::Scratch,
     source::{Context, Decoded, Item},
 };
-use embergrid_base::types::{Error, Offset};
+use embergrid_base::types::{Error, Key, Offset};
 use embergrid_core::partition::{RecordOp, ReplacementKind};
 
 /// The most deletes that are released at once.
@@ -33,6 +33,7 @@ pub(super) struct Reconciler {
     /// The warning that is due.
     pub(super) recount: Option<Recount>,
     deletes: Deletes,
+    last_delete: Option<Delete>,
     /// Whether an update supersedes the earlier versions of its row. With `@id`, each change stands for itself.
     holds_updates: bool,
     /// Whether inserts wait for such updates too, because windows count their values.
@@ -44,6 +45,13 @@ pub(super) struct Reconciler {
     reuses_keys: bool,
 }
 
+/// A delete, which may be the first half of an update.
+struct Delete {
+    number: u64,
+    table: u32,
+    key: Key,
+}
+
 impl Reconciler {
     /// Queues the records after `start`.
     pub(super) fn new(reading: &Reading<'_>, start: Offset, shares_keys: bool) -> Self {
@@ -51,6 +59,7 @@ impl Reconciler {
         Reconciler {
             queue: Queue::new(start),
             recount: None,
+            last_delete: None,
             deletes: Deletes::new(Scratch::new(&reading.source.options)),
             holds_updates,
             holds_inserts: holds_updates && reading.source.map.map.rolling.is_some(),
@@ -82,6 +91,9 @@ impl Reconciler {
             if self.holds_inserts {
                 self.queue.versions.hold(key, item.offset, Transition::Enter);
             }
+        }
+        if self.may_complete_move(change)? {
+            self.suspect(change, Recount::Partition);
         }
         self.emit(change, [None, Some(item)]);
         Ok(())
@@ -123,6 +135,11 @@ impl Reconciler {
 
     pub(super) fn delete(&mut self, change: &RowChange<'_>, old: &TupleData) -> io::Result<()> {
         let [removal, dropped] = change.delete(old);
+        self.last_delete = written(removal.as_ref()).map(|removal| Delete {
+            number: change.number,
+            table: change.table,
+            key: removal.key.clone(),
+        });
         let removal = self.vacate(change, change.row_id(old, None), removal)?;
         self.emit(change, [removal, dropped]);
         Ok(())
@@ -133,6 +150,7 @@ impl Reconciler {
         for _ in 0..RELEASED_DELETES {
             if self.deletes.is_drained() {
                 self.deletes.clear();
+                self.last_delete = None;
                 return Ok(true);
             }
             let Some((Cause { change, removal }, key)) = self.deletes.pop()? else { continue };
@@ -174,6 +192,14 @@ impl Reconciler {
         let Some(Decoded { key, op: RecordOp::Replace(new), .. }) = write else { return Ok(false) };
         let old_key = removal.map_or(key, |removal| &removal.key);
         Ok(!new.unchanged.is_empty() && self.deletes.held(old_key)? == Some(Removal::Filter))
+    }
+
+    /// Whether an insert directly follows a delete in another partition, and has not cancelled it.
+    fn may_complete_move(&self, insert: &RowChange<'_>) -> io::Result<bool> {
+        let Some(Delete { number, table, key }) = &self.last_delete else { return Ok(false) };
+        Ok(number + 1 == insert.number
+            && insert.may_be_sibling_of(*table)
+            && matches!(self.deletes.held(key)?, Some(Removal::Delete | Removal::HiddenDelete)))
     }
 
     /// Takes a row from its key. Returns the removal, unless that waits for the commit, or another row has the key by now.

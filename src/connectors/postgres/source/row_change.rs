@@ -90,6 +90,11 @@ impl RowChange<'_> {
         self.relation.row_id(self.table, tuple, old)
     }
 
+    /// Whether the table may be another partition than `other`. Under the name of their root, all partitions look alike.
+    pub(super) fn may_be_sibling_of(&self, other: u32) -> bool {
+        self.reading.table.is_partitioned && (self.table != other || other == self.reading.table.id)
+    }
+
     fn records(&self, writes: Writes, old: &Row<'_>, new: &Row<'_>) -> [Option<Item>; 2] {
         let item = |row: &Row<'_>, operation, step, decoded: Result<Option<Decoded>>| {
             row.item(operation, self.time, self.offset(step), decoded)
