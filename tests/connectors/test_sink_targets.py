@@ -233,6 +233,29 @@ def test_a_table_without_the_affinity_in_its_key_gets_the_new_version_of_a_moved
 
 
 @pytest.mark.long
+def test_a_table_that_normalizes_the_affinity_keeps_the_present_version_or_warns(node, postgres):
+    id, later, old, new = (f"{letter * 8}-0000-0000-0000-{'0' * 12}" for letter in "ABCD")
+    sql(postgres, f"""create table spelled (id text, card text, time timestamptz, amount float8, primary key (id, card));
+        create table normalized (id uuid primary key, card uuid, time timestamptz, amount float8)""")
+    node.apply(payments("uuids").replace("i64", "str") + sink("spelled", "uuids").replace("[sink", "[source") + sink("normalized", "uuids"))
+    node.until_state("normalized", "running")
+    put(node, "uuids", (id, new, 1, 1))
+    until_rows(postgres, "select amount from normalized", (1,))
+    # The sink gets another version of the row after the map has lost it, as from a partition that lags.
+    node.run("connector", "pause", "normalized")
+    node.until_state("normalized", "paused")
+    put(node, "uuids", (id, old, 1, 0))
+    node.run("map", "remove", "uuids", id, "--affinity", old)
+    put(node, "uuids", (later, old, 1, 2))
+    node.run("connector", "resume", "normalized")
+    until_rows(postgres, "select amount from normalized", (1,), (2,))
+    assert kinds(node, "normalized") == []
+    put(node, "uuids", (new, new.replace("-", ""), 1, 3))
+    eventually(lambda: kinds(node, "normalized") == ["moved_rows"])
+    node.run("delete", "source", "spelled", "--yes")
+
+
+@pytest.mark.long
 def test_the_valid_rows_among_many_refused_ones_arrive(node, postgres):
     sql(postgres, f"create table picky ({COLUMNS}, primary key (id), check (id % 100 = 0))")
     node.apply(payments("refused") + sink("picky", "refused"))

@@ -224,7 +224,7 @@ impl Task<'_> {
         let mut sources = catalog.sources().values().filter(|source| source.connector.map == map);
         let may_move = sources.any(|source| source.spec.table.is_some() || source.spec.envelope.is_some());
         may_move.then_some("the target's key lacks the map's affinity, so a row whose affinity a source changes may end up outdated or \
-             missing there: add the affinity to a topic's `key`, or to a table as a column")
+             missing there: add the affinity to a topic's `key`, or to a table as a column of type text")
     }
 
     /// Fails if another node may have taken over.

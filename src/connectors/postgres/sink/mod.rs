@@ -115,7 +115,8 @@ pub(crate) async fn open_target(
     let mirror = |marks| Mirror::new(id.clone(), marks, Statement::delete(&tables.layout, &tables.own_rows));
     let mirror = tables.marks.clone().map(mirror);
     let sink = sink.clone();
-    Ok(Box::new(TableTarget { session, sink, id, tables, mirror, sequence: 0, is_open: false }))
+    let tells_rivals = tables.find_rivals.is_some();
+    Ok(Box::new(TableTarget { session, sink, id, tables, mirror, tells_rivals, sequence: 0, is_open: false }))
 }
 
 /// Fails if the sink has committed to another table of this name since its last reset, unless a user has accepted that.
@@ -145,6 +146,8 @@ struct TableTarget {
     id: String,
     tables: Tables,
     mirror: Option<Mirror>,
+    /// Whether the table tells the affinities of its rows. That ends when its column alters one by more than its case.
+    tells_rivals: bool,
     /// The sequence number that was last read or committed.
     sequence: i64,
     /// Whether a transaction is open, and holds the lock of the checkpoint.
@@ -157,7 +160,7 @@ impl Target for TableTarget {
     }
 
     fn rivals(&self) -> Option<Rivals> {
-        self.tables.rivals
+        self.tables.rivals.filter(|_| !self.tells_rivals)
     }
 
     fn stored_rivals<'a>(&'a mut self, items: &'a [Item]) -> BoxFuture<'a, Fallible<Option<Vec<Key>>>> {
@@ -255,6 +258,7 @@ impl TableTarget {
         }
         // A key that the table refuses gets its dead letter from the upsert.
         batch::query(&self.session, select, &rows, &mut found).await?;
+        self.tells_rivals &= found.iter().all(|row| row.try_get::<_, &str>(0).is_ok());
         let keys = found
             .iter()
             .filter_map(|row| parse_key(map.key_kind, &[row.try_get(0).ok(), row.try_get(1).ok()]));

@@ -43,6 +43,7 @@ pub(super) struct Tables {
     pub(super) rounded: Option<String>,
     /// A warning of a trigger that may write the rows to other tables.
     pub(super) diverted: Option<String>,
+    /// The rows that share a key of the table, whether or not `find_rivals` tells them apart.
     pub(super) rivals: Option<Rivals>,
     pub(super) checkpoints: String,
     /// Only a mirror has it.
@@ -79,13 +80,12 @@ pub(super) async fn prepare(session: &Session, sink: &SinkDefinition) -> Result<
     let key = choose_key(spec, &layout, &candidates)?;
     let own_rows = describe::own_rows(session, &table).await?;
     let declared = describe::declared_types(session, &table).await?;
-    let find_rivals = Statement::find_rivals(&layout, &key, &own_rows);
     let tables = Tables {
         target_columns: describe::signature(session, &table).await?,
         omitted,
         diverted: describe::may_divert_rows(session, &table).await?.then(|| diversion(&table.name)),
-        rivals: rivals(spec, &key, &candidates).filter(|_| find_rivals.is_none()),
-        find_rivals,
+        rivals: rivals(spec, &key, &candidates),
+        find_rivals: Statement::find_rivals(&layout, &key, &own_rows, &declared),
         rounded: rounding::warning(&table.name, &layout, &declared),
         upsert: Upsert { layout: &layout, key: &key, map_key: &map_key, time }
             .statement(&table.name, &own_rows),

@@ -38,15 +38,27 @@ impl Statement {
     }
 
     /// Selects the key and the affinity, as text, of the stored rows that have a given key with another affinity. None unless the
-    /// table has both columns, and is keyed by the first.
-    pub(super) fn find_rivals(layout: &Layout, table_key: &TableKey, own_rows: &str) -> Option<Self> {
+    /// table has both columns, and is keyed by the first. `declared` has the name and the type of each column.
+    ///
+    /// A type such as `uuid` normalizes text. So the key is returned as it was given, and the affinity in each of its [`spellings`].
+    /// A row of nulls says that those miss a given affinity.
+    pub(super) fn find_rivals(
+        layout: &Layout,
+        table_key: &TableKey,
+        own_rows: &str,
+        declared: &[(String, String)],
+    ) -> Option<Self> {
         let keys @ [key, affinity] = layout.key_columns() else { return None };
+        let (_, affinity_type) = declared.iter().find(|(name, _)| *name == affinity.name)?;
+        let stored = format!("stored.{}", quote(&affinity.name));
         let select = format!(
-            "SELECT stored.{key}::text, stored.{affinity}::text FROM {own_rows} AS stored JOIN (SELECT {}) AS changes (c1, c2) \
-             ON stored.{key} = changes.c1 AND stored.{affinity}::text <> changes.c2::text",
+            "SELECT changes.given, unnest({}) FROM {own_rows} AS stored JOIN (SELECT {}, unnest($1)) AS changes (c1, c2, given) \
+             ON stored.{} = changes.c1 AND {stored}::text <> changes.c2::text \
+             UNION ALL (SELECT NULL, NULL FROM unnest($2) AS given WHERE given <> ALL ({}) LIMIT 1)",
+            spellings(&stored),
             unnest(keys),
-            key = quote(&key.name),
-            affinity = quote(&affinity.name)
+            quote(&key.name),
+            spellings(&format!("CAST(given AS {affinity_type})"))
         );
         (table_key.columns == [key.name.as_str()]).then(|| Self::new(vec![select], keys))
     }
@@ -144,6 +156,11 @@ impl Upsert<'_> {
             row_key.map(|key| format!(" OR stored.{0} = excluded.{0}", quote(&key.name))).unwrap_or_default();
         Some(format!(" WHERE stored.{time} IS NULL OR stored.{time} <= excluded.{time}{same_row}"))
     }
+}
+
+/// An array of the texts that the map may have for a value of the table.
+fn spellings(value: &str) -> String {
+    format!("ARRAY[{value}::text, upper({value}::text)]")
 }
 
 /// A select list of one array for each column. There the arrays are read in step; in `FROM`, each would first be copied.
