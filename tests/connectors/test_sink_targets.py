@@ -203,16 +203,16 @@ def test_a_retry_does_not_overwrite_a_later_row_of_the_same_table_key(node, post
 
 @pytest.mark.long
 def test_a_table_warns_if_its_key_may_miss_a_row(node, postgres):
-    sql(postgres, f"""create table origin ({COLUMNS}, primary key (id, card));
+    sql(postgres, f"""create table upstream ({COLUMNS}, primary key (id, card));
         create table parent (id bigint primary key, amount float8); create table child () inherits (parent);
         create function divert() returns trigger language plpgsql as 'begin insert into child values (new.*); return null; end';
         create trigger divert before insert on parent for each row execute function divert()""")
     assert "PARTITION BY" in node.apply(payments("missed") + sink("parent", "missed"))
-    node.apply(sink("origin", "missed").replace("[sink", "[source"))
+    node.apply(sink("upstream", "missed").replace("[sink", "[source"))
     eventually(lambda: kinds(node, "parent") == ["omitted_column", "moved_rows", "diverted_rows"])
     node.apply(sink("parent", "missed", 'key = ["id"]'))
     eventually(lambda: kinds(node, "parent") == ["omitted_column", "diverted_rows"])
-    node.run("delete", "source", "origin", "--yes")
+    node.run("delete", "source", "upstream", "--yes")
 
 
 @pytest.mark.long
@@ -221,13 +221,13 @@ def test_a_table_without_the_affinity_in_its_key_gets_the_new_version_of_a_moved
     sql(postgres, f"create table movers ({COLUMNS}, primary key (id, card))")
     for table in targets:
         sql(postgres, f"create table {table} ({COLUMNS}, primary key (id))")
-    node.apply(payments("moving") + sink("movers", "moving").replace("[sink", "[source") + "".join(sink(table, "moving", more) for table, more in targets.items()))
+    node.apply(payments("recarded") + sink("movers", "recarded").replace("[sink", "[source") + "".join(sink(table, "recarded", more) for table, more in targets.items()))
     sql(postgres, "insert into movers select id, 'c' || id, now(), 0 from generate_series(1, 100) id")
-    node.until_size("moving", 100)
+    node.until_size("recarded", 100)
     sql(postgres, "update movers set card = card || 'x';" * 3)
     for table in targets:
         until_rows(postgres, f"select id, card from {table}", *((id, f"c{id}xxx") for id in range(1, 101)))
-    put(node, "moving", (1, "duplicate", 1, 0))
+    put(node, "recarded", (1, "duplicate", 1, 0))
     eventually(lambda: kinds(node, "moved_kept") == ["moved_rows"])
     node.run("delete", "source", "movers", "--yes")
 
