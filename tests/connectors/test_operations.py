@@ -4,6 +4,7 @@ import json
 import shutil
 import urllib.error
 import urllib.request
+import uuid
 
 import pytest
 from clients import consume, create_topic, parquet_rows, sql
@@ -96,6 +97,35 @@ def test_an_overrun_is_counted_and_a_snapshot_follows_unless_the_sink_is_to_fail
     for sink in "lenient", "strict":
         until_written(sink, [*snapshot, (later, "insert")])
     assert overruns("lenient") == 1
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("spell", [str.lower, str.upper])
+def test_the_overrun_of_one_partition_deletes_no_row_of_another_from_a_mirror(start, postgres, spell):
+    def sensor(number):
+        return spell(str(uuid.uuid5(uuid.NAMESPACE_OID, str(number))))
+
+    def until_mirrored(ids):
+        eventually(lambda: sql(postgres, f"select id from {table} order by id") == [(id,) for id in ids])
+
+    table = f"respelled_{spell.__name__}"
+    sql(postgres, f"create table {table} (id bigint, sensor uuid, value float8, primary key (id, sensor))")
+    grid = start(storage__durability="off", partition__retained_entries=16)
+    mirror = f'[sink.out]\nconnection = "db"\nmap = "readings"\ntable = "{table}"\nremovals = "delete"\n'
+    grid.apply(readings() + database(postgres) + mirror)
+    for number in range(150):
+        put(grid, number, sensor=sensor(number))
+    until_mirrored(range(150))
+    grid.run("connector", "pause", "out")
+    grid.run("map", "remove", "readings", 0, "--affinity", sensor(0))
+    for number in range(150, 190):
+        put(grid, number, sensor=sensor(0))
+    grid.run("connector", "resume", "out")
+    if spell is str.upper:
+        eventually(lambda: "stale_rows" in grid.status("out").get("warning_kinds", []))
+        until_mirrored(range(190))
+        grid.run("connector", "reset", "out", "--to", "earliest")
+    until_mirrored(range(1, 190))
 
 
 @pytest.mark.long

@@ -22,6 +22,11 @@ pub(crate) trait Target: Send {
         None
     }
 
+    /// Whether the target may have kept rows that a snapshot lacked.
+    fn has_stale_rows(&self) -> bool {
+        false
+    }
+
     /// The keys of the stored rows that the upserts among `items` would overwrite, and that have another affinity. None unless
     /// the target identifies rows by the map's key alone, and can tell their affinities.
     fn stored_rivals<'a>(&'a mut self, _items: &'a [Item]) -> BoxFuture<'a, Fallible<Option<Vec<Key>>>> {

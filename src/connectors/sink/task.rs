@@ -205,6 +205,9 @@ impl Task<'_> {
             self.status.connected();
         }
         self.status.warn(WarningKind::MovedRows, self.warning_of_moves().map(str::to_owned));
+        let stale = "after an overrun the table may have kept removed rows, because it alters the text of their key or affinity: \
+            `embergrid connector reset NAME --to earliest` deletes them";
+        self.status.warn(WarningKind::StaleRows, self.target.has_stale_rows().then(|| stale.to_owned()));
         if report.is_some() {
             self.reports.send_replace(report);
         }

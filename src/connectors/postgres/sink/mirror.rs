@@ -11,7 +11,7 @@ use tokio_postgres::types::Type;
 use super::{
     batch,
     cell::Cell,
-    layout::{Cells, list, names, parse_key},
+    layout::{Cells, Output, list, names, parse_key},
     setup::Tables,
     statement::Statement,
 };
@@ -35,11 +35,13 @@ pub(super) struct Mirror {
     pub(super) delete: Statement,
     /// The partitions whose snapshot has begun, as of the open transaction.
     pub(super) sweeping: BTreeSet<i32>,
+    /// Whether a sweep was left out since the last one of all partitions.
+    pub(super) has_stale_rows: bool,
 }
 
 impl Mirror {
     pub(super) fn new(id: String, marks: String, delete: Statement) -> Self {
-        Mirror { id, marks, delete, sweeping: BTreeSet::new() }
+        Mirror { id, marks, delete, sweeping: BTreeSet::new(), has_stale_rows: false }
     }
 
     /// Begins the snapshot of a partition, maybe not for the first time.
@@ -89,6 +91,12 @@ impl Mirror {
             return Ok(());
         }
         let keys = tables.layout.key_columns();
+        if self.is_complete(sink) {
+            self.has_stale_rows = false;
+        } else if self.alters_keys(session, keys).await? {
+            self.has_stale_rows = true;
+            return self.clear(session).await;
+        }
         // `EXCEPT` hashes or sorts. An anti-join could be planned as a nested loop, for the marks have no statistics.
         let declare = format!(
             "DECLARE unmarked NO SCROLL CURSOR FOR SELECT {} FROM (SELECT {} FROM {} EXCEPT SELECT {} FROM {} WHERE sink = '{}') AS rest",
@@ -125,9 +133,24 @@ impl Mirror {
         session.rows(&format!("DELETE FROM {} WHERE sink = $1", self.marks), &[&self.id]).await.map(drop)
     }
 
+    /// Whether the table respells the marked values that decide a partition, as `uuid` does with capitals. Its rows then seem
+    /// to belong to other partitions.
+    async fn alters_keys(&self, session: &Session, keys: &[Output]) -> Result<bool> {
+        let Some(Output { type_name, .. }) = keys.last() else { return Ok(false) };
+        let (marks, at) = (&self.marks, keys.len());
+        let select =
+            format!("SELECT FROM {marks} WHERE sink = $1 AND c{at} <> c{at}::{type_name}::text LIMIT 1");
+        session.exists(&select, &[&self.id]).await
+    }
+
+    /// Whether the snapshots of all partitions have begun.
+    fn is_complete(&self, sink: &SinkDefinition) -> bool {
+        self.sweeping.len() == usize::from(sink.partition_count)
+    }
+
     /// Whether a row of the table would have been in the snapshots, if the map had it.
     fn covers(&self, sink: &SinkDefinition, cells: &[Option<&str>]) -> bool {
-        self.sweeping.len() == usize::from(sink.partition_count)
+        self.is_complete(sink)
             || parse_key(sink.map.map.key_kind, cells)
                 .is_some_and(|key| self.sweeping.contains(&partition_of(&key, sink.partition_count).0.into()))
     }

@@ -163,6 +163,10 @@ impl Target for TableTarget {
         self.tables.rivals.filter(|_| !self.tells_rivals)
     }
 
+    fn has_stale_rows(&self) -> bool {
+        self.mirror.as_ref().is_some_and(|mirror| mirror.has_stale_rows)
+    }
+
     fn stored_rivals<'a>(&'a mut self, items: &'a [Item]) -> BoxFuture<'a, Fallible<Option<Vec<Key>>>> {
         Box::pin(async move { Ok(self.find_rivals(items).await?) })
     }
