@@ -16,32 +16,30 @@ pub struct Builder<'s> {
     time_unit: Option<TimeUnit>,
     /// The offset of the fixed section.
     fixed_at: usize,
-    /// Header, bitmap, fixed section and offsets, as they will lie in the row.
-    head: Vec<u8>,
-    /// The bytes of `str` and `bytes` columns in the order in which they were set.
-    variable: Vec<u8>,
-    /// For each element of the variable section, where it lies in `variable`.
+    /// Header, bitmap, fixed section and offsets, and then the bytes of `str` and `bytes` columns in the order in which they were set.
+    row: Vec<u8>,
+    /// For each element of the variable section, where it lies in `row`.
     spans: Vec<(usize, usize)>,
 }
 
 impl<'s> Builder<'s> {
     /// A row as clients write it: its scores are null.
+    #[inline]
     pub fn new(schema: &'s Schema) -> Self {
         Builder::of(schema, Writer::Client)
     }
 
     /// A row written by `writer`.
+    #[inline]
     pub fn of(schema: &'s Schema, writer: Writer) -> Self {
         let layout = schema.layout();
-        let head = blank(schema);
         Builder {
             schema,
             writer,
             writable: &[],
             time_unit: None,
             fixed_at: layout.fixed_at,
-            head,
-            variable: Vec::new(),
+            row: blank(schema),
             spans: vec![(0, 0); layout.variables()],
         }
     }
@@ -61,6 +59,7 @@ impl<'s> Builder<'s> {
     }
 
     /// The schema of the row.
+    #[inline]
     pub fn schema(&self) -> &'s Schema {
         self.schema
     }
@@ -71,14 +70,14 @@ impl<'s> Builder<'s> {
         if self.try_set(i, value) { Ok(()) } else { self.set_general(i, value) }
     }
 
-    /// The fast path of [`set`](Self::set), for the usual numbers and bools of clients. Returns false for anything else.
+    /// The fast path of [`set`](Self::set), for the usual values of clients. Returns false for anything else.
     #[inline(always)]
     pub(super) fn try_set(&mut self, i: usize, value: Scalar<'_>) -> bool {
         let (Some(column), Some(slot)) = (self.schema.columns().get(i), self.schema.slots().get(i)) else {
             return false;
         };
         let admits = |number: f64| !column.is_generated() && column.admits(number);
-        let cell = self.head.get_mut(self.fixed_at + slot.at()..).unwrap_or_default();
+        let cell = self.row.get_mut(self.fixed_at + slot.at()..).unwrap_or_default();
         match (value, slot.kind) {
             (Scalar::Bool(flag), Kind::Bool) if !column.is_generated() => cell[0] = flag.into(),
             (Scalar::F64(number), Kind::F64) if admits(number) => {
@@ -99,12 +98,30 @@ impl<'s> Builder<'s> {
             {
                 cell[..4].copy_from_slice(&narrow.to_le_bytes())
             }
+            (Scalar::Timestamp(time), Kind::Timestamp) if time.is_in_range() && admits(time.0 as f64) => {
+                cell[..8].copy_from_slice(&time.0.to_le_bytes())
+            }
+            (Scalar::I64(number), Kind::Timestamp)
+                if self.time_unit.is_none()
+                    && TimeUnit::require_millis(number).is_ok()
+                    && admits(number as f64) =>
+            {
+                cell[..8].copy_from_slice(&number.to_le_bytes())
+            }
+            (Scalar::Str(text), Kind::Str)
+                if let Span::Variable { index } = slot.span()
+                    && text.len() <= MAX_ROW_BYTES
+                    && !column.is_generated() =>
+            {
+                self.spans[index] = self.append_bytes(text.as_bytes())
+            }
             _ => return false,
         }
-        mark(&mut self.head, slot.rank(), false);
+        mark(&mut self.row, slot.rank(), false);
         true
     }
 
+    #[inline(never)]
     fn set_general(&mut self, i: usize, value: Scalar<'_>) -> Result<()> {
         let schema = self.schema;
         let (Some(column), Some(slot)) = (schema.columns().get(i), schema.slot(i)) else {
@@ -122,11 +139,11 @@ impl<'s> Builder<'s> {
         match slot.span() {
             Span::Fixed { at, len } => {
                 let start = self.fixed_at + at;
-                store(&mut self.head[start..start + len], value);
+                store(&mut self.row[start..start + len], value);
             }
             Span::Variable { index } => self.spans[index] = self.append(value)?,
         }
-        mark(&mut self.head, slot.rank(), value.is_null());
+        mark(&mut self.row, slot.rank(), value.is_null());
         Ok(())
     }
 
@@ -137,12 +154,12 @@ impl<'s> Builder<'s> {
 
     /// Whether column `i` is null so far.
     pub fn is_null(&self, i: usize) -> bool {
-        self.schema.slot(i).and_then(|slot| slot_bit(&self.head[HEADER_BYTES..], slot)).unwrap_or(true)
+        self.schema.slot(i).and_then(|slot| slot_bit(&self.row[HEADER_BYTES..], slot)).unwrap_or(true)
     }
 
     /// The packed row. Refuses a missing value of a column that is not nullable, and a row over the size limit.
     pub fn finish(self) -> Result<Vec<u8>> {
-        let nulls = &self.head[HEADER_BYTES..self.schema.layout().fixed_at];
+        let nulls = &self.row[HEADER_BYTES..self.schema.layout().fixed_at];
         if self.schema.required().meets(nulls) {
             let mut columns = self.schema.columns().iter().enumerate();
             let missing = columns.find(|(i, column)| !column.nullable && self.is_null(*i));
@@ -156,21 +173,25 @@ impl<'s> Builder<'s> {
 
     /// The packed row with whatever was set: for a reply, not for a map.
     pub fn finish_partial(mut self) -> Result<Vec<u8>> {
-        let mut end = 0;
-        let mut at = self.schema.layout().offsets_at;
-        for (from, to) in &self.spans {
+        let layout = self.schema.layout();
+        let (mut end, mut is_ordered) = (layout.variable_at, true);
+        let offsets = self.row[layout.offsets_at..layout.variable_at].as_chunks_mut().0;
+        for (offset, &(from, to)) in offsets.iter_mut().zip(&self.spans) {
+            is_ordered &= from == end || from == to;
             end += to - from;
-            self.head[at..at + 4].copy_from_slice(&(end as u32).to_le_bytes());
-            at += 4;
+            *offset = ((end - layout.variable_at) as u32).to_le_bytes();
         }
-        let total = self.head.len() + end;
-        if total > MAX_ROW_BYTES {
-            return Err(too_long(total));
+        if end > MAX_ROW_BYTES {
+            return Err(too_long(end));
         }
-        for (from, to) in self.spans {
-            self.head.extend_from_slice(&self.variable[from..to]);
+        if !is_ordered {
+            let unordered = self.row.split_off(layout.variable_at);
+            for (from, to) in self.spans.into_iter().filter(|(from, to)| from < to) {
+                self.row.extend_from_slice(&unordered[from - layout.variable_at..to - layout.variable_at]);
+            }
         }
-        Ok(self.head)
+        self.row.truncate(end);
+        Ok(self.row)
     }
 
     fn append(&mut self, value: Scalar<'_>) -> Result<(usize, usize)> {
@@ -182,9 +203,14 @@ impl<'s> Builder<'s> {
         if bytes.len() > MAX_ROW_BYTES {
             return Err(too_long(bytes.len()));
         }
-        let from = self.variable.len();
-        self.variable.extend_from_slice(bytes);
-        Ok((from, self.variable.len()))
+        Ok(self.append_bytes(bytes))
+    }
+
+    #[inline]
+    fn append_bytes(&mut self, bytes: &[u8]) -> (usize, usize) {
+        let from = self.row.len();
+        self.row.extend_from_slice(bytes);
+        (from, self.row.len())
     }
 }
 
