@@ -71,7 +71,7 @@ pub use replica::{
     account::{Account, Progress},
     core::{Core, PrefetchStep, Setup},
     dormant::Dormant,
-    entry::{Answer, Answered, Change, Entry, EvictedSession},
+    entry::{Answer, Answered, Change, Changes, Entry, EvictedSession},
     log::{Gone, Log, LogRange},
     packed::PackedEntry,
     persistence::{DiskWrite, Receipt},

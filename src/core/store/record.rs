@@ -101,7 +101,13 @@ impl Record {
 
     /// A record of a key and a value alone, such as an event.
     pub fn of(key: &[u8], value: &[u8]) -> Record {
-        Record::pack(&Parts::of(key, value))
+        Record::with_version(key, value, RowVersion(0))
+    }
+
+    /// A record of a key, a value and a version alone, such as a position.
+    #[inline]
+    pub(crate) fn with_version(key: &[u8], value: &[u8], row_version: RowVersion) -> Record {
+        Record::pack(&Parts { row_version, ..Parts::of(key, value) })
     }
 
     #[inline(always)]
@@ -127,7 +133,9 @@ impl Record {
         head[version_at..][..8].copy_from_slice(&version);
         let expiry = parts.expires_at.map(|at| at.0.to_le_bytes());
         let (head, expiry) = (&head[..version_at + version_len], expiry.as_slice().as_flattened());
-
+        if kept.is_empty() {
+            return Record(CountedBytes::new([head, parts.key, parts.value, expiry]));
+        }
         Record(CountedBytes::new([head, parts.key, parts.value, expiry, &lineage::pack(kept)]))
     }
 

@@ -1,13 +1,13 @@
 //! Takes the batches of jobs.
 
 use embergrid_base::types::{Error, Result};
-use smallvec::{SmallVec, smallvec};
+use smallvec::smallvec;
 
 use super::forget::forget;
 use crate::{
     enrich::Incident,
     partition::{
-        Change, Effect, JobBatch, JobWork, MapView, WorkReply,
+        Changes, Effect, JobBatch, JobWork, MapView, WorkReply,
         primary::{
             log_writer::{NewEntry, memory_limit_error},
             pending::PendingReply,
@@ -22,14 +22,14 @@ const DELIVERY_WAIT_US: u64 = 10_000_000;
 /// The changes of one batch, and its reply.
 #[derive(Default)]
 pub(crate) struct Stored {
-    pub(crate) changes: SmallVec<[Change; 1]>,
+    pub(crate) changes: Changes,
     pub(crate) reply: WorkReply,
     /// The expressions that have failed on its rows.
     pub(crate) incidents: Vec<Incident>,
 }
 
 impl Stored {
-    pub(crate) fn new(changes: SmallVec<[Change; 1]>) -> Self {
+    pub(crate) fn new(changes: Changes) -> Self {
         Stored { changes, ..Stored::default() }
     }
 }

@@ -19,7 +19,7 @@ use super::{
 use crate::{
     catalog::{Configuration, WhenFull},
     partition::{
-        Answered, Change, Definition, Definitions, Effect, Entry, Ttl, View, WindowChange,
+        Answered, Change, Changes, Definition, Definitions, Effect, Entry, Ttl, View, WindowChange,
         replica::{env::ReplicaEnv, sessions::EvictionGoal, state::ReplicaState},
         replication::{Lease, Peers, Phase},
         scores::requests::ScoreRequests,
@@ -75,7 +75,7 @@ impl LogHead {
 #[derive(Debug, Default)]
 pub(crate) struct NewEntry {
     pub(crate) answered: Option<Answered>,
-    pub(crate) changes: SmallVec<[Change; 1]>,
+    pub(crate) changes: Changes,
     /// Sent when the entry commits.
     pub(crate) replies: SmallVec<[PendingReply; 1]>,
     /// The share of the admission limits that its operation takes until then.
@@ -361,6 +361,7 @@ impl LogWriter<'_> {
     }
 
     /// Brings the primary's own state up to a change that was appended.
+    #[inline]
     pub(crate) fn note_appended(&mut self, change: &Change) {
         match change {
             Change::Window { map, change: WindowChange::Event(event) } => {
@@ -376,6 +377,7 @@ impl LogWriter<'_> {
                 self.maintenance.reasons.keep_maps(|map| !cutover.drops(map));
                 self.maintenance.sweeps.keep_maps(|map| !cutover.drops(map));
             }
+            Change::Put { map: MapId::WATERMARKS, .. } => {}
             _ => {
                 if let Some((map, old, new)) = change.row() {
                     self.maintenance.reasons.note(map, old, new, self.env.now.mono_us);

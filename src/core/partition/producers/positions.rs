@@ -8,7 +8,7 @@ use embergrid_base::types::{JobId, Key, KeyRef, MapId, RowVersion, SplitId};
 use super::removals::map_of_bucket;
 use crate::{
     partition::{Change, View, primary::log_writer::LogWriter},
-    store::{Parts, Record},
+    store::Record,
 };
 
 /// The value of a position. The default is that of a position without a row.
@@ -61,7 +61,7 @@ impl Positions<'_> {
         let (key, row_version) = (key_of(id), RowVersion(self.0.next_seq().0));
         let old = self.0.latest_by_key(table, key.packed());
         let before = Some(P::of(old.as_ref())).filter(|before| to.is_above(before))?;
-        let new = Record::new(&Parts { row_version, ..Parts::of(key.packed(), to.pack().as_ref()) });
+        let new = Record::with_version(key.packed(), to.pack().as_ref(), row_version);
         Some((Change::Put { map: table, old, new }, before))
     }
 

@@ -23,8 +23,8 @@ use super::{
 };
 use crate::enrich::Incident;
 use crate::partition::{
-    BatchReply, Change, Effect, KeyState, Origin, RecordCounts, RecordOp, Request, SourceBatch, SourceRecord,
-    SourceRules, SplitRange, SplitView, View, WorkReply,
+    BatchReply, Change, Changes, Effect, KeyState, Origin, RecordCounts, RecordOp, Request, SourceBatch,
+    SourceRecord, SourceRules, SplitRange, SplitView, View, WorkReply,
     delivery::turns::skip_turns,
     is_refusal,
     primary::{
@@ -473,11 +473,12 @@ impl WritePath<'_> {
 fn append_record(
     log: &mut LogWriter<'_>,
     record: &SourceRecord,
-    mut changes: SmallVec<[Change; 1]>,
+    mut changes: Changes,
     effects: &mut Vec<Effect>,
 ) {
-    let raised = Positions(log).raise(MapId::WATERMARKS, record.split.0, &record.offset);
-    changes.extend(raised.map(|(change, _)| change));
+    if let Some((raised, _)) = Positions(log).raise(MapId::WATERMARKS, record.split.0, &record.offset) {
+        changes.push(raised);
+    }
     log.append(NewEntry { changes, delivery_wait_us: DELIVERY_WAIT_US, ..NewEntry::default() }, effects);
 }
 

@@ -99,6 +99,7 @@ impl SourceBatch {
 
 impl SourceRecord {
     /// A record that has all of its fields, and no turns yet.
+    #[inline]
     pub fn new(split: SplitId, offset: Offset, key: Key, op: RecordOp) -> Self {
         SourceRecord {
             split,
@@ -191,6 +192,7 @@ impl RecordOp {
     }
 
     /// The whole row that it writes.
+    #[inline]
     pub fn row(&self) -> Option<&Bytes> {
         match self {
             RecordOp::Put(row) => Some(row),
@@ -205,6 +207,7 @@ impl RecordOp {
     }
 
     /// Whether the record removes the stored row.
+    #[inline]
     pub fn is_removal(&self) -> bool {
         matches!(self, RecordOp::Remove | RecordOp::Withdraw(_))
     }
@@ -218,11 +221,13 @@ impl RecordOp {
     }
 
     /// Whether the record only serves a resync or a tombstone, and so does not count among the source's records.
+    #[inline]
     pub fn is_marker(&self) -> bool {
         matches!(self, RecordOp::Track(_) | RecordOp::Keep | RecordOp::Sweep)
     }
 
     /// The bytes of its values.
+    #[inline]
     pub fn size(&self) -> usize {
         match self {
             RecordOp::Update(patch) => patch.size(),
@@ -231,6 +236,7 @@ impl RecordOp {
     }
 
     /// The nearest operation of a client, which the stage `Resolve` refines.
+    #[inline]
     pub(crate) fn to_op(&self) -> Op {
         match (self, self.row()) {
             (_, Some(row)) => {

@@ -27,8 +27,11 @@ pub struct Entry {
     /// The request that it answers, with the answer.
     pub answered: Option<Answered>,
     /// The changes; none if it only records an answer.
-    pub changes: SmallVec<[Change; 1]>,
+    pub changes: Changes,
 }
+
+/// The changes of an entry. A row with its event or its watermark needs no allocation.
+pub type Changes = SmallVec<[Change; 2]>;
 
 /// A request and its answer. Every replica keeps them for retries.
 #[derive(Clone, Debug, PartialEq)]

@@ -1,11 +1,11 @@
 //! The stage `Append`: the producer of an operation appends its changes, together with its own record of progress.
 
 use embergrid_base::types::Error;
-use smallvec::SmallVec;
+use smallvec::smallvec;
 
 use super::{Next, Stage, WritePath, operation::Operation, policy::Issuer};
 use crate::{
-    partition::{Answer, Change, Effect, Op, Outcome},
+    partition::{Answer, Change, Changes, Effect, Op, Outcome},
     store::Record,
 };
 
@@ -14,7 +14,7 @@ use crate::{
 pub(crate) struct Completion {
     pub(crate) answer: Answer,
     /// The change of the row, followed by its events; empty if nothing changes.
-    pub(crate) changes: SmallVec<[Change; 1]>,
+    pub(crate) changes: Changes,
     /// The longest wait of a client's reply for the delivery of those events, in microseconds.
     pub(crate) delivery_wait_us: u64,
     /// Whether the write's event is older than its entity's newest, but within the lateness.
@@ -24,7 +24,7 @@ pub(crate) struct Completion {
 impl Completion {
     /// An answer that changes nothing.
     pub(super) fn answer(answer: Answer) -> Self {
-        Completion { answer, changes: SmallVec::new(), delivery_wait_us: 0, is_late: false }
+        Completion { answer, changes: Changes::new(), delivery_wait_us: 0, is_late: false }
     }
 
     #[cold]
@@ -37,7 +37,7 @@ impl Completion {
     pub(super) fn change(op: &Op, change: Change) -> Self {
         Completion {
             answer: Ok(applied_outcome(op, &change)),
-            changes: SmallVec::from_buf([change]),
+            changes: smallvec![change],
             delivery_wait_us: 0,
             is_late: false,
         }
