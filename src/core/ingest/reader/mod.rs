@@ -75,6 +75,12 @@ struct SplitState {
 }
 
 impl SplitState {
+    /// Whether a record was neither pushed before, nor applied by its partition.
+    #[inline]
+    fn is_new(&self, partition: PartitionId, offset: Offset) -> bool {
+        offset > self.read && offset > self.watermarks[usize::from(partition.0)]
+    }
+
     fn least(&self) -> Offset {
         self.watermarks.iter().copied().min().unwrap_or_default()
     }
@@ -88,6 +94,8 @@ struct Lane<P> {
     state: LaneState,
     /// Its watermarks are to catch up with the splits, also where it has no records.
     is_lagging: bool,
+    /// Whether a split was closed since its last batch.
+    has_closed_split: bool,
     /// When the last batch was sent that had a range of every split, and found no gap.
     verified_us: u64,
     failures: u32,
@@ -118,6 +126,8 @@ struct Queued<P> {
     event: RecordEvent,
     /// The record's place in the order of arrival at the reader.
     number: u64,
+    /// Its memory, in bytes.
+    size: usize,
 }
 
 /// The effect of a reply.
@@ -150,13 +160,15 @@ pub struct Refused<P = Bytes> {
 }
 
 impl<P: Payload> Queued<P> {
-    fn size(&self) -> usize {
-        size_of::<Queued<P>>()
-            + self.record.key.packed().len()
-            + self.record.op.size()
-            + size_of_val(&*self.record.absent)
-            + self.payload.size()
-            + size_of_val(&*self.event.windows)
+    #[inline]
+    fn new(record: SourceRecord, event: RecordEvent, payload: P, number: u64) -> Box<Self> {
+        let size = size_of::<Self>()
+            + record.key.packed().len()
+            + record.op.size()
+            + size_of_val(&*record.absent)
+            + payload.size()
+            + size_of_val(&*event.windows);
+        Box::new(Queued { record, payload, event, number, size })
     }
 }
 
@@ -199,9 +211,11 @@ impl<P: Payload> SourceReader<P> {
     /// Forgets a split. Its records that are still queued are dropped.
     pub fn close(&mut self, split: SplitId) {
         self.splits.remove(&split);
+        self.lanes.iter_mut().for_each(|lane| lane.has_closed_split = true);
     }
 
     /// Takes the next record of a split. Returns false if it is dropped as a repeat.
+    #[inline]
     pub fn push(
         &mut self,
         partition: PartitionId,
@@ -209,39 +223,33 @@ impl<P: Payload> SourceReader<P> {
         event: RecordEvent,
         payload: P,
     ) -> bool {
-        let (split, offset) = (record.split, record.offset);
-        let is_new = self.enqueue(partition, record, event, payload);
-        self.advance(split, offset);
+        let Some(split) = self.splits.get_mut(&record.split) else { return false };
+        let is_new = split.is_new(partition, record.offset);
+        split.read = split.read.max(record.offset);
+        if is_new {
+            self.enqueue(partition, Queued::new(record, event, payload, self.pushed));
+        }
         is_new
     }
 
     #[inline]
-    fn enqueue(
-        &mut self,
-        partition: PartitionId,
-        record: SourceRecord,
-        event: RecordEvent,
-        payload: P,
-    ) -> bool {
-        let at = usize::from(partition.0);
-        let Some(split) = self.splits.get(&record.split) else { return false };
-        let is_new = record.offset > split.read && record.offset > split.watermarks[at];
-        if is_new {
-            self.rounds.are_needed |= !event.windows.is_empty();
-            let queued = Box::new(Queued { record, payload, event, number: self.pushed });
-            self.pushed += 1;
-            self.bytes += queued.size();
-            self.lanes[at].queue.push_back(queued);
-            self.schedule(partition);
-        }
-        is_new
+    fn enqueue(&mut self, partition: PartitionId, queued: Box<Queued<P>>) {
+        self.rounds.are_needed |= !queued.event.windows.is_empty();
+        (self.pushed, self.bytes) = (self.pushed + 1, self.bytes + queued.size);
+        self.lanes[usize::from(partition.0)].queue.push_back(queued);
+        self.schedule(partition);
     }
 
     /// Takes the end of a resync as the next record of a split: every partition removes the source's rows of older splits (rule 98).
     pub fn sweep(&mut self, split: SplitId, offset: Offset) {
         let record = SourceRecord::new(split, offset, Key::from(0), RecordOp::Sweep);
-        for at in 0..self.lanes.len() {
-            self.enqueue(PartitionId(at as u16), record.clone(), RecordEvent::NONE, Default::default());
+        for partition in (0..self.lanes.len() as u16).map(PartitionId) {
+            if self.splits.get(&split).is_some_and(|state| state.is_new(partition, offset)) {
+                self.enqueue(
+                    partition,
+                    Queued::new(record.clone(), RecordEvent::NONE, P::default(), self.pushed),
+                );
+            }
         }
         self.advance(split, offset);
     }
@@ -327,15 +335,17 @@ impl<P: Payload> SourceReader<P> {
 
     fn batch_of(&mut self, at: usize) -> SourceBatch {
         // Without a range, no watermark would protect the records of a closed split.
-        self.lanes[at].queue.retain(|queued| {
-            let is_open = self.splits.contains_key(&queued.record.split);
-            self.bytes -= if is_open { 0 } else { queued.size() };
-            is_open
-        });
+        if std::mem::take(&mut self.lanes[at].has_closed_split) {
+            self.lanes[at].queue.retain(|queued| {
+                let is_open = self.splits.contains_key(&queued.record.split);
+                self.bytes -= if is_open { 0 } else { queued.size };
+                is_open
+            });
+        }
         let (lane, mut bytes) = (&mut self.lanes[at], 0);
         let fits = |queued: &&Queued<P>| {
             let was_full = bytes >= BATCH_BYTES;
-            bytes += queued.size();
+            bytes += queued.size;
             !was_full
         };
         // Turns hold for one attempt.
@@ -420,7 +430,7 @@ impl<P: Payload> SourceReader<P> {
 
     fn commit(&mut self, at: usize, records: usize, ranges: &[SplitRange]) {
         let queue = &mut self.lanes[at].queue;
-        let applied = queue.drain(..records).inspect(|queued| self.bytes -= queued.size());
+        let applied = queue.drain(..records).inspect(|queued| self.bytes -= queued.size);
         // The ranges of a complete batch cover its records.
         let applied =
             applied.filter(|_| ranges.is_empty()).map(|queued| (queued.record.split, queued.record.offset));
@@ -435,7 +445,7 @@ impl<P: Payload> SourceReader<P> {
 
     fn refuse_first(&mut self, at: usize, error: Error) -> Progress<P> {
         let Some(queued) = self.lanes[at].queue.pop_front() else { return Progress::Retrying(error) };
-        self.bytes -= queued.size();
+        self.bytes -= queued.size;
         self.letters.insert((queued.record.split, queued.record.offset));
         Progress::Refused(Box::new(Refused { record: queued.record, payload: queued.payload, error }))
     }

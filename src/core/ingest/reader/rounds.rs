@@ -21,6 +21,7 @@ impl RecordEvent {
     pub(super) const NONE: Self = RecordEvent { windows: Vec::new() };
 
     /// The event that a record is if it creates its row.
+    #[inline]
     pub fn of(map: &MapView, record: &SourceRecord) -> Self {
         let (Some(value), Some(_)) = (record.op.event_row(), &map.rolling) else { return Self::NONE };
         RecordEvent { windows: map.window_keys(&record.key, value) }
@@ -81,7 +82,7 @@ impl Rounds {
             && (counts[at] < BATCH_RECORDS && sizes[at] < BATCH_BYTES)
             && (round.len() < SourceReader::ROUND_RECORDS && bytes < SourceReader::ROUND_BYTES)
         {
-            let size = lanes[at].queue[counts[at]].size();
+            let size = lanes[at].queue[counts[at]].size;
             round.push((at, counts[at]));
             (counts[at], sizes[at]) = (counts[at] + 1, sizes[at] + size);
             (bytes, self.end) = (bytes + size, self.end.max(number + 1));
