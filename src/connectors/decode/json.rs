@@ -21,10 +21,14 @@ pub(super) struct JsonReader {
     root: Node,
     /// By the index of the input.
     uses: Vec<Use>,
+    /// The length of [`Members::slots`].
+    slots: usize,
 }
 
 /// The demands of an input's readers.
 struct Use {
+    /// The slot of the nested member, if its path has several names.
+    nested: Option<usize>,
     /// The narrowest kind of float among its columns.
     float: Kind,
     /// Whether a column of type `str` reads it, and so needs all digits of a float.
@@ -57,7 +61,7 @@ struct Leaf {
 
 /// The values of one record.
 struct Members<'a> {
-    /// Two for each input: the member of exactly its name, then the nested one. The last is for Debezium's `__deleted`.
+    /// For each input the member of exactly its name, then Debezium's `__deleted`, and then the nested members.
     slots: Vec<Option<Field<'a>>>,
     wide: WideIntegers<'a>,
     uses: &'a [Use],
@@ -66,46 +70,52 @@ struct Members<'a> {
     has_embedded: bool,
 }
 
+impl Use {
+    fn of(mapping: &Mapping, input: &Input, nested: Option<usize>) -> Self {
+        let is_single = |kind: &Kind| matches!(kind, Kind::F32 | Kind::Vector(_));
+        let is_text = mapping.kinds(input).any(|kind| kind == Kind::Str);
+        Use {
+            nested,
+            float: mapping.kinds(input).find(is_single).unwrap_or(Kind::F64),
+            is_text,
+            is_whole: is_text || mapping.is_operand(input),
+            has_elements: members(&input.path).is_none(),
+            is_key: mapping.id_inputs().any(|id| id.index == input.index),
+        }
+    }
+}
+
 impl JsonReader {
     pub(super) fn new(mapping: &Mapping) -> Self {
-        let mut root = Node::default();
+        let (mut root, mut uses, mut slots) = (Node::default(), Vec::new(), mapping.inputs().len() + 1);
         for input in mapping.inputs() {
             let is_vector = mapping.kinds(input).any(|kind| matches!(kind, Kind::Vector(_)));
             let leaf = Leaf {
-                slot: 2 * input.index,
+                slot: input.index,
                 depth: if is_vector { Depth::Vector } else { Depth::Scalar },
                 is_base64: mapping.kinds(input).any(|kind| kind == Kind::Bytes),
             };
             root.child(&input.name).leaf = Some(leaf);
+            let mut nested = None;
             if let Some(members) = members(&input.path).filter(|members| members.len() > 1) {
-                let nested = members.into_iter().fold(&mut root, Node::child);
-                nested.leaf = Some(Leaf { slot: leaf.slot + 1, ..leaf });
+                members.into_iter().fold(&mut root, Node::child).leaf = Some(Leaf { slot: slots, ..leaf });
+                (nested, slots) = (Some(slots), slots + 1);
             }
+            uses.push(Use::of(mapping, input, nested));
         }
         if debezium::overlooks_deletes(mapping) {
-            let slot = 2 * mapping.inputs().len();
-            root.child(debezium::DELETED).leaf = Some(Leaf { slot, depth: Depth::Scalar, is_base64: false });
+            let leaf = Leaf { slot: uses.len(), depth: Depth::Scalar, is_base64: false };
+            root.child(debezium::DELETED).leaf = Some(leaf);
         }
-        let is_single = |kind: &Kind| matches!(kind, Kind::F32 | Kind::Vector(_));
-        let uses = mapping.inputs().iter().map(|input| {
-            let is_text = mapping.kinds(input).any(|kind| kind == Kind::Str);
-            Use {
-                float: mapping.kinds(input).find(is_single).unwrap_or(Kind::F64),
-                is_text,
-                is_whole: is_text || mapping.is_operand(input),
-                has_elements: members(&input.path).is_none(),
-                is_key: mapping.id_inputs().any(|id| id.index == input.index),
-            }
-        });
-        JsonReader { root, uses: uses.collect() }
+        JsonReader { root, uses, slots }
     }
 
     /// Parses a record, and passes its fields to `convert`.
     pub(super) fn read<T>(&self, record: &[u8], convert: &dyn Fn(&dyn Fields) -> Result<T>) -> Result<T> {
         let text = object(record).ok_or_else(|| Error::invalid("the record is not a JSON object"))?;
-        let convert = |members: &Members<'_>| match members.slots.last() {
-            Some(Some(deleted)) => debezium::refuse_delete(deleted).and_then(|()| convert(members)),
-            _ => convert(members),
+        let convert = |members: &Members<'_>| match &members.slots[self.uses.len()] {
+            Some(deleted) => debezium::refuse_delete(deleted).and_then(|()| convert(members)),
+            None => convert(members),
         };
         with_bare_words(text, |text| Ok(convert(&self.parse(text)?)))
             .map_err(|error| Error::invalid(format!("the record is not a JSON object: {error}")))?
@@ -115,7 +125,7 @@ impl JsonReader {
         // UTF-8 is validated once, not string by string.
         let text = str::from_utf8(text).map_err(<serde_json::Error as de::Error>::custom)?;
         let mut json = serde_json::Deserializer::from_str(text);
-        let (mut slots, has_embedded) = (vec![None; 2 * self.uses.len() + 1], Cell::new(false));
+        let (mut slots, has_embedded) = (Vec::from_iter((0..self.slots).map(|_| None)), Cell::new(false));
         Seed { node: &self.root, slots: &mut slots, has_embedded: &has_embedded }.deserialize(&mut json)?;
         json.end()?;
         Ok(Members {
@@ -161,10 +171,18 @@ impl Node {
 }
 
 impl Members<'_> {
+    /// Whether a value has lost none of the digits that its readers need.
+    #[inline]
+    fn is_exact(&self, input: &Input, value: Scalar<'_>) -> bool {
+        // Only a float beyond `i64` can be an integer that the parser has rounded.
+        let Scalar::F64(number) = value else { return true };
+        !self.uses[input.index].is_text && number.abs() < i64::MAX as f64
+    }
+
     /// The second pass for an input.
     #[cold]
     fn as_written(&self, input: &Input) -> Result<Option<Field<'static>>> {
-        match self.slots[2 * input.index] {
+        match self.slots[input.index] {
             Some(_) => in_text(self.text, &[Step::Member(input.name.clone())]),
             None => in_text(self.text, &input.path),
         }
@@ -173,14 +191,13 @@ impl Members<'_> {
     /// The field of an input that may be nested, or that the parser may have rounded or cut.
     #[inline(never)]
     fn checked(&self, input: &Input) -> Result<Option<Field<'_>>> {
-        let field = self.slots[2 * input.index..][..2].iter().flatten().next();
-        let Use { float, is_text, is_whole, has_elements, is_key } = self.uses[input.index];
+        let Use { nested, float, is_whole, has_elements, is_key, .. } = self.uses[input.index];
+        let field = self.slots[input.index].as_ref().or_else(|| self.slots[nested?].as_ref());
         match field {
             None if has_elements || (self.has_embedded && input.path.len() > 1) => {
                 return self.as_written(input);
             }
-            // Only a float beyond `i64` can be an integer that the parser has rounded.
-            Some(Field::Scalar(Scalar::F64(number))) if !is_text && number.abs() < i64::MAX as f64 => {}
+            Some(Field::Scalar(value @ Scalar::F64(_))) if self.is_exact(input, *value) => {}
             Some(Field::Scalar(Scalar::F64(_)) | Field::Json(Value::Array(_) | Value::Object(_)))
                 if is_whole =>
             {
@@ -205,8 +222,8 @@ impl Members<'_> {
 
 impl Fields for Members<'_> {
     fn get(&self, input: &Input) -> Result<Option<Field<'_>>> {
-        match self.slots[2 * input.index] {
-            Some(Field::Scalar(value)) if !matches!(value, Scalar::F64(_)) => Ok(Some(Field::Scalar(value))),
+        match self.slots[input.index] {
+            Some(Field::Scalar(value)) if self.is_exact(input, value) => Ok(Some(Field::Scalar(value))),
             _ => self.checked(input),
         }
     }
@@ -232,6 +249,7 @@ impl<'de> Seed<'_, 'de> {
 impl<'de> DeserializeSeed<'de> for Seed<'_, 'de> {
     type Value = ();
 
+    #[inline]
     fn deserialize<D: Deserializer<'de>>(self, json: D) -> std::result::Result<(), D::Error> {
         json.deserialize_any(self)
     }

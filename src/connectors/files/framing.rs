@@ -123,12 +123,16 @@ impl Framer {
             }
             let line_break = self.find_break(input);
             let (line, rest) = input.split_at(line_break.map_or(input.len(), |at| at + 1));
-            self.partial.extend_from_slice(&line[..line.len().min(MAX_RECORD_BYTES - self.partial.len())]);
             self.read.update(line);
             *input = rest;
-            if line_break.is_some()
-                && let Some(record) = self.finish()
-            {
+            let kept = &line[..line.len().min(MAX_RECORD_BYTES - self.partial.len())];
+            let record = if line_break.is_some() && self.partial.is_empty() {
+                self.end_record(kept)
+            } else {
+                self.partial.extend_from_slice(kept);
+                line_break.and_then(|_| self.finish())
+            };
+            if let Some(record) = record {
                 if self.layout == Layout::CsvWithHeader {
                     // A malformed header sets the file aside, whatever the delimiter.
                     let header = Records::open(Box::new(&record.bytes[..]), &Dialect::default());
@@ -142,17 +146,23 @@ impl Framer {
 
     /// Ends the record here, as at the end of a complete file.
     pub(super) fn finish(&mut self) -> Option<Record> {
+        let whole = std::mem::take(&mut self.partial);
+        self.end_record(&whole)
+    }
+
+    /// The record is a copy, so that it does not keep a chunk of its file in memory.
+    #[inline]
+    fn end_record(&mut self, whole: &[u8]) -> Option<Record> {
         let previous = std::mem::replace(&mut self.end, self.read.offset());
         let start = std::mem::replace(&mut self.start, self.end.major);
-        let whole = Bytes::from(std::mem::take(&mut self.partial));
-        let line = whole.strip_prefix(BOM).filter(|_| start == 0).unwrap_or(&whole);
+        let line = whole.strip_prefix(BOM).filter(|_| start == 0).unwrap_or(whole);
         let line = line.strip_suffix(b"\n").unwrap_or(line);
         let line = line.strip_suffix(b"\r").unwrap_or(line);
         let is_overlong = self.end.major - start > MAX_RECORD_BYTES as u64;
         (is_overlong || !line.trim_ascii().is_empty()).then(|| Record {
             start: previous,
             end: self.end,
-            bytes: whole.slice_ref(line),
+            bytes: Bytes::copy_from_slice(line),
             is_overlong,
         })
     }

@@ -35,13 +35,16 @@ pub(super) struct HeldDelete {
 }
 
 impl HeldDeletes {
+    pub(super) fn is_empty(&self) -> bool {
+        self.by_split.is_empty()
+    }
+
     /// Call [`release_before`](Self::release_before) first.
     pub(super) fn hold(&mut self, split: SplitId, item: Item, now_us: u64) {
         self.by_split.insert(split, HeldDelete { upto: item.offset, item, due_us: now_us + HOLD_US });
     }
 
     /// Ends the hold of a split at its next record. Returns the delete, unless that record cancels it.
-    #[inline]
     pub(super) fn release_before(&mut self, split: SplitId, next: &Item) -> Option<HeldDelete> {
         let held = self.take(split)?;
         let cancels =
@@ -50,7 +53,6 @@ impl HeldDeletes {
     }
 
     /// Ends the hold of the key of `next` in another split, so that the delete is not overtaken.
-    #[inline]
     pub(super) fn release_key_of(&mut self, next: &Item) -> Option<(SplitId, HeldDelete)> {
         let has_key =
             |held: &HeldDelete| held.item.write().zip(next.write()).is_some_and(|(a, b)| a.key == b.key);
@@ -75,7 +77,6 @@ impl HeldDeletes {
         self.by_split.get_mut(&split)
     }
 
-    #[inline]
     pub(super) fn take(&mut self, split: SplitId) -> Option<HeldDelete> {
         self.by_split.remove(&split)
     }

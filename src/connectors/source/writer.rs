@@ -148,11 +148,8 @@ impl Driver {
                 && state.has_capacity()
                 && let Some((split, item)) = items.next()
             {
-                if let Some(delete) = state.held.release_before(split, &item) {
-                    queued += usize::from(self.push(&mut state, observed, split, delete.item));
-                }
-                if let Some((other, delete)) = state.held.release_key_of(&item) {
-                    self.release(&mut state, observed, other, delete);
+                if !state.held.is_empty() {
+                    queued += self.release_before(&mut state, observed, split, &item);
                 }
                 match item.write().and_then(|write| write.half) {
                     Some(Half::Delete) => state.held.hold(split, item, now_us),
@@ -163,6 +160,23 @@ impl Driver {
         state.held.has_waiting_records = items.len() > 0;
         self.release_deletes(&mut state, now_us);
         state.rate.as_mut().map(|rate| rate.spend(queued, now_us))
+    }
+
+    /// Queues the held deletes that a record must not overtake. Returns the number of them that its own split will send.
+    #[cold]
+    fn release_before(
+        &self,
+        state: &mut State,
+        observed: &mut Observed,
+        split: SplitId,
+        next: &Item,
+    ) -> usize {
+        let own = state.held.release_before(split, next);
+        let is_sent = own.is_some_and(|delete| self.push(state, observed, split, delete.item));
+        if let Some((other, delete)) = state.held.release_key_of(next) {
+            self.release(state, observed, other, delete);
+        }
+        usize::from(is_sent)
     }
 
     /// Queues the held deletes that no record has followed in time.
@@ -180,7 +194,7 @@ impl Driver {
     }
 
     /// Passes a record to the reader. Returns whether it will be sent to a partition.
-    #[inline]
+    #[inline(always)]
     fn push(&self, state: &mut State, observed: &mut Observed, split: SplitId, item: Item) -> bool {
         let Item { offset, decoded, payload, context } = item;
         let original = Original { record: payload, context };

@@ -21,6 +21,7 @@ impl StepBudget {
     }
 
     /// The budget of all expressions that are evaluated on one row together.
+    #[inline]
     pub const fn for_row() -> Self {
         StepBudget::new(MAX_ROW_STEPS)
     }
