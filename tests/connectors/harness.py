@@ -17,8 +17,15 @@ TLS = 'tls = true\nca = { secret = "ca" }\n'
 # Bounds every wait, so that a test that hangs fails. It asserts no speed.
 PATIENCE_S = float(os.environ.get("EMBERGRID_TEST_PATIENCE_S", 180))
 
-# Below the range of ephemeral ports, so that no client takes the port of a process that is down.
-_ports = iter(range(10_000 + os.getpid() % 100 * 200, 32_000, 3))
+
+def _own_ports():
+    """Below the range of ephemeral ports, so that no client takes the port of a process that is down. Workers of xdist share none."""
+    worker, workers = os.environ.get("PYTEST_XDIST_WORKER"), int(os.environ.get("PYTEST_XDIST_WORKER_COUNT", 1))
+    session, number = (os.getppid(), int(worker.removeprefix("gw"))) if worker else (os.getpid(), 0)
+    return iter(range(10_000 + session % 100 * 180 + 3 * number, 32_000, 3 * workers))
+
+
+_ports = _own_ports()
 
 
 def probe_ports(ports):
