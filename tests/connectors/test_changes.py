@@ -101,6 +101,8 @@ features = [{ name = "faults", agg = "count", over = "30d" }]
     until_rows(shared, "relabelled", "faulty n noted faults", rows)
     add(30)
     until_rows(shared, "relabelled", "faulty n noted faults", {**rows, 30: (False, 2, 2, 1)})
+    # The windows know the label of row 3 by its former key.
+    eventually(lambda: "recreated_rows" in warnings(shared, "relabelled"))
 
 
 @pytest.mark.parametrize(("name", "limit", "remark"), [("listed", 'set = ["note", "faulty"]', None), ("unlisted", "", "first")])
@@ -265,9 +267,53 @@ def test_no_row_returns_with_a_label_that_its_origin_took_back(shared):
         for before, after in zip(versions, versions[1:]):
             change(shared, "reversed", before, after)
     follow_changes(shared, "reversed", with_columns("reversed", LABEL))
-    rows = [(2, False, 0), (2, False, None), (2, False, None), (2, True, 3)]
-    until_rows(shared, "reversed", "value faulty n", {number * SENSORS: row for number, row in enumerate(rows)})
-    eventually(lambda: "recreated_rows" in warnings(shared, "reversed"))
+    until_rows(shared, "reversed", "value faulty n", {number * SENSORS: (2, number == 3, number) for number in range(4)})
+    assert "recreated_rows" not in warnings(shared, "reversed")
+
+
+@pytest.mark.long
+def test_a_reversal_around_the_filter_holds_within_a_transaction_and_under_a_new_key(shared, postgres, follow):
+    create(postgres, "revoked")
+    sql(postgres, "alter table revoked add faulty bool, replica identity full")
+    sql(postgres, "insert into revoked select g, 's', now() - interval '1 h' + g * interval '1 s', 1, 'x' from generate_series(0, 5) g")
+    windows = '[map.revoked.context]\ndeadline_ms = 60000\n[[map.revoked.context.windows]]\nentity = "note"\non = "faulty"\n'
+    windows += 'features = [{ name = "faults", agg = "count", over = "30d" }]\n'
+    follow("revoked", with_columns("revoked", LABEL) + windows, 'where = "value >= 0"\nlive = true\n')
+    shared.until_size("revoked", 6)
+    sql(postgres, "update revoked set faulty = true")
+    sql(postgres, "update revoked set value = -1 where id in (0, 1)")
+    for id, steps in [
+        (0, ["faulty = false", "value = 1"]),
+        (1, ["faulty = false, id = 10"]),
+        (2, ["faulty = false, value = -1", "value = 1"]),
+        (3, ["faulty = false, value = -1, id = 30"]),
+        (4, ["value = -1", "faulty = false", "id = 40"]),
+    ]:
+        sql(postgres, "; ".join(f"update revoked set {step} where id = {id}" for step in steps))
+    until_rows(shared, "revoked", "faulty", {0: (False,), 2: (False,), 5: (True,)})
+    sql(postgres, "insert into revoked values (6, 's', now() + interval '10 s', 1, 'x', false)")
+    until_rows(shared, "revoked", "faults", {0: (0,), 2: (0,), 5: (0,), 6: (1,)})
+    sql(postgres, "update revoked set value = 1")
+    until_rows(shared, "revoked", "faulty n", {id: (id == 5, n) for n, id in enumerate([0, 10, 2, 30, 40, 5, 6])})
+
+
+@pytest.mark.long
+def test_an_old_revision_stays_while_a_retained_row_names_it(shared):
+    def revisions():
+        return [one["revision"] for one in json.loads(shared.run("--json", "binding", "revisions", "kept"))["revisions"]]
+
+    inside, binding = reading(0), DECIDED.replace("decided", "kept")
+    change(shared, "kept", None, inside, "c")
+    shared.run("model", "deploy", "withdrawals", "models/withdrawals/1")
+    scores = 'scores = [{ name = "risk", type = "f32" }, { name = "decision", type = "str" }]\nkey ='
+    follow_changes(shared, "kept", readings("kept").replace("key =", scores) + binding)
+    shared.until_size("kept", 1)
+    change(shared, "kept", inside, {**inside, "value": -1})
+    shared.until_size("kept", 0)
+    for limit in range(102):
+        shared.apply(binding.replace("risk > 0.5", f"risk > 0.6{limit:03}1"))
+    eventually(lambda: 2 not in revisions())
+    assert 1 in revisions()
 
 
 @pytest.mark.long

@@ -62,7 +62,7 @@ pub use producers::{
     removals::{KeyState, KeyVersion},
     source_batch::{
         BatchReply, RecordCounts, RecordOp, Replacement, ReplacementKind, RetryGuard, SourceBatch,
-        SourceRecord, SplitRange, SplitView, Watermark, is_refusal,
+        SourceRecord, SplitRange, SplitView, Successor, Watermark, is_refusal,
     },
     tombstones::{retained_row, stays_with_entity},
     update_job::{JobPosition, UpdateJob, UpdatePlan},

@@ -9,7 +9,7 @@ use embergrid_base::row::Schema;
 use embergrid_base::topology::partition_of;
 use embergrid_base::types::{Key, Offset, PartitionId};
 use embergrid_core::catalog::Split;
-use embergrid_core::partition::RecordOp;
+use embergrid_core::partition::{RecordOp, Successor};
 
 use super::clock;
 use super::world::PARTITIONS;
@@ -231,7 +231,7 @@ impl Log {
         let Some(&old) = self.recent.last() else { return };
         self.recent.retain(|other| other.key() != old.key());
         let (offset, to) = (self.next_offset(), Reading { id: old.id ^ dice.below(2) as i64, ..old }.key());
-        let content = self.valid(offset, old, |_| RecordOp::Withdraw(Box::new(to.clone())));
+        let content = self.valid(offset, old, |_| RecordOp::Withdraw(Successor::at(to.clone())));
         self.records.push(Record { offset, content, produced_us });
     }
 

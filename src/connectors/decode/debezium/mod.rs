@@ -31,7 +31,7 @@ use embergrid_base::{
     row::Scalar,
     types::{Error, Result},
 };
-use embergrid_core::partition::{RecordOp, ReplacementKind};
+use embergrid_core::partition::{RecordOp, ReplacementKind, Successor};
 
 /// The field by which a flattened record says that its row was deleted.
 pub(super) const DELETED: &str = "__deleted";
@@ -147,7 +147,7 @@ fn follow_new_key(mapping: &Mapping, metadata: &Metadata<'_>, event: &Event<'_>,
         && let Some(Ok(primary)) = metadata.header(&NEW_KEY).map(connect::parse)
         && let Some(to) = mapping.rekeyed(metadata, &removal.key, &Image::new(mapping, event, &primary))
     {
-        let to = Box::new(to);
+        let to = Successor::at(to);
         removal.op = if removal.op.is_removal() { RecordOp::Withdraw(to) } else { RecordOp::Track(Some(to)) };
     }
 }

@@ -11,7 +11,7 @@ use crate::{
     source::{Context, Decoded, Item},
 };
 use embergrid_base::types::{Error, Key, KeyKind, Offset, Result};
-use embergrid_core::partition::RecordOp;
+use embergrid_core::partition::{RecordOp, Successor};
 
 const TOMBSTONE_HINT: &str =
     "the key of a tombstone must identify its row: write a JSON object or an Avro record of key and affinity";
@@ -34,7 +34,8 @@ pub(crate) enum Old<'a> {
     Row(&'a dyn Fields),
 }
 
-/// The records that a change stands for, the removal first. It has both only if the row's key has changed.
+/// The records that a change stands for, the removal first. It has both only if the row's key has changed, or the
+/// row loses a label as it enters `where`.
 pub(crate) struct Writes {
     pub(crate) removal: Option<Result<Decoded>>,
     /// `Ok(None)` if `where` has dropped the change.
@@ -117,16 +118,16 @@ impl Mapping {
         )
     }
 
-    /// The record that follows a row outside of `where` to its next key; none if the change may be about another table.
+    /// The record that follows a row outside of `where` to its successor; none if the change may be about another table.
     pub(super) fn track(
         &self,
         metadata: &Metadata<'_>,
         old: &dyn Fields,
         removal: Decoded,
-        to: Option<Key>,
+        to: Option<Box<Successor>>,
     ) -> Option<Decoded> {
         self.excludes(metadata, old).then(|| Decoded {
-            op: RecordOp::Track(to.map(Box::new)),
+            op: RecordOp::Track(to),
             is_filtered: true,
             ..removal
         })
@@ -177,8 +178,8 @@ impl Mapping {
 
 impl Decoded {
     /// Turns a removal into that of a row which the origin still has, if its key there is valid.
-    pub(in crate::decode) fn withdrawn(self, to: Option<Key>) -> Self {
-        Decoded { op: to.map_or(RecordOp::Remove, |to| RecordOp::Withdraw(Box::new(to))), ..self }
+    pub(in crate::decode) fn withdrawn(self, to: Option<Box<Successor>>) -> Self {
+        Decoded { op: to.map_or(RecordOp::Remove, RecordOp::Withdraw), ..self }
     }
 }
 

@@ -9,6 +9,7 @@ use crate::{
     source::Decoded,
 };
 use embergrid_base::types::Result;
+use embergrid_core::partition::Successor;
 
 impl Mapping {
     /// Whether `where` has dropped a record for the values of its row. If it was for the event's fields, the record may be about
@@ -33,7 +34,7 @@ impl Mapping {
         let key = self.read_key(metadata, |key| key.key()).ok()?;
         let removal = Record::new(self, metadata, fields).removal().ok()?;
         let own = Some(removal.key.clone()).filter(|own| own.payload() == key.payload())?;
-        Some(Decoded { is_filtered: true, ..removal.withdrawn(Some(own)) })
+        Some(Decoded { is_filtered: true, ..removal.withdrawn(Some(Successor::at(own))) })
     }
 }
 

@@ -5,8 +5,11 @@ use crate::{
     decode::{Fields, Metadata},
     source::Decoded,
 };
-use embergrid_base::types::{Key, Result};
-use embergrid_core::partition::{RecordOp, ReplacementKind, stays_with_entity};
+use embergrid_base::{
+    row::Schema,
+    types::{Key, Result},
+};
+use embergrid_core::partition::{RecordOp, ReplacementKind, Successor, stays_with_entity};
 
 /// An update, as far as its old row is known.
 struct Update<'a> {
@@ -56,36 +59,29 @@ impl Mapping {
 
 impl Update<'_> {
     fn stay_outside(mut self) -> Writes {
-        let track = match self.revoked.is_empty() {
-            true => self.track_new_key(),
-            false => self.removal.take().and_then(|old| self.track(old, None)),
-        };
-        Writes::of_removal(Ok(track))
+        Writes::of_removal(Ok(self.track()))
     }
 
-    fn enter(mut self, mut write: Result<Decoded>) -> Writes {
-        let track = self.track_new_key().map(|track| Ok(Decoded { is_filtered: false, ..track }));
-        if let Ok(written) = &mut write {
-            written.enters_filter = true;
-            if !self.revoked.is_empty() {
-                self.replace(written, ReplacementKind::Upsert);
-            }
-        }
-        Writes { removal: track, write: Some(write.map(Some)) }
+    fn enter(mut self, write: Result<Decoded>) -> Writes {
+        let track = self.track().map(|track| Ok(Decoded { is_filtered: false, ..track }));
+        Writes { removal: track, write: Some(write.map(|put| Some(Decoded { enters_filter: true, ..put }))) }
     }
 
-    /// A row that loses a label outside of `where` is not retained: it would return with that label.
-    fn leave(self) -> Writes {
-        let to = self.next_key.filter(|_| self.revoked.is_empty());
-        let removal = self.removal.or_else(|| self.after.removal().ok());
-        Writes::of_removal(Ok(removal.map(|old| Decoded { is_filtered: true, ..old.withdrawn(to) })))
+    fn leave(mut self) -> Writes {
+        let removal = self.removal.take().or_else(|| self.after.removal().ok());
+        Writes::of_removal(Ok(
+            removal.map(|old| Decoded { is_filtered: true, ..old.withdrawn(self.successor()) })
+        ))
     }
 
     fn stay_within(mut self, mut write: Result<Decoded>) -> Writes {
-        let removal = self.removal_from_old_key().map(|old| old.withdrawn(self.next_key.take()));
+        let removal = self.removal.take().filter(|old| self.next_key.as_ref() != Some(&old.key));
+        let removal = removal.map(|old| old.withdrawn(self.successor()));
         if let Ok(written) = &mut write {
-            let kind = self.kind(removal.as_ref(), written);
-            self.replace(written, kind);
+            written.op.mark_as(self.kind(removal.as_ref(), written));
+            if let RecordOp::Replace(replacement) = &mut written.op {
+                replacement.revoked = self.revoked;
+            }
         }
         Writes { removal: removal.map(Ok), write: Some(write.map(Some)) }
     }
@@ -107,25 +103,17 @@ impl Update<'_> {
         }
     }
 
-    fn replace(self, written: &mut Decoded, kind: ReplacementKind) {
-        written.op.mark_as(kind);
-        if let RecordOp::Replace(replacement) = &mut written.op {
-            replacement.revoked = self.revoked;
-        }
+    /// The record that follows a row outside of `where`; none unless the update changes its key or takes a label back.
+    fn track(&mut self) -> Option<Decoded> {
+        let (old, next) = self.removal.take().zip(self.successor())?;
+        let Record { mapping, metadata, fields, .. } = self.before;
+        (next.key != old.key || !next.revoked.is_empty())
+            .then(|| mapping.track(metadata, fields, old, Some(next)))?
     }
 
-    /// The removal of the old row, unless the new one has its key.
-    fn removal_from_old_key(&mut self) -> Option<Decoded> {
-        self.removal.take().filter(|old| self.next_key.as_ref() != Some(&old.key))
-    }
-
-    /// The record that follows a row outside of `where` to another key.
-    fn track_new_key(&mut self) -> Option<Decoded> {
-        let (old, to) = self.removal_from_old_key().zip(self.next_key.take())?;
-        self.track(old, Some(to))
-    }
-
-    fn track(&self, old: Decoded, to: Option<Key>) -> Option<Decoded> {
-        self.before.mapping.track(self.before.metadata, self.before.fields, old, to)
+    fn successor(&self) -> Option<Box<Successor>> {
+        let columns = self.before.mapping.schema().map_or(&[][..], Schema::columns);
+        let revoked = self.revoked.iter().map(|at| columns[usize::from(*at)].name.clone()).collect();
+        Some(Box::new(Successor { key: self.next_key.clone()?, revoked }))
     }
 }

@@ -22,7 +22,7 @@ use crate::{
     source::{Context, Decoded, Item},
 };
 use embergrid_base::types::{Error, Key, Offset};
-use embergrid_core::partition::{RecordOp, ReplacementKind};
+use embergrid_core::partition::{RecordOp, ReplacementKind, Successor};
 
 /// The most deletes that are released at once.
 const RELEASED_DELETES: usize = 1024;
@@ -156,7 +156,7 @@ impl Reconciler {
             let Some((Cause { change, removal }, key)) = self.deletes.pop()? else { continue };
             let op = match removal {
                 Removal::Delete => RecordOp::Remove,
-                Removal::Filter => RecordOp::Withdraw(Box::new(key.clone())),
+                Removal::Filter => RecordOp::Withdraw(Successor::at(key.clone())),
                 Removal::HiddenDelete => RecordOp::Track(None),
                 Removal::HiddenUpdate => continue,
             };
@@ -223,8 +223,9 @@ impl Reconciler {
             *op = to.take().map_or(RecordOp::Remove, RecordOp::Withdraw);
         }
         let (key, is_filtered) = (&*key, *is_filtered);
-        let cause = match op.next_key() {
-            Some(to) if to != key => None,
+        let cause = match op.successor() {
+            // A held removal keeps only its key.
+            Some(next) if next.key != *key || !next.revoked.is_empty() => None,
             Some(_) => Some(Cause { change: change.number, removal: Removal::Filter }),
             None => Some(Cause { change: change.number, removal: Removal::Delete }),
         };
@@ -258,7 +259,7 @@ fn written(item: Option<&Item>) -> Option<&Decoded> {
 }
 
 fn changes_key(removal: &Decoded) -> bool {
-    removal.op.next_key().is_some_and(|to| *to != removal.key)
+    removal.op.successor().is_some_and(|next| next.key != removal.key)
 }
 
 fn incomplete_return() -> Error {

@@ -48,9 +48,7 @@ impl RecordCounts {
             });
         }
         // Windows find a label by the key of its row, so they miss a reversal under another key.
-        if let RecordOp::Withdraw(to) | RecordOp::Track(Some(to)) = &record.op
-            && to.packed() != record.key.packed()
-        {
+        if record.op.successor().is_some_and(|next| next.key != record.key && next.revoked.is_empty()) {
             let moved = old.cloned().or_else(|| retained_row(changes.first()?.row()?.2?));
             self.recreated += u32::from(moved.is_some_and(|row| has_counted_label(&row, map)));
         }

@@ -126,17 +126,33 @@ pub enum RecordOp {
     Update(Box<Patch>),
     /// Removes the row, if there is one.
     Remove,
-    /// Removes a row that the origin still has, under this key: it has left `where`, or has moved. A later write of that key
+    /// Removes a row that the origin still has: it has left `where`, or has moved. A later write of its successor's key
     /// gets the row's values back (rule 97).
-    Withdraw(Box<Key>),
-    /// Follows a row outside of `where` to its new key, or to its deletion. It changes only tombstones: a stored row of the key
+    Withdraw(Box<Successor>),
+    /// Follows a row outside of `where` to its successor, or to its deletion. It changes only tombstones: a stored row of the key
     /// is another row of the origin.
-    Track(Option<Box<Key>>),
+    Track(Option<Box<Successor>>),
     /// Saves the stored or retained row from the sweep of this split: the origin still has it, but its values could not be read
     /// (rule 98). If the record [is filtered](SourceRecord::is_filtered), it saves only a retained row.
     Keep,
     /// Removes the rows that the source has put through older splits (rule 98). The record's key is ignored.
     Sweep,
+}
+
+/// The next version of a row at the origin, as far as it concerns a row that is not in the map.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Successor {
+    /// Its key in the map.
+    pub key: Key,
+    /// The names of the `bool` labels that were true at the origin before, and no longer are.
+    pub revoked: Vec<String>,
+}
+
+impl Successor {
+    /// A successor that keeps the labels.
+    pub fn at(key: Key) -> Box<Self> {
+        Box::new(Successor { key, revoked: Vec::new() })
+    }
 }
 
 /// A row after an `UPDATE` at the origin. Columns are given by their indices in the schema that has packed it.
@@ -212,10 +228,10 @@ impl RecordOp {
         matches!(self, RecordOp::Remove | RecordOp::Withdraw(_))
     }
 
-    /// The key under which the origin still has a row that is no longer in the map.
-    pub fn next_key(&self) -> Option<&Key> {
+    /// The version that the origin still has of a row that is no longer in the map.
+    pub fn successor(&self) -> Option<&Successor> {
         match self {
-            RecordOp::Withdraw(key) | RecordOp::Track(Some(key)) => Some(key),
+            RecordOp::Withdraw(next) | RecordOp::Track(Some(next)) => Some(next),
             _ => None,
         }
     }

@@ -137,22 +137,25 @@ impl Tombstones<'_> {
     }
 
     /// The changes for a row that the origin has under the key `to`, in this partition. The same entry has `removed` it from the
-    /// key `from`, or an earlier one has.
+    /// key `from`, or an earlier one has. The row gets `new_value`, if there is one.
     pub(crate) fn carry(
         self,
         from: &Key,
         to: &Key,
         removed: Option<&Record>,
+        new_value: Option<&[u8]>,
         may_retain: bool,
     ) -> [Option<Change>; 2] {
         let (from, to) = (from.packed(), to.packed());
         let Tombstone { time, row } = removed.map_or_else(|| self.get(from), |row| self.of_row(row));
         // A retry may repeat a move, whose row is at its new key already.
         let has_arrived = || row.is_none() && (time.is_none() || self.get(to).time.is_some());
-        if removed.is_none() && (from == to || has_arrived()) {
+        if removed.is_none() && new_value.is_none() && (from == to || has_arrived()) {
             return [None, None];
         }
-        let row = row.filter(|_| may_retain).map(|row| Record::new(&Parts { key: to, ..row.parts() }));
+        let row = row.filter(|_| may_retain).map(|row| {
+            Record::new(&Parts { key: to, value: new_value.unwrap_or(row.value()), ..row.parts() })
+        });
         let carried = Tombstone { time, row };
         [self.put(to, &carried), if from == to { None } else { self.put(from, &carried.stripped()) }]
     }

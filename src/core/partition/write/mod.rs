@@ -152,3 +152,4 @@ mod reads;
 mod record;
 mod refresh;
 mod removal;
+mod revocation;

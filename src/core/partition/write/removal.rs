@@ -1,8 +1,8 @@
 //! The traces of a removal from the map of a source: its tombstone (protocol rule 97) and its time (rule 100).
 
-use embergrid_base::mutant::Mutant;
+use embergrid_base::{mutant::Mutant, types::Result};
 
-use super::{WritePath, append::Completion, operation::Operation, policy::Issuer};
+use super::{WritePath, append::Completion, operation::Operation, policy::Issuer, revocation::revoke};
 use crate::{
     catalog::WhenFull,
     partition::{
@@ -20,25 +20,34 @@ impl WritePath<'_> {
         if matches!(completion.changes.first(), None | Some(Change::Remove { .. }))
             && self.view.sourced_maps.contains(&op.request.map)
             && let Some(map) = self.view.maps.get(&op.request.map)
+            && let Err(error) = self.add_traces(op, map, completion)
         {
-            self.add_traces(op, map, completion);
+            *completion = Completion::refusal(error);
         }
     }
 
-    fn add_traces(&self, op: &Operation, map: &MapView, completion: &mut Completion) {
+    fn add_traces(&self, op: &Operation, map: &MapView, completion: &mut Completion) -> Result<()> {
         let removed = completion.changes.first().and_then(|change| change.row()?.1);
         let source = match op.issuer {
             Issuer::Source(index) => Some(self.table.ingestion.record(op, index)),
             Issuer::Client | Issuer::Job(_) => None,
         };
         let (tombstones, key) = (Tombstones { log: &self.log, map }, &op.request.key);
+        let mut revocation = None;
         let changes = if let Some((record, rules)) = source.filter(|(record, _)| record.op == RecordOp::Keep)
         {
             [rules.mark(record.split).and_then(|mark| tombstones.keep(key.packed(), mark)), None]
         } else if let Some((record, rules)) = source
-            && let Some(to) = record.op.next_key().filter(|to| stays_with_entity(key, to))
+            && let Some(next) = record.op.successor().filter(|next| stays_with_entity(key, &next.key))
         {
-            tombstones.carry(key, to, removed, self.may_retain(map, rules))
+            let row = || removed.cloned().or_else(|| tombstones.get(key.packed()).row);
+            if !next.revoked.is_empty()
+                && let Some(row) = row()
+            {
+                revocation = revoke(&self.log, map, (key, &row), &next.revoked)?;
+            }
+            let value = revocation.as_ref().map(|revocation| &revocation.value[..]);
+            tombstones.carry(key, &next.key, removed, value, self.may_retain(map, rules))
         } else if let Some(row) = removed {
             [tombstones.bury(row), None]
         } else if matches!(op.request.op, Op::Remove { expected: None, .. }) {
@@ -55,6 +64,8 @@ impl WritePath<'_> {
         if is_noted {
             completion.changes.extend(note_removal(&self.log, map.map.id, key));
         }
+        completion.changes.extend(revocation.into_iter().flat_map(|revocation| revocation.events));
+        Ok(())
     }
 
     /// Whether a tombstone may retain a row now. Neither eviction nor an erasure under way would find it there (rule 95).

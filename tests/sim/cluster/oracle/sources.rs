@@ -110,7 +110,9 @@ impl Ledger {
         let retained = |key: &Key| self.retained.get(key.packed()).map(Record::value);
         match (&write.op, &entry.changes[0]) {
             (RecordOp::Withdraw(to), Change::Remove { old, .. }) => {
-                ensure(retained(to) == Some(old.value()), || format!("a withdrawn row is lost: {entry:?}"))
+                ensure(retained(&to.key) == Some(old.value()), || {
+                    format!("a withdrawn row is lost: {entry:?}")
+                })
             }
             (RecordOp::Remove | RecordOp::Track(None), _) | (_, Change::Put { old: None, .. }) => {
                 ensure(retained(&write.key).is_none(), || format!("a tombstone keeps its values: {entry:?}"))

@@ -6,12 +6,12 @@ use super::{
 };
 use crate::{
     binding::Features,
-    partition::{RecordOp, ReplacementKind, ReplayMode, retained_row},
+    partition::{RecordOp, ReplacementKind, ReplayMode, Successor, retained_row},
     store::TableReader,
 };
 
-fn key(row: &str) -> Box<Key> {
-    Box::new(remove(row).key)
+fn key(row: &str) -> Box<Successor> {
+    Successor::at(remove(row).key)
 }
 
 fn retained(map: &Payments) -> usize {
@@ -28,7 +28,7 @@ fn bind(mut map: Payments, feature: &str) -> Payments {
 fn is_refused(map: &Payments, row: &str) -> bool {
     let (binding, record) = (map.view().maps[&PAYMENTS].bindings[0].clone(), map.record(row));
     let values = RowRef::new(map.schema(), record.value()).unwrap();
-    binding.gather(&values, &key(row), &mut Features::new(&binding)).is_err()
+    binding.gather(&values, &remove(row).key, &mut Features::new(&binding)).is_err()
 }
 
 #[test]
