@@ -11,8 +11,11 @@ use super::results::{Stored, outdated};
 use crate::{
     partition::{
         Change, MapView, WindowChange,
-        producers::tombstones::{is_tombstone, retained_row},
-        upkeep::expired_events::{is_expiry_mark, merge_expiry_mark},
+        producers::{
+            positions::{Monotonic, Positions, id_of},
+            tombstones::{is_tombstone, retained_row},
+        },
+        upkeep::expired_events::FIRST_ID,
         write::WritePath,
     },
     store::Record,
@@ -34,14 +37,19 @@ pub fn restored_partitions(
         origin.map_or(0..0, only)
     } else if table != table.marks() {
         of_key(record)
-    } else if is_expiry_mark(record) {
+    } else if is_high_water_mark(record) {
         origin.map_or(0..count, only)
     } else if let Some(row) = retained_row(record) {
         of_key(&row)
     } else {
-        // The marks of deliveries and rebuilds are positions in the logs of the old cluster.
+        // The marks of deliveries are positions in the logs of the old cluster.
         origin.filter(|_| is_tombstone(record)).map_or(0..0, only)
     }
+}
+
+/// Whether a mark has the time of the newest expired row, or the row version at the last rebuild.
+fn is_high_water_mark(mark: &Record) -> bool {
+    id_of(mark).is_some_and(|id| id >= FIRST_ID) && !is_tombstone(mark)
 }
 
 impl WritePath<'_> {
@@ -51,8 +59,8 @@ impl WritePath<'_> {
         if rows.iter().any(|row| row.row_version().0 >= log.next_seq().0) {
             return Err(Error::invalid("a row has a later version than its backup"));
         }
-        let restore = |new: Record| match table == table.marks() && is_expiry_mark(&new) {
-            true => merge_expiry_mark(log, table, &new),
+        let restore = |new: Record| match table == table.marks() && is_high_water_mark(&new) {
+            true => Some(Positions(log).raise(table, id_of(&new)?, &u64::of(Some(&new)))?.0),
             false => log.latest_by_key(table, new.key()).is_none().then_some(Change::Put {
                 map: table,
                 old: None,

@@ -13,7 +13,7 @@ use crate::{
         Change, Effect, MapView,
         primary::log_writer::{LogWriter, NewEntry},
         producers::{
-            positions::{Monotonic, Positions, id_of},
+            positions::Positions,
             tombstones::{Tombstones, retained_row},
         },
         write::WritePath,
@@ -22,7 +22,7 @@ use crate::{
 };
 
 /// The id of the mark of column 0. Lower ids are those of partitions.
-const FIRST_ID: u64 = 1 << 16;
+pub(crate) const FIRST_ID: u64 = 1 << 16;
 
 /// The value of a mark: an event time, rounded up to seconds so that few expiries raise it.
 type Seconds = u64;
@@ -80,16 +80,6 @@ impl WritePath<'_> {
 pub(crate) fn newest_expired(log: &LogWriter<'_>, map: MapId, column: usize) -> Option<Timestamp> {
     let expired: Seconds = Positions(log).get(map.marks(), FIRST_ID + column as u64);
     (expired > 0).then(|| Timestamp(i64::try_from(expired.saturating_mul(1_000)).unwrap_or(i64::MAX)))
-}
-
-/// Whether a row of a table of marks has the times of expired rows.
-pub(crate) fn is_expiry_mark(mark: &Record) -> bool {
-    id_of(mark).is_some_and(|id| (FIRST_ID..2 * FIRST_ID).contains(&id))
-}
-
-/// The change that raises a mark to that of a backup; none if it is as high already.
-pub(crate) fn merge_expiry_mark(log: &LogWriter<'_>, table: MapId, saved: &Record) -> Option<Change> {
-    Some(Positions(log).raise(table, id_of(saved)?, &Seconds::of(Some(saved)))?.0)
 }
 
 /// The column of the latest time at which a map or a section counts a row.
