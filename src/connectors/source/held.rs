@@ -9,6 +9,8 @@ use embergrid_base::types::{Offset, SplitId};
 
 /// The longest wait for the next record, in microseconds. Nothing in a split marks the end of a transaction.
 const HOLD_US: u64 = 1_000_000;
+/// The further wait for a record that is known to exist. It may be in an open transaction of another producer.
+const FETCH_US: u64 = 30_000_000;
 
 /// A half of an update that the origin reports as two changes of one transaction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -23,6 +25,8 @@ pub(crate) enum Half {
 #[derive(Default)]
 pub(super) struct HeldDeletes {
     by_split: BTreeMap<SplitId, HeldDelete>,
+    /// The offsets that splits are known to reach.
+    pub(super) ends: BTreeMap<SplitId, Offset>,
     /// Whether a writer has records that wait for capacity or for the rate. No hold ends meanwhile.
     pub(super) has_waiting_records: bool,
 }
@@ -32,6 +36,12 @@ pub(super) struct HeldDelete {
     /// The offset up to which the split has no further records.
     pub(super) upto: Offset,
     pub(super) due_us: u64,
+}
+
+impl HeldDelete {
+    fn deadline_us(&self, end: Option<&Offset>) -> u64 {
+        self.due_us + if end.is_some_and(|end| self.upto < *end) { FETCH_US } else { 0 }
+    }
 }
 
 impl HeldDeletes {
@@ -62,11 +72,15 @@ impl HeldDeletes {
 
     /// Ends the holds that have lasted long enough.
     pub(super) fn release_due(&mut self, now_us: u64) -> Vec<(SplitId, HeldDelete)> {
-        self.by_split.extract_if(.., |_, held| !self.has_waiting_records && held.due_us <= now_us).collect()
+        let is_due = |split: &SplitId, held: &mut HeldDelete| {
+            !self.has_waiting_records && held.deadline_us(self.ends.get(split)) <= now_us
+        };
+        self.by_split.extract_if(.., is_due).collect()
     }
 
     pub(super) fn deadline_us(&self) -> Option<u64> {
-        self.by_split.values().map(|held| held.due_us).min().filter(|_| !self.has_waiting_records)
+        let deadlines = self.by_split.iter().map(|(split, held)| held.deadline_us(self.ends.get(split)));
+        deadlines.min().filter(|_| !self.has_waiting_records)
     }
 
     pub(super) fn offset(&self, split: SplitId) -> Option<Offset> {
@@ -140,6 +154,16 @@ mod tests {
         {
             held.has_waiting_records = has_waiting_records;
             assert_eq!(held.release_due(now_us).len(), released);
+        }
+    }
+
+    #[test]
+    fn a_hold_lasts_longer_while_its_split_has_unread_records() {
+        for (end, deadline_us) in [(0, HOLD_US), (1, HOLD_US + FETCH_US)] {
+            let (mut held, _) = delete_and_insert(1, 1);
+            held.ends.insert(SPLIT, Offset::new(end));
+            assert_eq!(held.deadline_us(), Some(deadline_us));
+            assert_eq!([deadline_us - 1, deadline_us].map(|now_us| held.release_due(now_us).len()), [0, 1]);
         }
     }
 }

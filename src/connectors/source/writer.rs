@@ -116,6 +116,12 @@ impl SplitWriter {
         self.id
     }
 
+    /// Notes that the split reaches an offset, so that a delete before it waits for the next record.
+    #[cfg(feature = "kafka")]
+    pub(crate) fn note_end(&self, end: Offset) {
+        self.driver.state.lock().held.ends.insert(self.id, end);
+    }
+
     /// The offset up to which records were queued.
     #[cfg(feature = "kafka")]
     pub(crate) fn queued(&self) -> Offset {
@@ -253,7 +259,10 @@ impl SplitWriter {
     pub(crate) fn advance(&self, to: Offset) {
         let mut state = self.driver.state.lock();
         match state.held.get_mut(self.id) {
-            Some(held) => held.upto = held.upto.max(to),
+            Some(held) => {
+                held.upto = held.upto.max(to);
+                self.driver.pushed.notify_one();
+            }
             None => state.reader.advance(self.id, to),
         }
     }
@@ -299,6 +308,7 @@ impl Drop for SplitWriter {
         let mut state = self.driver.state.lock();
         state.reader.close(self.id);
         state.held.take(self.id);
+        state.held.ends.remove(&self.id);
         state.names.remove(&self.id);
     }
 }
