@@ -5,7 +5,7 @@ use super::{
     check, faults, position, publication,
     reading::Reading,
     slot::Slot,
-    snapshot::{self, Inserts, Snapshot},
+    snapshot::{self, Snapshot},
     splits::{self, Identity},
 };
 use crate::{definition::SourceDefinition, postgres::session::Session, source::SourceTask};
@@ -24,7 +24,7 @@ pub(super) async fn run(task: &SourceTask, session: &Session, seek: Seek) -> Res
         Seek::To(start) => {
             check::start(&reading, start)?;
             let has_history = start == Start::Earliest;
-            let snapshot = has_history.then(|| Identity::Snapshot(Snapshot::due(Inserts::All, true)));
+            let snapshot = has_history.then(|| Identity::Snapshot(Snapshot::whole(reading.source)));
             splits::replacement(
                 task,
                 new_stream(session, source, has_history).await?.into_iter().chain(snapshot),

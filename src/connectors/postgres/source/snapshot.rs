@@ -40,6 +40,8 @@ pub(super) struct Snapshot {
     pub(super) inserts: Inserts,
     /// Whether the snapshot has events that are older than the stream's next ones. If not, the stream catches up before each attempt.
     precedes_stream: bool,
+    /// Whether the map may retain rows that fail `where`. A first snapshot spares the partitions a record for each.
+    is_resync: bool,
     /// None unless the attempt may create rows.
     pub(super) overlap: Option<Overlap>,
 }
@@ -74,7 +76,12 @@ impl Inserts {
 
 impl Snapshot {
     pub(super) fn due(inserts: Inserts, precedes_stream: bool) -> Self {
-        Snapshot { attempt: 0, inserts, precedes_stream, overlap: None }
+        Snapshot { attempt: 0, inserts, precedes_stream, is_resync: true, overlap: None }
+    }
+
+    /// The snapshot for a new slot. Only a reset without `--force` relies on what the map knows of earlier rows.
+    pub(super) fn whole(source: &SourceDefinition) -> Self {
+        Snapshot { is_resync: source.entry.skips_expired_rows, ..Snapshot::due(Inserts::All, true) }
     }
 
     /// Whether another attempt counts no event twice.
@@ -119,14 +126,11 @@ pub(super) async fn run(
         Stream::run(follower, reading, cursor, described_lsn, Until::Snapshot(&scan.overlap)).await?;
         task.status.set_lag(Lag::default());
     }
-    let is_first = earlier.inserts == Inserts::All
-        && earlier.precedes_stream
-        && !reading.source.entry.skips_expired_rows;
     let mut records = Records {
         reading,
         scan,
         inserts: &earlier.inserts,
-        is_resync: !is_first,
+        is_resync: earlier.is_resync,
         time: task.now(),
         count: 0,
     };
@@ -172,7 +176,6 @@ struct Records<'a> {
     reading: &'a Reading<'a>,
     scan: Scan,
     inserts: &'a Inserts,
-    /// Whether the map may retain rows that fail `where`. A first snapshot spares the partitions those records.
     is_resync: bool,
     time: Timestamp,
     count: u64,
