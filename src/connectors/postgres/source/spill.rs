@@ -14,12 +14,14 @@ pub(super) struct SpillBuffer {
     memory: Vec<u8>,
     /// The file has a hole in place of `memory`, so positions are the same in both.
     file: Option<File>,
+    /// The bytes that the disk could spare when the file was created.
+    capacity: u64,
     end: u64,
 }
 
 impl SpillBuffer {
     pub(super) fn new(scratch: Scratch) -> Self {
-        SpillBuffer { scratch, memory: Vec::new(), file: None, end: 0 }
+        SpillBuffer { scratch, memory: Vec::new(), file: None, capacity: 0, end: 0 }
     }
 
     /// Drops all records, and frees their memory and their file.
@@ -34,9 +36,11 @@ impl SpillBuffer {
 
     pub(super) fn append(&mut self, record: &[u8]) -> io::Result<()> {
         if self.file.is_none() && self.memory.len() + record.len() > MEMORY_BYTES {
-            self.file = Some(tempfile::tempfile_in(&self.scratch.0)?);
+            (self.file, self.capacity) =
+                (Some(tempfile::tempfile_in(&self.scratch.0)?), self.scratch.capacity()?);
         }
         match &self.file {
+            Some(_) if self.end > self.capacity => return Err(io::ErrorKind::StorageFull.into()),
             Some(file) => file.write_all_at(record, self.end)?,
             None => self.memory.extend_from_slice(record),
         }
