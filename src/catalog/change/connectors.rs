@@ -110,7 +110,7 @@ fn resume(catalog: &mut Catalog, id: ConnectorId, skip: bool) -> Change {
     let Connector { name, state, .. } = entry.connector();
     if catalog.stored.connectors.awaiting_reset.contains(&id) {
         return Err(Error::conflict(format!("the connector `{name}` cannot resume: {NEEDS_RESET}"))
-            .hint(format!("run `embergrid connector reset {name} --to earliest`, or `--to latest`")));
+            .hint(catalog.stored.connectors.reset_hint(name)));
     }
     if *state == RunState::Running && !skip {
         return Ok((Response::Done, false));

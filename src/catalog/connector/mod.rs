@@ -53,6 +53,17 @@ impl Connectors {
         sources.chain(self.sinks.values().map(|sink| &sink.connector))
     }
 
+    /// The remedy for a connector that [awaits a reset](Self::awaiting_reset).
+    pub(crate) fn reset_hint(&self, name: &str) -> String {
+        let slot = match self.sources.get(name).is_some_and(|source| source.spec.table.is_some()) {
+            true => "; if the old cluster is gone, drop its replication slot, which keeps WAL",
+            false => "",
+        };
+        format!(
+            "run `embergrid connector reset {name} --to earliest`, or `--to latest` to skip what has happened since the backup{slot}"
+        )
+    }
+
     /// Whether both have the same resources with the same specs, whatever their states and positions.
     pub(crate) fn has_same_specs(&self, other: &Connectors) -> bool {
         self.connections == other.connections

@@ -120,11 +120,7 @@ pub(super) fn status(catalog: &Catalog, connector: &Connector, is_starting: bool
         RunState::Running => (ConnectorState::Running, None),
         RunState::Paused => {
             let needs_reset = catalog.stored.connectors.awaiting_reset.contains(id);
-            let reason = || {
-                format!(
-                    "{NEEDS_RESET} (run `embergrid connector reset {name} --to earliest`, or `--to latest`)"
-                )
-            };
+            let reason = || format!("{NEEDS_RESET} ({})", catalog.stored.connectors.reset_hint(name));
             (ConnectorState::Paused, needs_reset.then(reason))
         }
         RunState::Failed(error) => (ConnectorState::Failed, Some(error.to_string())),

@@ -216,7 +216,8 @@ pub(super) async fn unique_key(session: &Session, reading: &Reading<'_>) -> Resu
     let (key, all) = (fields.first().copied().unwrap_or_default(), serde_json::json!(fields).to_string());
     let is_unique = session.exists(UNIQUE, &[&reading.table.name, &all]).await?;
     Ok((!is_unique).then(|| format!(
-        "`{key}` has no unique index, or only a deferrable one: rows with one key overwrite, and can remove, each other in the map"
+        "`{key}` has no unique index, or only a deferrable one: rows with one key overwrite, and can remove, each other in the map. \
+         Ignore this if the application keeps keys unique, as it must across partitions"
     )))
 }
 
