@@ -100,16 +100,16 @@ def test_an_overrun_is_counted_and_a_snapshot_follows_unless_the_sink_is_to_fail
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("spell", [str.lower, str.upper])
-def test_the_overrun_of_one_partition_deletes_no_row_of_another_from_a_mirror(start, postgres, spell):
+@pytest.mark.parametrize("type", ["varchar", "uuid"])
+def test_the_overrun_of_one_partition_deletes_no_row_of_another_from_a_mirror(start, postgres, type):
     def sensor(number):
-        return spell(str(uuid.uuid5(uuid.NAMESPACE_OID, str(number))))
+        return str(uuid.uuid5(uuid.NAMESPACE_OID, str(number))).upper()
 
     def until_mirrored(ids):
-        eventually(lambda: sql(postgres, f"select id from {table} order by id") == [(id,) for id in ids])
+        eventually(lambda: sql(postgres, f"select id from {table} order by id") == [{"id": id} for id in ids])
 
-    table = f"respelled_{spell.__name__}"
-    sql(postgres, f"create table {table} (id bigint, sensor uuid, value float8, primary key (id, sensor))")
+    table = f"respelled_{type}"
+    sql(postgres, f"create table {table} (id bigint, sensor {type}, value float8, primary key (id, sensor))")
     grid = start(storage__durability="off", partition__retained_entries=16)
     mirror = f'[sink.out]\nconnection = "db"\nmap = "readings"\ntable = "{table}"\nremovals = "delete"\n'
     grid.apply(readings() + database(postgres) + mirror)
@@ -121,7 +121,7 @@ def test_the_overrun_of_one_partition_deletes_no_row_of_another_from_a_mirror(st
     for number in range(150, 190):
         put(grid, number, sensor=sensor(0))
     grid.run("connector", "resume", "out")
-    if spell is str.upper:
+    if type == "uuid":
         eventually(lambda: "stale_rows" in grid.status("out").get("warning_kinds", []))
         until_mirrored(range(190))
         grid.run("connector", "reset", "out", "--to", "earliest")

@@ -205,13 +205,21 @@ impl Task<'_> {
             self.status.connected();
         }
         self.status.warn(WarningKind::MovedRows, self.warning_of_moves().map(str::to_owned));
-        let stale = "after an overrun the table may have kept removed rows, because it alters the text of their key or affinity: \
-            `embergrid connector reset NAME --to earliest` deletes them";
-        self.status.warn(WarningKind::StaleRows, self.target.has_stale_rows().then(|| stale.to_owned()));
+        self.status.warn(WarningKind::StaleRows, self.warning_of_stale_rows());
         if report.is_some() {
             self.reports.send_replace(report);
         }
         Ok(())
+    }
+
+    fn warning_of_stale_rows(&self) -> Option<String> {
+        let name = &self.definition.entry.connector.name;
+        self.target.has_stale_rows().then(|| {
+            format!(
+                "after an overrun the table may have kept removed rows, because its key or affinity is no column of type text: \
+                 `embergrid connector reset {name} --to earliest` deletes them"
+            )
+        })
     }
 
     /// The warning of a target that may have the wrong version of a row whose affinity has changed.

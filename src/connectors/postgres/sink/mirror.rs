@@ -20,6 +20,7 @@ use crate::{
     postgres::{error::failed, session::Session, table::quote},
 };
 use embergrid_base::{
+    row::Kind,
     topology::partition_of,
     types::{PartitionId, Result},
 };
@@ -93,7 +94,7 @@ impl Mirror {
         let keys = tables.layout.key_columns();
         if self.is_complete(sink) {
             self.has_stale_rows = false;
-        } else if self.alters_keys(session, keys).await? {
+        } else if keys.last().is_some_and(may_respell) {
             self.has_stale_rows = true;
             return self.clear(session).await;
         }
@@ -133,16 +134,6 @@ impl Mirror {
         session.rows(&format!("DELETE FROM {} WHERE sink = $1", self.marks), &[&self.id]).await.map(drop)
     }
 
-    /// Whether the table respells the marked values that decide a partition, as `uuid` does with capitals. Its rows then seem
-    /// to belong to other partitions.
-    async fn alters_keys(&self, session: &Session, keys: &[Output]) -> Result<bool> {
-        let Some(Output { type_name, .. }) = keys.last() else { return Ok(false) };
-        let (marks, at) = (&self.marks, keys.len());
-        let select =
-            format!("SELECT FROM {marks} WHERE sink = $1 AND c{at} <> c{at}::{type_name}::text LIMIT 1");
-        session.exists(&select, &[&self.id]).await
-    }
-
     /// Whether the snapshots of all partitions have begun.
     fn is_complete(&self, sink: &SinkDefinition) -> bool {
         self.sweeping.len() == usize::from(sink.partition_count)
@@ -154,4 +145,9 @@ impl Mirror {
             || parse_key(sink.map.map.key_kind, cells)
                 .is_some_and(|key| self.sweeping.contains(&partition_of(&key, sink.partition_count).0.into()))
     }
+}
+
+/// Whether a column may alter the text that decides a row's partition, as `uuid` does with capitals.
+fn may_respell(column: &Output) -> bool {
+    column.kind == Kind::Str && !matches!(column.type_name.as_str(), "text" | "character varying")
 }
