@@ -18,7 +18,7 @@ use crate::{
     job::{EventPage, EventQuery, Host, Pass, Pending, tests::finish},
     partition::{
         Barrier, JobBatch, JobWork, MapView, Origin, RecordOp, SourceBatch, SourceRecord, SplitRange,
-        SplitView, Ticket, WorkReply,
+        SplitView, Successor, Ticket, WorkReply,
     },
     rolling::Tag,
     store::Reader,
@@ -145,7 +145,8 @@ impl Payments {
             .insert(split, SplitView { map: PAYMENTS, resource_version: Some(1), ..SplitView::default() });
         self.input(Input::View(Arc::new(view)));
         let (key, upto) = (Key::from_packed(self.record(row).unwrap().key()).unwrap(), Offset::new(1));
-        let records = vec![SourceRecord::new(split, upto, key.clone(), RecordOp::Withdraw(Box::new(key)))];
+        let records =
+            vec![SourceRecord::new(split, upto, key.clone(), RecordOp::Withdraw(Successor::at(key)))];
         let ranges = vec![SplitRange { split, after: Offset::ZERO, upto }];
         self.input(Input::Source(Origin::default(), SourceBatch { resource_version: 1, ranges, records }));
         assert!(self.record(row).is_none());

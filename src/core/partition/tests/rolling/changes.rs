@@ -5,7 +5,7 @@ use embergrid_base::types::{CatalogVersion, Class, Offset, SplitId};
 use super::{sources::replies, *};
 use crate::partition::{
     BatchReply, Origin, RecordOp, Replacement, ReplacementKind, SourceBatch, SourceRecord, SourceRules,
-    SplitRange, SplitView,
+    SplitRange, SplitView, Successor,
 };
 
 /// The split of another source, and two of the source under test.
@@ -157,7 +157,7 @@ fn an_unchanged_column_needs_a_stored_row() {
     assert_eq!(send(&mut map, OLD, 2, "a1", op.clone()), Some(Ok(1)));
     assert_eq!(map.integer("a1", "time"), Some(WALL + 7));
     // The value of a retained row may be outdated.
-    send(&mut map, OLD, 3, "a1", RecordOp::Withdraw(Box::new(remove("a1").key)));
+    send(&mut map, OLD, 3, "a1", RecordOp::Withdraw(Successor::at(remove("a1").key)));
     assert_eq!(send(&mut map, OLD, 4, "a1", op).unwrap().unwrap_err().class, Class::NotFound);
 }
 
@@ -165,7 +165,7 @@ fn an_unchanged_column_needs_a_stored_row() {
 fn an_upsert_skips_a_row_that_has_returned_and_then_expired() {
     let mut map = expiring();
     put(&mut map, OLD, 1, "a1");
-    send(&mut map, OLD, 2, "a1", RecordOp::Withdraw(Box::new(remove("a1").key)));
+    send(&mut map, OLD, 2, "a1", RecordOp::Withdraw(Successor::at(remove("a1").key)));
     put(&mut map, OLD, 3, "a1");
     map.pass_until(2_000);
     replace(&mut map, 4, "a1", ReplacementKind::Upsert);
