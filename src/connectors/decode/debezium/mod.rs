@@ -67,6 +67,7 @@ impl Debezium {
         let [before, after] =
             [event.before, event.after].map(|row| row.map(|row| Image::new(mapping, &event, row)));
         let change = |change: Change<'_>| mapping.change(metadata, change);
+        let reversal = |labels: &[u16]| mapping.reversal(metadata, labels, after.as_ref()?);
         let mut writes = match (event.op, &before, &after) {
             (Op::Truncate, ..) if self.owns_rows => {
                 return Err(Error::invalid("the table was truncated, and the map still has its rows")
@@ -84,7 +85,7 @@ impl Debezium {
             (Op::Insert, _, Some(new)) => match change(Change::Insert(new)) {
                 Writes { write: Some(Ok(None)), .. } => {
                     let as_update = || change(Change::Update { old: Old::Unknown, new });
-                    Writes::of_removal(Ok(self.reinserts.match_dropped(&event, as_update)))
+                    Writes::of_removal(Ok(self.reinserts.match_dropped(&event, as_update, reversal)))
                 }
                 writes => writes,
             },
@@ -114,7 +115,14 @@ impl Debezium {
             },
         };
         follow_new_key(mapping, metadata, &event, &mut writes);
-        self.relate_to_earlier(mapping, &event, &mut writes);
+        match event.op {
+            Op::Delete => {
+                let labels = before.as_ref().map(|old| mapping.true_labels(metadata, old));
+                self.reinserts.note_delete(&event, &mut writes, labels.unwrap_or_default());
+            }
+            Op::Insert => self.reinserts.match_insert(&event, &mut writes, reversal),
+            _ => relate_to_earlier(mapping, &event, &mut writes),
+        }
         if self.is_spread
             && let (Some(Ok(removal)), Some(old)) = (&mut writes.removal, &before)
             && mapping.id_inputs().any(|id| old.is_outside_key(metadata, id))
@@ -124,20 +132,15 @@ impl Debezium {
         }
         Ok(writes)
     }
+}
 
-    /// Marks a write whose row the map may have had before.
-    fn relate_to_earlier(&mut self, mapping: &Mapping, event: &Event<'_>, writes: &mut Writes) {
-        match (event.op, &mut writes.write) {
-            (Op::NewKey, Some(Ok(Some(new)))) if new.op.replacement_kind().is_some() => {
-                new.op.mark_as(ReplacementKind::Move)
-            }
-            (Op::Read, Some(Ok(Some(new)))) if mapping.events_outlive_rows => {
-                new.op.mark_as(ReplacementKind::Upsert)
-            }
-            (Op::Delete, _) => self.reinserts.note_delete(event, writes),
-            (Op::Insert, _) => self.reinserts.match_insert(event, writes),
-            _ => {}
-        }
+/// Marks a write whose row the map may have had before.
+fn relate_to_earlier(mapping: &Mapping, event: &Event<'_>, writes: &mut Writes) {
+    let Some(Ok(Some(new))) = &mut writes.write else { return };
+    match event.op {
+        Op::NewKey if new.op.replacement_kind().is_some() => new.op.mark_as(ReplacementKind::Move),
+        Op::Read if mapping.events_outlive_rows => new.op.mark_as(ReplacementKind::Upsert),
+        _ => {}
     }
 }
 

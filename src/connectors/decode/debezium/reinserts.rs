@@ -2,7 +2,7 @@
 //!
 //! This is soft state. An insert that it misses is still no second event, because of its row's tombstone (protocol rule 97).
 
-use std::collections::HashSet;
+use std::collections::HashMap;
 
 use embergrid_base::types::Key;
 use embergrid_core::partition::{RecordOp, ReplacementKind};
@@ -17,19 +17,19 @@ use crate::{
 /// At this many deletes, all are forgotten.
 const MAX_DELETES: usize = 1024;
 
-/// The hashes of the transactions and keys of recent deletes.
+/// The hashes of the transactions and keys of recent deletes, each with the labels that were true in its row.
 #[derive(Default)]
-pub(super) struct Reinserts(HashSet<u64>);
+pub(super) struct Reinserts(HashMap<u64, Vec<u16>>);
 
 impl Reinserts {
     /// Notes the removal of a delete.
-    pub(super) fn note_delete(&mut self, event: &Event<'_>, writes: &mut Writes) {
+    pub(super) fn note_delete(&mut self, event: &Event<'_>, writes: &mut Writes, labels: Vec<u16>) {
         let Some(Ok(removal)) = &mut writes.removal else { return };
         let Some(hash) = hash(event, &removal.key).filter(|_| removal.op.is_removal()) else { return };
         if self.0.len() == MAX_DELETES {
             self.0.clear();
         }
-        self.0.insert(hash);
+        self.0.insert(hash, labels);
         removal.half = (removal.op == RecordOp::Remove).then_some(Half::Delete);
     }
 
@@ -38,23 +38,31 @@ impl Reinserts {
         &self,
         event: &Event<'_>,
         as_update: impl FnOnce() -> Writes,
+        reversal: impl FnOnce(&[u16]) -> Option<Decoded>,
     ) -> Option<Decoded> {
         if self.0.is_empty() {
             return None;
         }
         let removal = as_update().removal?.ok()?;
-        let follows_delete = self.0.contains(&hash(event, &removal.key)?);
-        follows_delete.then_some(Decoded { half: Some(Half::Insert), ..removal })
+        let labels = self.0.get(&hash(event, &removal.key)?)?;
+        Some(Decoded { half: Some(Half::Insert), is_filtered: true, ..reversal(labels).unwrap_or(removal) })
     }
 
     /// Turns the put of an insert into a replacement, if it follows its delete.
-    pub(super) fn match_insert(&mut self, event: &Event<'_>, writes: &mut Writes) {
+    pub(super) fn match_insert(
+        &mut self,
+        event: &Event<'_>,
+        writes: &mut Writes,
+        reversal: impl FnOnce(&[u16]) -> Option<Decoded>,
+    ) {
         if !self.0.is_empty()
             && let Some(Ok(Some(put))) = &mut writes.write
-            && hash(event, &put.key).is_some_and(|hash| self.0.remove(&hash))
+            && let Some(labels) = hash(event, &put.key).and_then(|hash| self.0.remove(&hash))
         {
             put.op.mark_as(ReplacementKind::Upsert);
             put.half = Some(Half::Insert);
+            writes.removal =
+                reversal(&labels).map(|removal| Ok(Decoded { half: Some(Half::Insert), ..removal }));
         }
     }
 }

@@ -43,7 +43,11 @@ impl Mapping {
                 Ok(Some(written)) => Some(written.key.clone()),
                 _ => after.removal().ok().map(|new| new.key),
             },
-            revoked: if matches!(old, Old::Row(_)) { before.labels_revoked_by(&after) } else { Vec::new() },
+            revoked: if matches!(old, Old::Row(_)) {
+                after.untrue(&before.true_labels())
+            } else {
+                Vec::new()
+            },
             before,
             after,
         };
@@ -54,6 +58,34 @@ impl Mapping {
             (_, None) => update.leave(),
             (_, Some(write)) => update.stay_within(write),
         }
+    }
+
+    /// The labels that are true in a deleted row, for [`reversal`](Self::reversal).
+    pub(crate) fn true_labels(&self, metadata: &Metadata<'_>, deleted: &dyn Fields) -> Vec<u16> {
+        Record::new(self, metadata, deleted).true_labels()
+    }
+
+    /// For an update that comes as a delete and an insert: the withdrawal that takes back those of the deleted row's `labels`
+    /// that the `inserted` one lacks. It precedes the write of the insert. None if there are no such labels.
+    pub(crate) fn reversal(
+        &self,
+        metadata: &Metadata<'_>,
+        labels: &[u16],
+        inserted: &dyn Fields,
+    ) -> Option<Decoded> {
+        let after = Record::new(self, metadata, inserted);
+        let revoked = Some(after.untrue(labels)).filter(|revoked| !revoked.is_empty())?;
+        let removal = after.removal().ok()?;
+        let successor = self.successor(removal.key.clone(), &revoked);
+        Some(removal.withdrawn(Some(successor)))
+    }
+
+    fn successor(&self, key: Key, revoked: &[u16]) -> Box<Successor> {
+        let columns = self.schema().map_or(&[][..], Schema::columns);
+        Box::new(Successor {
+            key,
+            revoked: revoked.iter().map(|at| columns[usize::from(*at)].name.clone()).collect(),
+        })
     }
 }
 
@@ -112,8 +144,6 @@ impl Update<'_> {
     }
 
     fn successor(&self) -> Option<Box<Successor>> {
-        let columns = self.before.mapping.schema().map_or(&[][..], Schema::columns);
-        let revoked = self.revoked.iter().map(|at| columns[usize::from(*at)].name.clone()).collect();
-        Some(Box::new(Successor { key: self.next_key.clone()?, revoked }))
+        Some(self.before.mapping.successor(self.next_key.clone()?, &self.revoked))
     }
 }

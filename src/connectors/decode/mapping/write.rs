@@ -99,10 +99,19 @@ impl<'a> Record<'a> {
         Ok(Decoded::new(key, RecordOp::Remove))
     }
 
-    /// The `bool` labels that are true in this record, and not in the one that follows it.
-    pub(super) fn labels_revoked_by(&self, next: &Record<'_>) -> Vec<u16> {
-        let is_revoked = |at: &&usize| self.is_true(**at) == Some(true) && next.is_true(**at) == Some(false);
-        self.mapping.labels.iter().filter(is_revoked).map(|at| *at as u16).collect()
+    /// The `bool` labels that are true.
+    pub(super) fn true_labels(&self) -> Vec<u16> {
+        self.mapping
+            .labels
+            .iter()
+            .filter(|at| self.is_true(**at) == Some(true))
+            .map(|at| *at as u16)
+            .collect()
+    }
+
+    /// Those of the labels that are false, null or absent.
+    pub(super) fn untrue(&self, labels: &[u16]) -> Vec<u16> {
+        labels.iter().copied().filter(|at| self.is_true(usize::from(*at)) == Some(false)).collect()
     }
 
     /// Whether the value of a column is true; none if it is invalid.

@@ -12,7 +12,10 @@ use crate::postgres::{
     table::quote,
 };
 use embergrid_api::resource::source::Start;
-use embergrid_base::types::{Error, Result};
+use embergrid_base::{
+    row::label::BoolLabel,
+    types::{Error, Result},
+};
 
 /// Refuses a server or a role with which no slot can be made.
 pub(super) async fn server(session: &Session, reading: &Reading<'_>, user: &str) -> Result<()> {
@@ -180,6 +183,22 @@ fn ambiguous_updates(reading: &Reading<'_>) -> Option<String> {
     Some(format!(
         "the updates of {} do not tell whether the old row passed `where`, so an expired row counts again if an update advances \
          its time: {}",
+        subject(reading, member),
+        member.full_identity_hint()
+    ))
+}
+
+/// Warns if an update that takes a label back cannot be told from one of a row that never had the label.
+pub(super) fn blind_reversals(reading: &Reading<'_>) -> Option<String> {
+    let (map, layout) = (&reading.source.map.map, reading.table_layout());
+    let is_read = |label: &&String| {
+        map.schema().is_some_and(|schema| BoolLabel::of(schema, label).is_some())
+            && reading.mapping.column_inputs(label).any(|input| layout.has(input))
+    };
+    let label = map.enrichment.labels.iter().find(is_read).filter(|_| reading.owns_rows())?;
+    let member = without_old_rows(reading).next()?;
+    Some(format!(
+        "the updates of {} lack the old `{label}`, so one that takes this label back is ignored unless it states the time: {}",
         subject(reading, member),
         member.full_identity_hint()
     ))

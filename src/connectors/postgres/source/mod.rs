@@ -55,6 +55,7 @@ pub(crate) async fn check_source(
     check::identity(&reading)?;
     let mut warnings = check::setup(&session, &reading).await?;
     warnings.extend(check::unique_key(&session, &reading).await?);
+    warnings.extend(check::blind_reversals(&reading));
     let scan = Scan::begin(&server, &session, &reading, Some(preview)).await?;
     let items = snapshot::preview(&reading, scan).await?;
     Ok(Checked { items, warning: (!warnings.is_empty()).then(|| warnings.join("; ")) })

@@ -50,6 +50,8 @@ struct Delete {
     number: u64,
     table: u32,
     key: Key,
+    /// The labels that were true in its row.
+    labels: Vec<u16>,
 }
 
 impl Reconciler {
@@ -69,6 +71,12 @@ impl Reconciler {
     }
 
     pub(super) fn insert(&mut self, change: &RowChange<'_>, new: &TupleData) -> io::Result<()> {
+        if let Some(Delete { number, key, labels, .. }) = &self.last_delete
+            && number + 1 == change.number
+            && !labels.is_empty()
+        {
+            self.emit(change, [change.reversal(key, labels, new), None]);
+        }
         let (mut item, has_deletes) = (change.insert(new), !self.deletes.is_drained());
         // A row that leaves `where` for another partition comes as a delete and an insert.
         if has_deletes
@@ -139,6 +147,7 @@ impl Reconciler {
             number: change.number,
             table: change.table,
             key: removal.key.clone(),
+            labels: change.true_labels(old),
         });
         let removal = self.vacate(change, change.row_id(old, None), removal)?;
         self.emit(change, [removal, dropped]);
@@ -196,7 +205,7 @@ impl Reconciler {
 
     /// Whether an insert directly follows a delete in another partition, and has not cancelled it.
     fn may_complete_move(&self, insert: &RowChange<'_>) -> io::Result<bool> {
-        let Some(Delete { number, table, key }) = &self.last_delete else { return Ok(false) };
+        let Some(Delete { number, table, key, .. }) = &self.last_delete else { return Ok(false) };
         Ok(number + 1 == insert.number
             && insert.may_be_sibling_of(*table)
             && matches!(self.deletes.held(key)?, Some(Removal::Delete | Removal::HiddenDelete)))

@@ -66,6 +66,19 @@ impl RowChange<'_> {
         self.records(writes, &row, &row)
     }
 
+    /// The labels that are true in the row of a delete.
+    pub(super) fn true_labels(&self, old: &TupleData) -> Vec<u16> {
+        self.reading.mapping.true_labels(&self.metadata(&self.id()), &self.relation.layout.tuple(old, None))
+    }
+
+    /// The withdrawal that precedes an insert which lacks some of the `labels` of its key's deleted row.
+    pub(super) fn reversal(&self, key: &Key, labels: &[u16], new: &TupleData) -> Option<Item> {
+        let row = self.relation.layout.tuple(new, None);
+        let removal = self.reading.mapping.reversal(&self.metadata(&self.id()), labels, &row)?;
+        (removal.key == *key && self.relation.renamed.is_none())
+            .then(|| row.item(Operation::Update, self.time, self.offset(Step::Remove), Ok(Some(removal))))
+    }
+
     /// The dead letter of an update.
     pub(super) fn refusal(&self, old: Option<&TupleData>, new: &TupleData, error: Error) -> Item {
         let row = self.relation.layout.tuple(new, old);
