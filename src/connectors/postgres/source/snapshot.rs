@@ -209,7 +209,9 @@ impl Records<'_> {
             self.reading.mapping.write(&self.metadata(), row)
         };
         let is_insert = matches!(self.inserts, Inserts::All) || self.inserts.contains(scanned.member());
-        if let Ok(Some(Decoded { op, .. })) = &mut decoded {
+        if let Ok(Some(Decoded { op, enters_filter, .. })) = &mut decoded {
+            // A retained row of this key may have got another time outside of `where`.
+            *enters_filter = self.is_resync;
             if !is_insert {
                 op.mark_as(ReplacementKind::Refresh);
             } else if self.inserts.are_upserts(self.reading.source) {
