@@ -4,6 +4,7 @@ use embergrid_base::row::RowRef;
 
 use super::tombstones::{Tombstones, retained_row};
 use crate::{
+    binding::is_windowless,
     partition::{
         Change, MapView, RecordCounts, RecordOp, ReplacementKind, SourceRecord,
         primary::log_writer::LogWriter,
@@ -43,7 +44,10 @@ impl RecordCounts {
             let loses_values = record.op.replacement_kind() == Some(ReplacementKind::Move)
                 && (!map.map.enrichment.labels.is_empty() || !map.deciders.is_empty());
             self.recreated += u32::from(match is_restored() {
-                true => Tombstones { log, map }.precedes_rebuild(record.key.packed()),
+                true => {
+                    new.is_some_and(|row| lacks_windows(row, map))
+                        || Tombstones { log, map }.precedes_rebuild(record.key.packed())
+                }
                 false => loses_values || map.counts_events(),
             });
         }
@@ -83,6 +87,12 @@ impl RecordCounts {
             _ => self.markers += u32::from(record.op.is_marker()),
         }
     }
+}
+
+/// Whether a row is windowless, as when it was retained while the map gained a feature.
+fn lacks_windows(row: &Record, map: &MapView) -> bool {
+    let Some(plan) = &map.rolling else { return false };
+    RowRef::trusted(&plan.schema, row.value()).is_ok_and(|row| is_windowless(row, plan.created))
 }
 
 /// Whether a row has a true label that windows count.
