@@ -57,6 +57,9 @@ impl CsvReader {
                 .find_map(|(name, rest)| Some(Position::Cell(*cells.get(name)?, rest.to_vec())));
             cell.or_else(|| elements(input))
         })?;
+        for input in mapping.inputs().iter().filter(|input| positions[input.index].is_none()) {
+            mapping.check_case(input, header.iter().map(String::as_str))?;
+        }
         let (parser, is_export) = (RecordParser::new(delimiter), cells.contains_key(VERSION));
         Ok(CsvReader { parser, cells: header.len(), positions, is_export })
     }

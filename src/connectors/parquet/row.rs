@@ -48,6 +48,9 @@ impl RowDecoder {
             if found.is_none() && (mapping.expects_in(path, input) || is_struct()) {
                 return Err(no_column(footer, input));
             }
+            if found.is_none() {
+                mapping.check_case(input, footer.names())?;
+            }
             inputs.push(found.map(|(place, rest)| (add(place), rest)));
         }
         // With a key such as `@id`, each change is a row of its own, a deletion too.

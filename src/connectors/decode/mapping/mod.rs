@@ -181,6 +181,24 @@ impl Mapping {
         input.is_required && hive::partition(path, &input.name).is_none()
     }
 
+    /// Refuses a file that lacks an input, and has one of these `names` that differs from it only in case and that nothing reads.
+    pub(crate) fn check_case<'n>(
+        &self,
+        lacked: &Input,
+        mut names: impl Iterator<Item = &'n str>,
+    ) -> Result<()> {
+        let is_read = |name: &str| self.inputs.iter().any(|input| input.name == name);
+        let Some(name) = names.find(|name| name.eq_ignore_ascii_case(&lacked.name) && !is_read(name)) else {
+            return Ok(());
+        };
+        Err(Error::invalid(format!(
+            "the file has `{}` in place of `{}`",
+            shown_name(name),
+            shown_name(&lacked.name)
+        ))
+        .hint("rename it, or read it by the source's `columns`; `coalesce` takes either spelling"))
+    }
+
     /// Looks up each input in `owner`, such as the header of the file at `path`. Fails if it lacks one that is expected there.
     pub(super) fn resolve<T>(
         &self,
