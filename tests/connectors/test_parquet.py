@@ -145,3 +145,15 @@ def test_a_correction_that_the_merge_puts_first_is_reported(node):
     eventually(lambda: "load it again" in str(node.status("corrected")["warnings"]))
     node.run("map", "load", "corrected", last)
     assert values(node, "corrected", "value", "n") == [(1, 2, 0)]
+
+
+@pytest.mark.long
+def test_infinity_is_read_and_a_name_in_another_case_is_refused(node):
+    write(node, "endless", "select * from (values (0, timestamp 'infinity', date '-infinity')) t(id, until, since)")
+    node.apply(table("endless", until="timestamp", since="timestamp") + source("endless"))
+    node.until_size("endless", 1)
+    assert values(node, "endless", "until", "since") == [(0, "9999-12-31T23:59:59.999Z", "0001-01-01T00:00:00Z")]
+    write(node, "capital", 'select 0 as id, 1.5::double as "X"')
+    (node.files / "capital.csv").write_text("id,X\n0,1.5\n")
+    for text in source("capital"), source("capital").replace("parquet", "csv"):
+        assert "`X` in place of `x`" in node.refusal(table("capital", x="f64") + text)

@@ -189,9 +189,15 @@ fn timestamp(millis: i64) -> Cell {
     Cell::Fixed(Scalar::Timestamp(Timestamp(millis)))
 }
 
+/// The time for DuckDB's `infinity` or `-infinity`, as for PostgreSQL's.
+fn infinity(is_positive: bool) -> Cell {
+    Cell::Fixed(Scalar::Timestamp(if is_positive { Timestamp::LATEST } else { Timestamp::EARLIEST }))
+}
+
 fn int32(logical: Logical, value: i32) -> Cell {
     match logical {
         Logical::Unsigned => Cell::Fixed(Scalar::I64(value.cast_unsigned().into())),
+        Logical::Date if value.unsigned_abs() == i32::MAX.unsigned_abs() => infinity(value > 0),
         Logical::Date => timestamp(i64::from(value) * DAY_MS),
         Logical::Decimal { scale } => decimal(value.into(), scale),
         Logical::Time { digits } => time_of_day(value.into(), digits),
@@ -202,6 +208,7 @@ fn int32(logical: Logical, value: i32) -> Cell {
 fn int64(logical: Logical, value: i64) -> Cell {
     match logical {
         Logical::Unsigned if value < 0 => Cell::Text(value.cast_unsigned().to_string()),
+        Logical::Timestamp { .. } if value.unsigned_abs() == i64::MAX.unsigned_abs() => infinity(value > 0),
         Logical::Timestamp { ticks_per_ms, .. } => timestamp(value.div_euclid(ticks_per_ms)),
         Logical::Decimal { scale } => decimal(value.into(), scale),
         Logical::Time { digits } => time_of_day(value, digits),
