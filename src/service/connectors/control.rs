@@ -18,8 +18,8 @@ use embergrid_core::catalog::{
 /// The longest wait for connectors to find their first position.
 const POSITION_TIMEOUT: Duration = Duration::from_secs(15);
 /// The warning for a connector that has not found it.
-pub(super) const NO_POSITION: &str =
-    "it has not found its first position yet; `latest` may miss what is written until then";
+pub(super) const NO_POSITION: &str = "it has not found its first position yet, for which PostgreSQL awaits the open transactions in `pg_stat_activity`; \
+     `latest` may miss what is written until then";
 
 impl Handle<ListConnectors> for Service {
     async fn handle(&self, cx: &mut Context, _: ListConnectors) -> Result<Resources> {
