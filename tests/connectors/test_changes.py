@@ -398,3 +398,46 @@ def test_a_reset_after_a_restore_counts_the_rows_since_the_backup(grid, tmp_path
         new.run("delete", "source", "since", "--yes")
     finally:
         new.close()
+
+
+@pytest.mark.long
+def test_a_delete_and_an_insert_take_a_label_back_as_an_update_does(shared, postgres, follow):
+    create(postgres, "reinserted")
+    sql(postgres, "alter table reinserted add faulty bool default true")
+    insert(postgres, "reinserted", 0, 3)
+    follow("reinserted", with_columns("reinserted", LABEL), 'where = "value >= 0"\n')
+    shared.until_size("reinserted", 3)
+    # Row 0 stays within `where`, row 1 leaves it, and row 2 keeps its label.
+    again = [(0, 1, False), (1, -1, False), (2, 1, True)]
+    for id, value, faulty in again:
+        moved = f"with old as (delete from reinserted where id = {id} returning *)"
+        sql(postgres, f"{moved} insert into reinserted select id, sensor, time, {value}, note, {faulty} from old")
+        old, source = {**reading(id), "faulty": True}, {"txId": id}
+        change(shared, "recreated", None, old, "c")
+        append(shared, "recreated", {"op": "d", "before": old, "source": source})
+        append(shared, "recreated", {"op": "c", "after": {**old, "value": value, "faulty": faulty}, "source": source})
+    sql(postgres, "update reinserted set value = 1")
+    change(shared, "recreated", {**reading(1), "value": -1, "faulty": False}, {**reading(1), "value": 1, "faulty": False})
+    follow_changes(shared, "recreated", with_columns("recreated", LABEL))
+    for name in "reinserted", "recreated":
+        until_rows(shared, name, "value faulty n", {id: (1, faulty, 0) for id, _, faulty in again})
+    sql(postgres, "create table blind (like reinserted); alter table blind add primary key (id, sensor)")
+    assert "lack the old `faulty`" in shared.apply(with_columns("blind", LABEL) + table_source("blind"), "--dry-run")
+
+
+@pytest.mark.long
+def test_a_wider_filter_counts_no_retained_row_again_and_a_missed_backfill_warns(shared, postgres, follow):
+    create(postgres, "widened")
+    sql(postgres, "insert into widened select g, 's', now() - interval '1 h' + g * interval '1 s', 1 from generate_series(0, 2) g")
+    follow("widened", readings("widened"), 'where = "value >= 0"\n')
+    shared.until_size("widened", 3)
+    sql(postgres, "update widened set value = -1 - id, time = time + interval '1 ms' where id < 2")
+    shared.until_size("widened", 1)
+    source = table_source("widened") + 'where = "value >= -1"\n'
+    shared.apply(source)
+    until_rows(shared, "widened", "n", {0: (0,), 2: (2,)})
+    assert "recreated_rows" not in warnings(shared, "widened")
+    shared.apply(readings("widened").replace("features = [", 'features = [{ name = "m", agg = "count", over = "1d" }, '))
+    until_rows(shared, "widened", "m", {0: (0,), 2: (1,)})
+    sql(postgres, "update widened set value = 1")
+    eventually(lambda: "recreated_rows" in warnings(shared, "widened"))
