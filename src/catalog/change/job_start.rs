@@ -183,7 +183,10 @@ fn start_backfill(catalog: &mut Catalog, map: &Map, asked: &[String], confirms: 
         _ => (&[][..], confirms),
     };
     let mut features = map.features_added(None);
-    features.retain(|name| asked.contains(name) || begun.contains(name));
+    // A request without features joins the backfill under way, which may have ended since the request was made.
+    let joins_too_late =
+        asked.is_empty() && earlier.is_none() && !recompute && map.enrichment.sections.is_empty();
+    features.retain(|name| joins_too_late || asked.contains(name) || begun.contains(name));
     let mut rolling = map.rolling.iter().flat_map(|rolling| rolling.active());
     let replays = recompute
         || rolling.any(|feature| features.contains(&feature.name))

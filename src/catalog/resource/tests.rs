@@ -1,6 +1,6 @@
 use super::{ChangeSet, MAX_APPLIED_RESOURCES, kinds, resource_events};
 use crate::{
-    Catalog, Command, Founding, JobChange, JobTask, Node, Response, change::tests::metadata::version,
+    Catalog, Command, Founding, JobChange, JobTask, NewJob, Node, Response, change::tests::metadata::version,
 };
 use embergrid_api::resource::{Json, Outcome, Resource, Source, Target, toml_file};
 use embergrid_base::types::{BindingId, Class, Digest, JobId, NodeId, Result, Timestamp};
@@ -111,6 +111,16 @@ fn the_hint_for_an_ended_backfill_names_its_command() {
     catalog.apply(&Command::Job(job, JobChange::Cancel(None), at)).unwrap();
     let error = catalog.apply(&Command::Job(job, JobChange::Resume(None), at)).unwrap_err();
     assert!(error.to_string().contains("`embergrid job backfill MAP`"), "{error}");
+}
+
+#[test]
+fn a_request_to_join_a_backfill_that_has_just_ended_starts_another() {
+    let (mut catalog, at) = (defined(), embergrid_base::types::Timestamp(0));
+    apply(&mut catalog, &ALL.replace("['1h', '7d']", "['7d', '2w']")).unwrap();
+    catalog.apply(&Command::Job(JobId(1), JobChange::Cancel(None), at)).unwrap();
+    let join = NewJob::new("screening", JobTask::Backfill { features: Vec::new(), recompute: false }, at);
+    catalog.apply(&Command::StartJob(join)).unwrap();
+    assert_eq!(catalog.job(JobId(2)).unwrap().added_columns(), ["n_2w"]);
 }
 
 #[test]
