@@ -136,7 +136,11 @@ async fn the_windows_of_other_entities_are_restored_into_other_partitions() {
     client.backup(folder.path(), drop).await.unwrap();
     let summary: serde_json::Value =
         serde_json::from_slice(&fs::read(folder.path().join("metadata.json")).unwrap()).unwrap();
-    assert_eq!(summary["records"], 2 * CARDS + 1, "rows, their cards and the merchant; no outbox, no marks");
+    assert_eq!(
+        summary["records"],
+        2 * CARDS + 1,
+        "rows, their cards and the merchant; no outbox, no marks of deliveries"
+    );
 
     let target =
         Cluster::found_with(1, embergrid_node::runtime::Options { partition_count: 5, ..options() }).await;

@@ -54,7 +54,7 @@ pub use jobs::{
     batch::{JobBatch, JobWork},
     erase::EraseStep,
     journal::Rebuild,
-    restore::restored_partitions,
+    restore::{is_saved, restored_partitions},
     swap::RebuiltState,
 };
 pub use limits::{KeyAdmission, KeyLimit, Limits};

@@ -13,7 +13,7 @@ use embergrid_base::{
 };
 use embergrid_core::{
     catalog::{Catalog, Command},
-    partition::{JobWork, Part, Snapshot, View, Watermark, retained_row},
+    partition::{JobWork, Part, Snapshot, View, Watermark, is_saved, retained_row},
     store::Record,
 };
 use parking_lot::Mutex;
@@ -82,8 +82,9 @@ impl OpenSnapshots {
                     open.seq = at.seq;
                     open.ready_series = definitions.iter().map(|(map, one)| (*map, one.ready)).collect();
                 }
-                Part::Rows { map, rows } if map.is_backed_up() => {
-                    open.blocks.push(Block { table: map, rows })
+                Part::Rows { map, mut rows } if map.is_backed_up() => {
+                    rows.retain(|row| is_saved(map, row));
+                    open.blocks.extend((!rows.is_empty()).then_some(Block { table: map, rows }));
                 }
                 _ => {}
             }

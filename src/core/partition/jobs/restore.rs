@@ -21,6 +21,12 @@ use crate::{
     store::Record,
 };
 
+/// Whether a backup has a record of a table that [is backed up](MapId::is_backed_up). The marks of deliveries are positions in
+/// the logs of this cluster, and mean nothing in another.
+pub fn is_saved(table: MapId, record: &Record) -> bool {
+    table != table.marks() || is_tombstone(record) || is_high_water_mark(record)
+}
+
 /// The numbers of the partitions that get a record of a backup, in a cluster of `count` partitions.
 ///
 /// `origin` is the partition that has saved the record; none if the backup has another number of partitions. Watermarks and
@@ -42,7 +48,6 @@ pub fn restored_partitions(
     } else if let Some(row) = retained_row(record) {
         of_key(&row)
     } else {
-        // The marks of deliveries are positions in the logs of the old cluster.
         origin.filter(|_| is_tombstone(record)).map_or(0..0, only)
     }
 }
