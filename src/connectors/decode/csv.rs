@@ -58,7 +58,7 @@ impl CsvReader {
             cell.or_else(|| elements(input))
         })?;
         for input in mapping.inputs().iter().filter(|input| positions[input.index].is_none()) {
-            mapping.check_case(input, header.iter().map(String::as_str))?;
+            mapping.check_case(path.unwrap_or_default(), input, header.iter().map(String::as_str))?;
         }
         let (parser, is_export) = (RecordParser::new(delimiter), cells.contains_key(VERSION));
         Ok(CsvReader { parser, cells: header.len(), positions, is_export })

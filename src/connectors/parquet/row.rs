@@ -49,7 +49,7 @@ impl RowDecoder {
                 return Err(no_column(footer, input));
             }
             if found.is_none() {
-                mapping.check_case(input, footer.names())?;
+                mapping.check_case(path, input, footer.names())?;
             }
             inputs.push(found.map(|(place, rest)| (add(place), rest)));
         }

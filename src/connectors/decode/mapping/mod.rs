@@ -181,12 +181,16 @@ impl Mapping {
         input.is_required && hive::partition(path, &input.name).is_none()
     }
 
-    /// Refuses a file that lacks an input, and has one of these `names` that differs from it only in case and that nothing reads.
+    /// Refuses the file at `path` if it lacks an input, and has one of these `names` that differs from it only in case and that nothing reads.
     pub(crate) fn check_case<'n>(
         &self,
+        path: &str,
         lacked: &Input,
         mut names: impl Iterator<Item = &'n str>,
     ) -> Result<()> {
+        if hive::partition(path, &lacked.name).is_some() {
+            return Ok(());
+        }
         let is_read = |name: &str| self.inputs.iter().any(|input| input.name == name);
         let Some(name) = names.find(|name| name.eq_ignore_ascii_case(&lacked.name) && !is_read(name)) else {
             return Ok(());
