@@ -272,6 +272,17 @@ def test_no_row_returns_with_a_label_that_its_origin_took_back(shared):
 
 
 @pytest.mark.long
+def test_a_reversal_outside_of_the_filter_has_the_time_that_it_states(shared):
+    start = reading(0)["time"]
+    steps = [(1, True, 1), (-1, False, 2), (1, False, 2), (2, True, 3)]
+    versions = [{**reading(0), "value": value, "faulty": faulty, "faulty_at": start + minutes * 60_000} for value, faulty, minutes in steps]
+    for before, after in zip([None, *versions], versions):
+        change(shared, "dated", before, after, "u" if before else "c")
+    follow_changes(shared, "dated", with_columns("dated", LABEL))
+    until_rows(shared, "dated", "value faulty", {0: (2, True)})
+
+
+@pytest.mark.long
 def test_a_reversal_around_the_filter_holds_within_a_transaction_and_under_a_new_key(shared, postgres, follow):
     create(postgres, "revoked")
     sql(postgres, "alter table revoked add faulty bool, replica identity full")

@@ -67,7 +67,9 @@ impl Debezium {
         let [before, after] =
             [event.before, event.after].map(|row| row.map(|row| Image::new(mapping, &event, row)));
         let change = |change: Change<'_>| mapping.change(metadata, change);
-        let reversal = |labels: &[u16]| mapping.reversal(metadata, labels, after.as_ref()?);
+        let take_back = |labels: &[u16], op: &mut RecordOp| {
+            after.iter().for_each(|new| _ = mapping.take_back(metadata, labels, new, op))
+        };
         let mut writes = match (event.op, &before, &after) {
             (Op::Truncate, ..) if self.owns_rows => {
                 return Err(Error::invalid("the table was truncated, and the map still has its rows")
@@ -85,7 +87,7 @@ impl Debezium {
             (Op::Insert, _, Some(new)) => match change(Change::Insert(new)) {
                 Writes { write: Some(Ok(None)), .. } => {
                     let as_update = || change(Change::Update { old: Old::Unknown, new });
-                    Writes::of_removal(Ok(self.reinserts.match_dropped(&event, as_update, reversal)))
+                    Writes::of_removal(Ok(self.reinserts.match_dropped(&event, as_update, take_back)))
                 }
                 writes => writes,
             },
@@ -120,7 +122,7 @@ impl Debezium {
                 let labels = before.as_ref().map(|old| mapping.true_labels(metadata, old));
                 self.reinserts.note_delete(&event, &mut writes, labels.unwrap_or_default());
             }
-            Op::Insert => self.reinserts.match_insert(&event, &mut writes, reversal),
+            Op::Insert => self.reinserts.match_insert(&event, &mut writes, take_back),
             _ => relate_to_earlier(mapping, &event, &mut writes),
         }
         if self.is_spread

@@ -38,14 +38,14 @@ impl Reinserts {
         &self,
         event: &Event<'_>,
         as_update: impl FnOnce() -> Writes,
-        reversal: impl FnOnce(&[u16]) -> Option<Decoded>,
+        take_back: impl FnOnce(&[u16], &mut RecordOp),
     ) -> Option<Decoded> {
         if self.0.is_empty() {
             return None;
         }
-        let removal = as_update().removal?.ok()?;
-        let labels = self.0.get(&hash(event, &removal.key)?)?;
-        Some(Decoded { half: Some(Half::Insert), is_filtered: true, ..reversal(labels).unwrap_or(removal) })
+        let mut removal = as_update().removal?.ok()?;
+        take_back(self.0.get(&hash(event, &removal.key)?)?, &mut removal.op);
+        Some(Decoded { half: Some(Half::Insert), ..removal })
     }
 
     /// Turns the put of an insert into a replacement, if it follows its delete.
@@ -53,7 +53,7 @@ impl Reinserts {
         &mut self,
         event: &Event<'_>,
         writes: &mut Writes,
-        reversal: impl FnOnce(&[u16]) -> Option<Decoded>,
+        take_back: impl FnOnce(&[u16], &mut RecordOp),
     ) {
         if !self.0.is_empty()
             && let Some(Ok(Some(put))) = &mut writes.write
@@ -61,8 +61,7 @@ impl Reinserts {
         {
             put.op.mark_as(ReplacementKind::Upsert);
             put.half = Some(Half::Insert);
-            writes.removal =
-                reversal(&labels).map(|removal| Ok(Decoded { half: Some(Half::Insert), ..removal }));
+            take_back(&labels, &mut put.op);
         }
     }
 }

@@ -35,7 +35,7 @@ pub(crate) enum Old<'a> {
 }
 
 /// The records that a change stands for, the removal first. It has both only if the row's key has changed, or the
-/// row loses a label as it enters `where` or is inserted again.
+/// row loses a label as it enters `where`.
 pub(crate) struct Writes {
     pub(crate) removal: Option<Result<Decoded>>,
     /// `Ok(None)` if `where` has dropped the change.

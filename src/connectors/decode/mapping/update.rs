@@ -5,10 +5,7 @@ use crate::{
     decode::{Fields, Metadata},
     source::Decoded,
 };
-use embergrid_base::{
-    row::Schema,
-    types::{Key, Result},
-};
+use embergrid_base::types::{Key, Result};
 use embergrid_core::partition::{RecordOp, ReplacementKind, Successor, stays_with_entity};
 
 /// An update, as far as its old row is known.
@@ -60,32 +57,31 @@ impl Mapping {
         }
     }
 
-    /// The labels that are true in a deleted row, for [`reversal`](Self::reversal).
+    /// The labels that are true in a deleted row, for [`take_back`](Self::take_back).
     pub(crate) fn true_labels(&self, metadata: &Metadata<'_>, deleted: &dyn Fields) -> Vec<u16> {
         Record::new(self, metadata, deleted).true_labels()
     }
 
-    /// For an update that comes as a delete and an insert: the withdrawal that takes back those of the deleted row's `labels`
-    /// that the `inserted` one lacks. It precedes the write of the insert. None if there are no such labels.
-    pub(crate) fn reversal(
+    /// For an update that comes as a delete and an insert: makes its replacement, withdrawal or track take back those of the
+    /// deleted row's `labels` that the `inserted` one lacks. Returns whether there are any.
+    pub(crate) fn take_back(
         &self,
         metadata: &Metadata<'_>,
         labels: &[u16],
         inserted: &dyn Fields,
-    ) -> Option<Decoded> {
+        op: &mut RecordOp,
+    ) -> bool {
         let after = Record::new(self, metadata, inserted);
-        let revoked = Some(after.untrue(labels)).filter(|revoked| !revoked.is_empty())?;
-        let removal = after.removal().ok()?;
-        let successor = self.successor(removal.key.clone(), &revoked);
-        Some(removal.withdrawn(Some(successor)))
-    }
-
-    fn successor(&self, key: Key, revoked: &[u16]) -> Box<Successor> {
-        let columns = self.schema().map_or(&[][..], Schema::columns);
-        Box::new(Successor {
-            key,
-            revoked: revoked.iter().map(|at| columns[usize::from(*at)].name.clone()).collect(),
-        })
+        let revoked = after.untrue(labels);
+        let has_reversal = !revoked.is_empty();
+        match op {
+            RecordOp::Replace(replacement) => replacement.revoked = revoked,
+            RecordOp::Withdraw(next) | RecordOp::Track(Some(next)) => {
+                *next = after.successor(next.key.clone(), &revoked)
+            }
+            _ => {}
+        }
+        has_reversal
     }
 }
 
@@ -144,6 +140,6 @@ impl Update<'_> {
     }
 
     fn successor(&self) -> Option<Box<Successor>> {
-        Some(self.before.mapping.successor(self.next_key.clone()?, &self.revoked))
+        Some(self.after.successor(self.next_key.clone()?, &self.revoked))
     }
 }

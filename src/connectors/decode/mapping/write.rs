@@ -16,15 +16,16 @@ use crate::{
 };
 use embergrid_base::{
     row::{
-        Builder, Kind, MAX_ROW_BYTES, Patcher, RowRef, Scalar, Schema, SortKey, require_affinity,
-        require_inputs, text::set_elements, with_affinity,
+        Builder, Kind, MAX_ROW_BYTES, Patcher, RowRef, Scalar, Schema, SortKey, label::BoolLabel,
+        require_affinity, require_inputs, text::set_elements, with_affinity,
     },
-    types::{Error, Key, KeyKind, Result, shown_name},
+    types::{Error, Key, KeyKind, Result, Timestamp, shown_name},
 };
-use embergrid_core::partition::{RecordOp, Replacement};
+use embergrid_core::partition::{RecordOp, Replacement, Successor};
 
 impl Mapping {
     /// Whether a column of a row that this mapping has packed is true.
+    #[cfg(feature = "postgres")]
     pub(crate) fn is_true(&self, row: &[u8], at: usize) -> bool {
         self.schema().is_some_and(|schema| {
             RowRef::trusted(schema, row).is_ok_and(|row| row.value(at) == Scalar::Bool(true))
@@ -114,12 +115,28 @@ impl<'a> Record<'a> {
         labels.iter().copied().filter(|at| self.is_true(usize::from(*at)) == Some(false)).collect()
     }
 
+    /// The version of this record under a key, which takes these labels back.
+    pub(super) fn successor(&self, key: Key, revoked: &[u16]) -> Box<Successor> {
+        let with_time = |at: &u16| {
+            let schema = self.mapping.schema()?;
+            let name = &schema.columns()[usize::from(*at)].name;
+            let time = self.read(BoolLabel::of(schema, name)?.time, |row, at| row.i64(at));
+            Some((name.clone(), time.flatten().map(Timestamp)))
+        };
+        Box::new(Successor { key, revoked: revoked.iter().filter_map(with_time).collect() })
+    }
+
     /// Whether the value of a column is true; none if it is invalid.
     fn is_true(&self, at: usize) -> Option<bool> {
-        let (schema, origin) = self.mapping.schema().zip(self.mapping.columns[at].as_ref())?;
+        self.read(at, |row, at| row.value(at) == Scalar::Bool(true))
+    }
+
+    /// Reads a row that has only the column `at`; none if its value is invalid, or the source does not set it.
+    fn read<T>(&self, at: usize, read: impl FnOnce(RowRef<'_>, usize) -> T) -> Option<T> {
+        let (schema, origin) = self.mapping.schema().zip(self.mapping.columns.get(at)?.as_ref())?;
         let mut builder = Builder::new(schema);
         self.set(&mut builder, at, origin).ok()?;
-        Some(self.mapping.is_true(&builder.finish_partial().ok()?, at))
+        Some(read(RowRef::trusted(schema, &builder.finish_partial().ok()?).ok()?, at))
     }
 
     fn plain(&self, bytes: &[u8]) -> Result<Decoded> {

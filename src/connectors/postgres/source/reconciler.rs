@@ -71,13 +71,11 @@ impl Reconciler {
     }
 
     pub(super) fn insert(&mut self, change: &RowChange<'_>, new: &TupleData) -> io::Result<()> {
-        if let Some(Delete { number, key, labels, .. }) = &self.last_delete
-            && number + 1 == change.number
-            && !labels.is_empty()
-        {
-            self.emit(change, [change.reversal(key, labels, new), None]);
-        }
         let (mut item, has_deletes) = (change.insert(new), !self.deletes.is_drained());
+        let labels = self.labels_before(change, new);
+        if !labels.is_empty() {
+            self.take_back_outside(change, new, &labels, matches!(item.decoded, Ok(None)))?;
+        }
         // A row that leaves `where` for another partition comes as a delete and an insert.
         if has_deletes
             && matches!(item.decoded, Ok(None))
@@ -93,7 +91,11 @@ impl Reconciler {
             let number = self.shares_keys.then_some(change.number);
             let cancelled = self.deletes.cancel(&key, change.row_id(new, None), number)?;
             if cancelled.is_some_and(Removal::is_of_stored_row) {
-                return self.update(change, None, new);
+                let [removal, mut write] = change.update(None, new);
+                if let Some(Item { decoded: Ok(Some(write)), .. }) = &mut write {
+                    change.take_back(&labels, new, &mut write.op);
+                }
+                return self.reconcile_update(change, None, new, [removal, write]);
             }
             self.reclassify(&mut item, Transition::Enter, cancelled);
             if self.holds_inserts {
@@ -113,7 +115,16 @@ impl Reconciler {
         old: Option<&TupleData>,
         new: &TupleData,
     ) -> io::Result<()> {
-        let [removal, mut write] = change.update(old, new);
+        self.reconcile_update(change, old, new, change.update(old, new))
+    }
+
+    fn reconcile_update(
+        &mut self,
+        change: &RowChange<'_>,
+        old: Option<&TupleData>,
+        new: &TupleData,
+        [removal, mut write]: [Option<Item>; 2],
+    ) -> io::Result<()> {
         if change.is_copied && written(removal.as_ref()).is_some_and(changes_key) {
             self.suspect(change, Recount::Snapshot);
         }
@@ -201,6 +212,33 @@ impl Reconciler {
         let Some(Decoded { key, op: RecordOp::Replace(new), .. }) = write else { return Ok(false) };
         let old_key = removal.map_or(key, |removal| &removal.key);
         Ok(!new.unchanged.is_empty() && self.deletes.held(old_key)? == Some(Removal::Filter))
+    }
+
+    /// The labels that were true in the row of an insert's key, if the change before it has deleted that.
+    fn labels_before(&self, insert: &RowChange<'_>, new: &TupleData) -> Vec<u16> {
+        let Some(Delete { number, key, labels, .. }) = &self.last_delete else { return Vec::new() };
+        let follows =
+            number + 1 == insert.number && !labels.is_empty() && insert.key(new, None).as_ref() == Some(key);
+        if follows { labels.clone() } else { Vec::new() }
+    }
+
+    /// Takes labels back from a reinserted row that was outside of `where`, or is now. No replacement can do that.
+    fn take_back_outside(
+        &mut self,
+        insert: &RowChange<'_>,
+        new: &TupleData,
+        labels: &[u16],
+        is_filtered: bool,
+    ) -> io::Result<()> {
+        let Some(key) = insert.key(new, None) else { return Ok(()) };
+        let next = Successor::at(key.clone());
+        let op = match self.deletes.held(&key)? {
+            Some(Removal::Delete) if is_filtered => RecordOp::Withdraw(next),
+            Some(Removal::HiddenDelete) => RecordOp::Track(Some(next)),
+            _ => return Ok(()),
+        };
+        self.emit(insert, [insert.reversal(labels, new, Decoded::new(key, op)), None]);
+        Ok(())
     }
 
     /// Whether an insert directly follows a delete in another partition, and has not cancelled it.

@@ -14,6 +14,7 @@ use crate::{
     source::{Decoded, Item, context::Operation},
 };
 use embergrid_base::types::{Error, Key, Offset, Result, Timestamp};
+use embergrid_core::partition::RecordOp;
 
 /// An insert, an update or a delete in the stream.
 pub(super) struct RowChange<'a> {
@@ -71,12 +72,18 @@ impl RowChange<'_> {
         self.reading.mapping.true_labels(&self.metadata(&self.id()), &self.relation.layout.tuple(old, None))
     }
 
-    /// The withdrawal that precedes an insert which lacks some of the `labels` of its key's deleted row.
-    pub(super) fn reversal(&self, key: &Key, labels: &[u16], new: &TupleData) -> Option<Item> {
+    /// See [`Mapping::take_back`](crate::decode::Mapping::take_back).
+    pub(super) fn take_back(&self, labels: &[u16], new: &TupleData, op: &mut RecordOp) -> bool {
         let row = self.relation.layout.tuple(new, None);
-        let removal = self.reading.mapping.reversal(&self.metadata(&self.id()), labels, &row)?;
-        (removal.key == *key && self.relation.renamed.is_none())
-            .then(|| row.item(Operation::Update, self.time, self.offset(Step::Remove), Ok(Some(removal))))
+        self.reading.mapping.take_back(&self.metadata(&self.id()), labels, &row, op)
+    }
+
+    /// The record that precedes an insert to take `labels` back from a row outside of the map; none if the insert has them all.
+    pub(super) fn reversal(&self, labels: &[u16], new: &TupleData, mut removal: Decoded) -> Option<Item> {
+        self.take_back(labels, new, &mut removal.op).then(|| {
+            let row = self.relation.layout.tuple(new, None);
+            row.item(Operation::Update, self.time, self.offset(Step::Remove), Ok(Some(removal)))
+        })
     }
 
     /// The dead letter of an update.

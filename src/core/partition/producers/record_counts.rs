@@ -52,8 +52,10 @@ impl RecordCounts {
             });
         }
         // Windows find a label by the key of its row, so they miss a reversal under another key.
-        if record.op.successor().is_some_and(|next| next.key != record.key && next.revoked.is_empty()) {
-            let moved = old.cloned().or_else(|| retained_row(changes.first()?.row()?.2?));
+        if record.op.successor().is_some_and(|next| next.key != record.key) {
+            let mut marks =
+                changes.iter().filter_map(Change::row).filter(|(table, ..)| *table == map.map.id.marks());
+            let moved = marks.find_map(|(.., new)| retained_row(new?)).or_else(|| old.cloned());
             self.recreated += u32::from(moved.is_some_and(|row| has_counted_label(&row, map)));
         }
         if let RecordOp::Replace(replacement) = &record.op {

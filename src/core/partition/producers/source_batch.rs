@@ -8,7 +8,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use embergrid_base::{
     row::Patch,
-    types::{Class, ConnectorId, Error, Key, MapId, Offset, SplitId, Turn},
+    types::{Class, ConnectorId, Error, Key, MapId, Offset, SplitId, Timestamp, Turn},
 };
 use serde::{Deserialize, Serialize};
 
@@ -144,8 +144,8 @@ pub enum RecordOp {
 pub struct Successor {
     /// Its key in the map.
     pub key: Key,
-    /// The names of the `bool` labels that were true at the origin before, and no longer are.
-    pub revoked: Vec<String>,
+    /// The names of the `bool` labels that were true at the origin before, and no longer are, each with the time that it states.
+    pub revoked: Vec<(String, Option<Timestamp>)>,
 }
 
 impl Successor {

@@ -2,7 +2,13 @@
 
 use embergrid_base::{mutant::Mutant, types::Result};
 
-use super::{WritePath, append::Completion, operation::Operation, policy::Issuer, revocation::revoke};
+use super::{
+    WritePath,
+    append::Completion,
+    operation::Operation,
+    policy::Issuer,
+    revocation::{Revocation, revoke},
+};
 use crate::{
     catalog::WhenFull,
     partition::{
@@ -41,13 +47,21 @@ impl WritePath<'_> {
             && let Some(next) = record.op.successor().filter(|next| stays_with_entity(key, &next.key))
         {
             let row = || removed.cloned().or_else(|| tombstones.get(key.packed()).row);
+            let mut may_retain = self.may_retain(map, rules);
             if !next.revoked.is_empty()
                 && let Some(row) = row()
             {
-                revocation = revoke(&self.log, map, (key, &row), &next.revoked)?;
+                revocation = match revoke(&self.log, map, (key, &row), &next.revoked) {
+                    // The row must leave the map in any case, and must not return with its label.
+                    Err(error) if !error.is_transient() => {
+                        may_retain = false;
+                        Some(Revocation { value: row.value().to_vec(), events: Vec::new() })
+                    }
+                    revoked => revoked?,
+                };
             }
             let value = revocation.as_ref().map(|revocation| &revocation.value[..]);
-            tombstones.carry(key, &next.key, removed, value, self.may_retain(map, rules))
+            tombstones.carry(key, &next.key, removed, value, may_retain)
         } else if let Some(row) = removed {
             [tombstones.bury(row), None]
         } else if matches!(op.request.op, Op::Remove { expected: None, .. }) {

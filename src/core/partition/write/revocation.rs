@@ -2,7 +2,7 @@
 
 use embergrid_base::{
     row::{Editor, RowRef, Scalar, enrichment::ContextStatus, label::BoolLabel},
-    types::{Key, Result},
+    types::{Key, Result, Timestamp},
 };
 
 use crate::{
@@ -26,22 +26,26 @@ pub(super) struct Revocation {
 /// Takes back the named labels of a row, as a client's update does. None unless one of them is true.
 ///
 /// # Errors
-/// As for such an update: `invalid` if a label changes too often, and `overloaded` if a window's node is full.
+/// As for such an update: `invalid` if a time is missing or contradicts the row's, and `overloaded` if a window's node is full.
 pub(super) fn revoke(
     log: &LogWriter<'_>,
     map: &MapView,
     (key, row): (&Key, &Record),
-    names: &[String],
+    revoked: &[(String, Option<Timestamp>)],
 ) -> Result<Option<Revocation>> {
     let Some(enricher) = &map.enricher else { return Ok(None) };
     let (schema, old) = (&*enricher.schema, RowRef::trusted(&enricher.schema, row.value())?);
-    let labels = names.iter().filter_map(|name| BoolLabel::of(schema, name));
-    let reversals = Vec::from_iter(
-        labels.filter(|label| label.is_true(old)).map(|label| (label.value, Scalar::Bool(false))),
-    );
+    let mut reversals = Vec::new();
+    for (name, time) in revoked {
+        if let Some(label) = BoolLabel::of(schema, name).filter(|label| label.is_true(old)) {
+            reversals.push((label.value, Scalar::Bool(false)));
+            reversals.extend(time.map(|time| (label.time, Scalar::Timestamp(time))));
+        }
+    }
     if reversals.is_empty() {
         return Ok(None);
     }
+    log.env.now.wall.known()?;
     let mut editor = Editor::new(schema, row.value())?;
     editor.set_all(&reversals)?;
     let written = editor.finish()?;
