@@ -278,8 +278,8 @@ def test_a_source_fails_at_64_mib_of_dead_letters(grid):
     (grid.files / "app.log").write_text(("x" * 70_000 + "\n") * 1200)
     grid.apply(readings() + directory(grid) + SOURCE)
     assert "`in-dead` is full" in grid.until_state("in", "failed")["error"]
-    # A letter keeps 64 KiB of its record.
-    assert 1000 <= grid.size("in-dead") < 1100
+    # A letter keeps its whole record, and 959 of them have 64 MiB.
+    assert 950 <= grid.size("in-dead") < 1050
 
 
 def test_connectors_over_http_need_the_grants_for_their_map_and_connection(grid, monkeypatch):
