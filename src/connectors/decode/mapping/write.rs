@@ -110,7 +110,7 @@ impl<'a> Record<'a> {
             .collect()
     }
 
-    /// Those of the labels that are false, null or absent.
+    /// The given labels that are false, null or absent in this record.
     pub(super) fn untrue(&self, labels: &[u16]) -> Vec<u16> {
         labels.iter().copied().filter(|at| self.is_true(usize::from(*at)) == Some(false)).collect()
     }

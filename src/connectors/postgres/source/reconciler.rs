@@ -1,6 +1,6 @@
 //! Turns the row changes of one transaction into records, by relating the changes of each key to each other.
 //!
-//! Its only I/O is the spilling of [`Deletes`].
+//! The reconciler's only I/O is the spilling of [`Deletes`].
 
 use std::io;
 

@@ -126,7 +126,7 @@ struct Queued<P> {
     event: RecordEvent,
     /// The record's place in the order of arrival at the reader.
     number: u64,
-    /// Its memory, in bytes.
+    /// The record's memory, in bytes.
     size: usize,
 }
 

@@ -58,7 +58,7 @@ pub struct SourceRecord {
     pub absent: Vec<u16>,
     /// Whether the record is a removal or a marker for a record that the source's `where` has dropped. Most of those have no row.
     pub is_filtered: bool,
-    /// Whether the record is a put for an update that makes its row pass `where`, and not for an insert.
+    /// Whether the row may have been outside of `where`: the record is for an update or a resync, and not for an insert.
     pub enters_filter: bool,
     /// The record's turns in its round, which the reader fills in (rule 93).
     pub turns: Vec<Turn>,
@@ -142,7 +142,7 @@ pub enum RecordOp {
 /// The next version of a row at the origin, as far as it concerns a row that is not in the map.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Successor {
-    /// Its key in the map.
+    /// The successor's key in the map.
     pub key: Key,
     /// The names of the `bool` labels that were true at the origin before, and no longer are, each with the time that it states.
     pub revoked: Vec<(String, Option<Timestamp>)>,
