@@ -64,7 +64,7 @@ impl Sort {
     }
 
     /// Sorts all rows, also those that `where` drops, so that a new `where` leaves the ranks alone. Rows without a key or a time
-    /// come first. Fails with `invalid` if the disk lacks the space.
+    /// come first. Fails with `overloaded` if the disk lacks the space.
     pub(super) fn run(&self, footer: &Footer, decoder: &RowDecoder) -> Result<Spill> {
         let mut reader = footer.select(decoder.fields())?;
         let mut sorter = EventSorter::new(RUN_BYTES, &self.scratch.0);
@@ -106,7 +106,7 @@ impl Sort {
     }
 
     fn failed(&self, why: impl std::fmt::Display) -> Error {
-        Error::invalid(format!(
+        Error::overloaded(format!(
             "the file is not in the order of its events, and cannot be sorted in {}: {why}",
             self.scratch.0.display()
         ))

@@ -143,7 +143,8 @@ impl ParquetFile {
         }
     }
 
-    /// Some further rows; none at the end. Errors as in `open`, and `invalid` if it cannot be sorted. It is cancel safe.
+    /// Some further rows; none at the end. Errors as in `open`, `overloaded` without space to sort, and `invalid` if its order has changed.
+    /// It is cancel safe.
     pub(crate) async fn next(&mut self) -> Result<Option<Vec<Item>>> {
         let (shared, position) = (self.shared.clone(), self.offset.major);
         if position >= self.rows() {

@@ -68,3 +68,26 @@ impl SpillBuffer {
         self.file.as_ref().filter(|_| at >= self.memory.len() as u64)
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::fault::Fault;
+
+    fn is_retried(error: io::Error) -> bool {
+        matches!(Scratch::failed(error).into(), Fault::Transient(error) if error.is_transient())
+    }
+
+    #[test]
+    fn a_failed_spill_is_transient() {
+        let top = tempfile::tempdir().unwrap();
+        let directory = top.path().join("scratch");
+        let mut buffer = SpillBuffer::new(Scratch(directory.clone()));
+        buffer.append(&vec![0; MEMORY_BYTES]).unwrap();
+        assert!(is_retried(buffer.append(b"a").unwrap_err()), "the directory is missing");
+        std::fs::create_dir(directory).unwrap();
+        buffer.append(b"a").unwrap();
+        buffer.capacity = MEMORY_BYTES as u64;
+        assert!(is_retried(buffer.append(b"b").unwrap_err()), "the disk is full");
+    }
+}
