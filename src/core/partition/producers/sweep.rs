@@ -84,6 +84,10 @@ pub(crate) fn is_stale(row: &Record, mark: SourceMark) -> bool {
 /// The change that saves a stale row from the sweep of `mark`.
 pub(crate) fn keep_row(map: MapId, row: Option<Record>, mark: SourceMark) -> Option<Change> {
     let old = row.filter(|row| is_stale(row, mark))?;
-    let new = Record::new(&Parts { source_mark: Some(mark), ..old.parts() });
-    Some(Change::Ttl { map, old, new })
+    Some(Change::Ttl { map, new: with_mark(&old, mark), old })
+}
+
+/// A copy of a row that the sweep of `mark` spares.
+pub(super) fn with_mark(row: &Record, mark: SourceMark) -> Record {
+    Record::new(&Parts { source_mark: Some(mark), ..row.parts() })
 }

@@ -12,7 +12,7 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use super::{
     positions::{Positions, id_of, key_of},
-    sweep::is_stale,
+    sweep::{is_stale, with_mark},
 };
 use crate::{
     partition::{Change, MapView, primary::log_writer::LogWriter},
@@ -89,8 +89,8 @@ impl Tombstones<'_> {
 
     /// The tombstone of a key, unless its `stored` row was written later.
     pub(crate) fn get_newer(self, key: &[u8], stored: Option<&Record>) -> Tombstone {
-        let mark = self.log.latest_by_key(self.map.map.id.marks(), mark_key(key).packed());
-        let mark = mark.filter(|mark| stored.is_none_or(|row| row.row_version() < mark.row_version()));
+        let mark =
+            self.mark(key).filter(|mark| stored.is_none_or(|row| row.row_version() < mark.row_version()));
         let found = mark.as_ref().and_then(Tombstone::unpack);
         // Another key may have the same hash.
         found.filter(|found| found.row.as_ref().is_none_or(|row| row.key() == key)).unwrap_or_default()
@@ -109,12 +109,12 @@ impl Tombstones<'_> {
 
     /// The change that saves the retained record of a key from the sweep of `mark`. Its retention does not start again.
     pub(crate) fn keep(self, key: &[u8], mark: SourceMark) -> Option<Change> {
-        let (map, Tombstone { time, row }) = (self.map.map.id.marks(), self.get(key));
-        let row = row.filter(|row| is_stale(row, mark))?;
-        let row = Some(Record::new(&Parts { source_mark: Some(mark), ..row.parts() }));
-        let old = self.log.latest_by_key(map, mark_key(key).packed())?;
-        let new = Record::new(&Parts { value: &Tombstone { time, row }.pack(), ..old.parts() });
-        Some(Change::Ttl { map, old, new })
+        let old = self.mark(key)?;
+        let found = Tombstone::unpack(&old)?;
+        let row = found.row.as_ref().filter(|row| row.key() == key && is_stale(row, mark))?;
+        let kept = Tombstone { row: Some(with_mark(row, mark)), ..found };
+        let new = Record::new(&Parts { value: &kept.pack(), ..old.parts() });
+        Some(Change::Ttl { map: self.map.map.id.marks(), old, new })
     }
 
     /// The change that notes the start of a rebuild, which leaves out the rows of all present tombstones.
@@ -124,11 +124,8 @@ impl Tombstones<'_> {
 
     /// Whether the windows were rebuilt since a key got its tombstone.
     pub(crate) fn precedes_rebuild(self, key: &[u8]) -> bool {
-        let table = self.map.map.id.marks();
-        let rebuilt: u64 = Positions(self.log).get(table, LAST_REBUILD);
-        self.log
-            .latest_by_key(table, mark_key(key).packed())
-            .is_some_and(|mark| mark.row_version().0 < rebuilt)
+        let rebuilt: u64 = Positions(self.log).get(self.map.map.id.marks(), LAST_REBUILD);
+        self.mark(key).is_some_and(|mark| mark.row_version().0 < rebuilt)
     }
 
     /// The change that leaves no trace of a key.
@@ -158,6 +155,11 @@ impl Tombstones<'_> {
         });
         let carried = Tombstone { time, row };
         [self.put(to, &carried), if from == to { None } else { self.put(from, &carried.stripped()) }]
+    }
+
+    /// The row in the table of marks that has the tombstone of a key.
+    fn mark(self, key: &[u8]) -> Option<Record> {
+        self.log.latest_by_key(self.map.map.id.marks(), mark_key(key).packed())
     }
 
     fn of_row(self, row: &Record) -> Tombstone {
