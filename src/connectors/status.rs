@@ -26,6 +26,8 @@ pub(crate) struct TaskStatus {
 /// The observations of a task.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Observed {
+    /// The name of the connector's map, for the commands that warnings suggest.
+    pub(crate) map: String,
     /// Whether the catalog places the task on this node now. If not, only the counts are valid.
     pub(crate) is_assigned: bool,
     /// Whether it has reached the other system since it last started.
@@ -184,7 +186,13 @@ impl Observed {
         self.late >= MIN_LATE.max((self.records - self.records_before) / 100) || self.late_share.exceeds(0.1)
     }
 
-    fn record_warnings(&self) -> impl Iterator<Item = Warning> {
+    fn record_warnings(&self) -> Vec<Warning> {
+        let recreated = format!(
+            "rows have moved or returned without all of their values, as after a change of the affinity, a delete or a \
+             rebuild. They are not counted again, and may lack their windows and the labels of other writers; rules \
+             that read missing windows have fallen back. {}",
+            recreation_remedy(&self.map)
+        );
         let conditions = [
             (
                 self.has_too_late_event,
@@ -209,15 +217,7 @@ impl Observed {
                 WarningKind::AllFiltered,
                 "`where` has dropped every record so far: try it with `embergrid apply --dry-run`",
             ),
-            (
-                self.has_recreated_row,
-                WarningKind::RecreatedRows,
-                "rows have moved or returned without all of their values, as after a change of the affinity, a delete or a \
-                 rebuild. They are not counted again, and may lack their windows and the labels of other writers; rules \
-                 that read missing windows have fallen back. Set the labels again, run `embergrid job rebuild MAP` for the live \
-                 windows and `embergrid job backfill MAP --recompute` for those of the rows, and review the decisions. Then \
-                 pause and resume the source to clear this warning",
-            ),
+            (self.has_recreated_row, WarningKind::RecreatedRows, recreated.as_str()),
             (
                 self.has_skipped_row,
                 WarningKind::SkippedRows,
@@ -245,7 +245,11 @@ impl Observed {
                  event: give each event a key of its own, such as `@id`",
             ),
         ];
-        conditions.into_iter().filter(|(holds, ..)| *holds).map(|(_, kind, text)| Warning::new(kind, text))
+        conditions
+            .into_iter()
+            .filter(|(holds, ..)| *holds)
+            .map(|(_, kind, text)| Warning::new(kind, text))
+            .collect()
     }
 
     /// Brings the lag of a task that is behind up to date.
@@ -274,6 +278,14 @@ impl Observed {
     }
 }
 
+/// The remedy for [`WarningKind::RecreatedRows`].
+pub(crate) fn recreation_remedy(map: &str) -> String {
+    format!(
+        "Set the labels again, run `embergrid job rebuild {map}` for the live windows and `embergrid job backfill {map} \
+         --recompute` for those of the rows, and review the decisions. Then pause and resume the source to clear this warning"
+    )
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -285,6 +297,12 @@ mod tests {
         status.warn(WarningKind::FieldMissing, Some("c".to_owned()));
         status.warn(WarningKind::NoFiles, None);
         assert_eq!(status.observed().all_warnings(), [Warning::new(WarningKind::FieldMissing, "c")]);
+    }
+
+    #[test]
+    fn a_remedy_names_the_map() {
+        let observed = Observed { map: "cards".into(), has_recreated_row: true, ..Observed::default() };
+        assert!(observed.all_warnings()[0].text.contains("`embergrid job backfill cards --recompute`"));
     }
 
     #[test]

@@ -75,7 +75,7 @@ pub(crate) struct Item {
 impl Item {
     /// The effect of the record, unless it is filtered or a dead letter.
     #[inline]
-    pub(super) fn write(&self) -> Option<&Decoded> {
+    pub(crate) fn write(&self) -> Option<&Decoded> {
         self.decoded.as_ref().ok()?.as_ref()
     }
 }

@@ -133,10 +133,10 @@ impl Update<'_> {
 
     /// The record that follows a row outside of `where`; none unless the update changes its key or takes a label back.
     fn track(&mut self) -> Option<Decoded> {
-        let (old, next) = self.removal.take().zip(self.successor())?;
+        let is_changed = |old: &Decoded| self.next_key.as_ref() != Some(&old.key) || !self.revoked.is_empty();
+        let old = self.removal.take().filter(is_changed)?;
         let Record { mapping, metadata, fields, .. } = self.before;
-        (next.key != old.key || !next.revoked.is_empty())
-            .then(|| mapping.track(metadata, fields, old, Some(next)))?
+        mapping.track(metadata, fields, old, Some(self.successor()?))
     }
 
     fn successor(&self) -> Option<Box<Successor>> {

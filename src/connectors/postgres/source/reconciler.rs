@@ -71,22 +71,21 @@ impl Reconciler {
     }
 
     pub(super) fn insert(&mut self, change: &RowChange<'_>, new: &TupleData) -> io::Result<()> {
-        let (mut item, has_deletes) = (change.insert(new), !self.deletes.is_drained());
-        let labels = self.labels_before(change, new);
-        if !labels.is_empty() {
-            self.take_back_outside(change, new, &labels, matches!(item.decoded, Ok(None)))?;
+        let mut item = change.insert(new);
+        let is_filtered = matches!(item.decoded, Ok(None));
+        let needs_key =
+            !self.deletes.is_drained() || (!is_filtered && (self.holds_inserts || self.shares_keys));
+        let key = || item.write().map(|write| write.key.clone()).or_else(|| change.key(new, None));
+        let key = needs_key.then(key).flatten();
+        let labels = self.labels_before(change, key.as_ref());
+        if let Some(key) = &key {
+            self.take_back_outside(change, (key, new), &labels, is_filtered)?;
+            // A row that leaves `where` for another partition comes as a delete and an insert.
+            if is_filtered && self.deletes.hide(key)? {
+                return Ok(());
+            }
         }
-        // A row that leaves `where` for another partition comes as a delete and an insert.
-        if has_deletes
-            && matches!(item.decoded, Ok(None))
-            && let Some(key) = change.key(new, None)
-            && self.deletes.hide(&key)?
-        {
-            return Ok(());
-        }
-        if (self.holds_inserts || self.shares_keys || has_deletes)
-            && let Some(key) = change.written_key(&item, new, None)
-        {
+        if let Some(key) = key.filter(|_| !is_filtered) {
             // An insert that a snapshot applies cancels a delete too, which would remove the snapshot's row.
             let number = self.shares_keys.then_some(change.number);
             let cancelled = self.deletes.cancel(&key, change.row_id(new, None), number)?;
@@ -125,13 +124,16 @@ impl Reconciler {
         new: &TupleData,
         [removal, mut write]: [Option<Item>; 2],
     ) -> io::Result<()> {
-        if change.is_copied && written(removal.as_ref()).is_some_and(changes_key) {
+        if change.is_copied && removal.as_ref().and_then(Item::write).is_some_and(changes_key) {
             self.suspect(change, Recount::Snapshot);
         }
-        if self.returns_incomplete(written(removal.as_ref()), written(write.as_ref()))? {
+        if self.returns_incomplete(
+            removal.as_ref().and_then(Item::write),
+            write.as_ref().and_then(Item::write),
+        )? {
             write = Some(change.refusal(old, new, incomplete_return()));
         }
-        let transition = match written(write.as_ref()) {
+        let transition = match write.as_ref().and_then(Item::write) {
             Some(Decoded { op: RecordOp::Put(_), .. }) => Transition::Enter,
             _ if removal.is_some() => Transition::Arrive,
             _ => Transition::Update,
@@ -154,7 +156,7 @@ impl Reconciler {
 
     pub(super) fn delete(&mut self, change: &RowChange<'_>, old: &TupleData) -> io::Result<()> {
         let [removal, dropped] = change.delete(old);
-        self.last_delete = written(removal.as_ref()).map(|removal| Delete {
+        self.last_delete = removal.as_ref().and_then(Item::write).map(|removal| Delete {
             number: change.number,
             table: change.table,
             key: removal.key.clone(),
@@ -214,38 +216,42 @@ impl Reconciler {
         Ok(!new.unchanged.is_empty() && self.deletes.held(old_key)? == Some(Removal::Filter))
     }
 
+    /// The delete that directly precedes an insert.
+    fn delete_before(&self, insert: &RowChange<'_>) -> Option<&Delete> {
+        self.last_delete.as_ref().filter(|delete| delete.number + 1 == insert.number)
+    }
+
     /// The labels that were true in the row of an insert's key, if the change before it has deleted that.
-    fn labels_before(&self, insert: &RowChange<'_>, new: &TupleData) -> Vec<u16> {
-        let Some(Delete { number, key, labels, .. }) = &self.last_delete else { return Vec::new() };
-        let follows =
-            number + 1 == insert.number && !labels.is_empty() && insert.key(new, None).as_ref() == Some(key);
-        if follows { labels.clone() } else { Vec::new() }
+    fn labels_before(&self, insert: &RowChange<'_>, key: Option<&Key>) -> Vec<u16> {
+        let delete = self.delete_before(insert).filter(|delete| key == Some(&delete.key));
+        delete.map_or_else(Vec::new, |delete| delete.labels.clone())
     }
 
     /// Takes labels back from a reinserted row that was outside of `where`, or is now. No replacement can do that.
     fn take_back_outside(
         &mut self,
         insert: &RowChange<'_>,
-        new: &TupleData,
+        (key, new): (&Key, &TupleData),
         labels: &[u16],
         is_filtered: bool,
     ) -> io::Result<()> {
-        let Some(key) = insert.key(new, None) else { return Ok(()) };
+        if labels.is_empty() {
+            return Ok(());
+        }
         let next = Successor::at(key.clone());
-        let op = match self.deletes.held(&key)? {
+        let op = match self.deletes.held(key)? {
             Some(Removal::Delete) if is_filtered => RecordOp::Withdraw(next),
             Some(Removal::HiddenDelete) => RecordOp::Track(Some(next)),
             _ => return Ok(()),
         };
-        self.emit(insert, [insert.reversal(labels, new, Decoded::new(key, op)), None]);
+        self.emit(insert, [insert.reversal(labels, new, Decoded::new(key.clone(), op)), None]);
         Ok(())
     }
 
     /// Whether an insert directly follows a delete in another partition, and has not cancelled it.
     fn may_complete_move(&self, insert: &RowChange<'_>) -> io::Result<bool> {
-        let Some(Delete { number, table, key, .. }) = &self.last_delete else { return Ok(false) };
-        Ok(number + 1 == insert.number
-            && insert.may_be_sibling_of(*table)
+        let Some(Delete { table, key, .. }) = self.delete_before(insert) else { return Ok(false) };
+        Ok(insert.may_be_sibling_of(*table)
             && matches!(self.deletes.held(key)?, Some(Removal::Delete | Removal::HiddenDelete)))
     }
 
@@ -298,11 +304,6 @@ impl Reconciler {
             items.into_iter().flatten().for_each(|item| self.queue.push(item));
         }
     }
-}
-
-/// The effect of a record, unless it is dropped or a dead letter.
-fn written(item: Option<&Item>) -> Option<&Decoded> {
-    item?.decoded.as_ref().ok()?.as_ref()
 }
 
 fn changes_key(removal: &Decoded) -> bool {

@@ -1,5 +1,7 @@
 //! The changes of a row's key that the source cannot follow, and warns of.
 
+use crate::status::recreation_remedy;
+
 /// A reason why a row may have been taken for a new one.
 #[derive(Clone, Copy)]
 pub(super) enum Recount {
@@ -10,7 +12,7 @@ pub(super) enum Recount {
 }
 
 impl Recount {
-    pub(super) fn warning(self) -> String {
+    pub(super) fn warning(self, map: &str) -> String {
         let cause = match self {
             Recount::Snapshot => "the key or the affinity of a row changed just before a snapshot read it",
             Recount::Partition => {
@@ -18,10 +20,9 @@ impl Recount {
                  row's partition; if so, change them in two statements from now on"
             }
         };
+        let remedy = recreation_remedy(map);
         format!(
-            "{cause}. That row may count twice in windows, and lack its earlier labels and decision. Set the labels again, \
-             run `embergrid job rebuild MAP` for the live windows and `embergrid job backfill MAP --recompute` for those of \
-             the rows, and review the decisions. Then pause and resume the source to clear this warning"
+            "{cause}. That row may count twice in windows, and lack its earlier labels and decision. {remedy}"
         )
     }
 }

@@ -175,7 +175,8 @@ impl Stream<'_> {
             self.follower.mark_stale(changes.has_missed_rows).await?;
         }
         if let Some(recount) = changes.reconciler.recount.take() {
-            self.follower.task.status.warn(WarningKind::RecreatedRows, [recount.warning()]);
+            let task = self.follower.task;
+            task.status.warn(WarningKind::RecreatedRows, [recount.warning(&task.definition.map.map.name)]);
         }
         self.progress.lock().time =
             changes.time.filter(|_| !is_idle || !changes.reconciler.queue.items.is_empty());
