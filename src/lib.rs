@@ -17,7 +17,7 @@
 //! | | `mutant` | faults that can be switched on, for the simulator to catch | |
 //! | `api` | `resource` | specs and statuses of maps, models, bindings and users; their files | types, row |
 //! | | `report` | reports about the cluster, its jobs and its models | types, row, resource |
-//! | | `admin` | the table of administrative calls, with their requests and replies | types, resource, report |
+//! | | `admin` | the table of administrative calls, with their requests and replies | types, row, resource, report |
 //! | `definitions` | `expr` | SQL scalar expressions over rows, and their programs | types, row, mutant |
 //! | | `rolling` | PURE: aggregates over the earlier events of an entity | types, row, resource, expr |
 //! | | `enrich` | PURE: labels, context from other partitions, computed columns | types, row, topology, mutant, expr, rolling |
@@ -27,7 +27,7 @@
 //! | | `drift` | PURE: reference histograms, summaries of rows, and their distances | base, api, expr, catalog, binding |
 //! | | `store` | a partition's rows: one writer, many readers | types, row, mutant |
 //! | | `filter` | PURE: the rows of a map that satisfy a SQL condition | types, row, expr, store, catalog |
-//! | | `query` | PURE: a `SELECT`: access paths, scan order, partial results and their merge | types, row, resource, topology, expr, store, catalog, filter |
+//! | | `query` | PURE: a `SELECT`: access paths, scan order, partial results and their merge | types, row, resource, topology, expr, store, catalog, binding, filter |
 //! | | `partition` | PURE: one replica of one partition | base, api, expr, store, rolling, enrich, erasure, catalog, binding, drift, filter, query |
 //! | | `ingest` | PURE: a source's reader: the merge, batches, retries and dead letters | base, api, store, catalog, partition |
 //! | | `comparison` | PURE: two revisions of a binding on the same rows: summaries, quality against labels | base, api, expr, store, catalog, binding, partition, filter |

@@ -7,7 +7,7 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-use super::{ModelVersion, OutputRole, OutputSignature, change::listing};
+use super::{ElementKind, ModelVersion, OutputRole, OutputSignature, change::listing};
 use embergrid_base::types::{
     Error, Result, canonical_label, class_number, is_same_class, named_class, nearest,
 };
@@ -45,6 +45,14 @@ pub struct Location {
     pub is_complement: bool,
 }
 
+impl Location {
+    /// `label` is a position among the labels of `signature`, the output with the index `output`.
+    fn of_label(output: usize, signature: &OutputSignature, label: usize) -> Location {
+        let element = label.checked_sub(signature.negative_class.iter().len());
+        Location { output, element: element.unwrap_or(0), is_complement: element.is_none() }
+    }
+}
+
 impl Quantity {
     /// The quantity at this position among the [labels](OutputSignature::labels) of one of a model's `outputs`.
     pub fn new(output: &OutputSignature, at: usize, outputs: &[OutputSignature]) -> Quantity {
@@ -68,6 +76,20 @@ impl Quantity {
             Some(Quantity::new(view.output, at, &model.outputs))
         };
         views.iter().find_map(select).ok_or_else(|| unknown(text, &views, model))
+    }
+
+    /// Finds what [`select`](Self::select) resolves, or else all elements of the output of floats that `text` names.
+    pub fn locate_all(text: &str, model: &ModelVersion) -> Result<Vec<Location>> {
+        let is_vector = |view: &View<'_>| {
+            let has_floats = matches!(view.output.kind, ElementKind::F32 | ElementKind::F64);
+            view.name == text && has_floats && view.labels().nth(1).is_some()
+        };
+        let Some(view) = View::all(&model.outputs).into_iter().find(is_vector) else {
+            return Ok(vec![Quantity::select(text, model)?.locate(model)?]);
+        };
+        let output = model.outputs.iter().take_while(|other| other.name != view.output.name).count();
+        let labels = view.skipped..view.output.labels().count();
+        Ok(labels.map(|label| Location::of_label(output, view.output, label)).collect())
     }
 
     /// As [`select`](Self::select), for a score column. Refuses a position if the column is named like another class.
@@ -109,8 +131,7 @@ impl Quantity {
         let at = at.ok_or_else(|| self.lacks_output(model))?;
         let output = &outputs[at];
         let label = self.element.position(output).ok_or_else(|| self.lacks_element(output, model))?;
-        let element = label.checked_sub(output.negative_class.iter().len());
-        Ok(Location { output: at, element: element.unwrap_or(0), is_complement: element.is_none() })
+        Ok(Location::of_label(at, output, label))
     }
 
     fn lacks_output(&self, model: &ModelVersion) -> Error {

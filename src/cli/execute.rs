@@ -5,7 +5,9 @@ use clap::Args;
 use super::{
     command_env::CommandEnv,
     failure::{Failure, Result},
-    keys, row_text,
+    keys,
+    params::Params,
+    row_text,
 };
 use embergrid_base::types::Error;
 use embergrid_client::Row;
@@ -28,6 +30,8 @@ pub(super) struct Execute {
     /// The partition key, such as a card id, that the rows were written with; it is part of each key.
     #[arg(long)]
     affinity: Option<String>,
+    #[command(flatten)]
+    params: Params,
 }
 
 impl Execute {
@@ -36,6 +40,7 @@ impl Execute {
             let error = Error::invalid("`execute` takes one key at least, and then the update");
             return Err(Failure::Usage(error.hint("for all rows that match, use `embergrid job update`")));
         };
+        let update = self.params.sql(update)?;
         let map = env.map(&self.map).await?;
         let keys = keys::parse(&map, keys, self.affinity.as_deref())?;
         let rows = map.execute_on_keys(&keys, update).await?;

@@ -38,8 +38,10 @@ mod model;
 mod node;
 mod output;
 mod output_file;
+mod params;
 pub mod payments;
 mod processor;
+mod query;
 #[cfg(test)]
 mod reference;
 mod restore;
@@ -115,6 +117,7 @@ enum Command {
     Delete(delete::Delete),
     Map(map::Map),
     Sql(sql::Sql),
+    Query(query::Query),
     Model(model::Model),
     Binding(binding::Binding),
     Processor(processor::Processor),
@@ -175,6 +178,7 @@ impl Command {
             Command::Delete(command) => env.block_on(command.run(env)),
             Command::Map(command) => env.block_on(command.run(env)),
             Command::Sql(command) => env.block_on(command.run(env)),
+            Command::Query(command) => env.block_on(command.run(env)),
             Command::Binding(command) => env.block_on(command.run(env)),
             Command::Connector(command) => env.block_on(command.run(env)),
             Command::Job(command) => env.block_on(command.run(env)),

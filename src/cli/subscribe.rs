@@ -11,6 +11,7 @@ use super::{
     command_env::CommandEnv,
     failure::{Failure, Result},
     interrupt::Interrupt,
+    params::Params,
     row_text,
 };
 use embergrid_base::types::{Error, Key};
@@ -23,13 +24,17 @@ const LAST_EVENT: Duration = Duration::from_secs(1);
 
 /// Print a map's matching rows, then every change: one event per line, in order and without gaps.
 #[derive(Debug, Args)]
-#[command(after_help = "Example:\n  embergrid subscribe screening --where \"malignant > 0.9\"")]
+#[command(
+    after_help = "Example:\n  embergrid subscribe screening --where \"malignant > :risk\" --param risk=0.9"
+)]
 pub(super) struct Subscribe {
     /// The map's name.
     map: String,
     /// An SQL condition over the columns and `__key` [default: all rows].
     #[arg(long = "where", value_name = "EXPR")]
     predicate: Option<String>,
+    #[command(flatten)]
+    params: Params,
     /// Print only these kinds of events: `snapshot`, `added` (a row starts to match), `updated`, `removed`
     /// [default: all].
     #[arg(long, value_name = "A,B", value_delimiter = ',')]
@@ -79,9 +84,10 @@ impl Subscribe {
     }
 
     async fn print(&self, env: &CommandEnv) -> Result {
+        let predicate = self.predicate.as_deref().map(|text| self.params.sql(text)).transpose()?;
         let map = env.map(&self.map).await?;
         let what = embergrid_client::Subscribe {
-            predicate: self.predicate.clone(),
+            predicate,
             kinds: self.kinds.clone(),
             from: self.from.clone(),
             no_snapshot: self.no_snapshot,

@@ -11,6 +11,7 @@ use xxhash_rust::xxh3::xxh3_64;
 use super::{
     Description, Map, Options,
     connection::{Connection, EncodedOps},
+    declined::Declined,
     load::OrderedRows,
     unary::{RETRY, UnaryChannel},
 };
@@ -41,6 +42,7 @@ struct Inner {
     connected: OnceCell<()>,
     is_closed: watch::Sender<bool>,
     ordered_rows: OrderedRows,
+    declined: Declined,
 }
 
 impl Client {
@@ -90,6 +92,7 @@ impl Client {
         let inner = Inner {
             unary: UnaryChannel::default(),
             ordered_rows: OrderedRows::new(&options),
+            declined: Declined::default(),
             connections: (0..options.connections.max(1)).map(|_| Connection::new(options.clone())).collect(),
             options,
             connected: OnceCell::new(),
@@ -100,6 +103,10 @@ impl Client {
 
     pub(super) fn ordered_rows(&self) -> &OrderedRows {
         &self.inner.ordered_rows
+    }
+
+    pub(super) fn declined(&self) -> &Declined {
+        &self.inner.declined
     }
 
     /// Closes the client and all its clones: refuses new calls as `invalid`, waits for the row operations in flight, and ends all

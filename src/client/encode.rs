@@ -1,11 +1,14 @@
 //! PURE: operations, encoded once and sent any number of times.
 
 use bytes::{BufMut, Bytes, BytesMut};
-use prost::encoding::{self, WireType};
+use prost::{
+    Message,
+    encoding::{self, WireType},
+};
 
 use super::wire::v1;
 use crate::wire::{Packed, v1::op::Verb};
-use embergrid_base::session::Operation;
+use embergrid_base::{session::Operation, types::Key};
 
 /// The maximum size of an operation's per-attempt fields (tag, number and cluster) and of its length prefix in a frame.
 const MAX_HEAD_BYTES: usize = 33;
@@ -14,7 +17,8 @@ const MAX_KEYED_BYTES: usize = 13;
 /// The operations of one call share blocks of memory of this size, except for the first block and for longer operations.
 const BLOCK_BYTES: usize = 4096;
 
-/// An encoded operation: the message `Op` without `tag`, `number` and `cluster`.
+/// An encoded operation: the message `Op` without `tag`, `number` and `cluster`. For a statement: the key that routes it, which
+/// is not sent, and then the message `StatementOp` without `tag`.
 #[derive(Clone, Debug)]
 pub(super) struct EncodedOp {
     bytes: Bytes,
@@ -24,9 +28,31 @@ pub(super) struct EncodedOp {
     key_at: u8,
     key_len: u16,
     is_write: bool,
+    is_statement: bool,
 }
 
 impl EncodedOp {
+    /// Encodes a statement. The session treats it as a read of `key`: it goes to that key's primary, and is retried likewise.
+    pub(super) fn statement(key: &Key, request: &v1::SqlRequest) -> Self {
+        let key = key.packed();
+        let mut bytes = Vec::with_capacity(key.len() + MAX_HEAD_BYTES + request.encoded_len());
+        bytes.extend_from_slice(key);
+        encoding::message::encode(2, request, &mut bytes);
+        let key_len = key.len() as u16;
+        EncodedOp { bytes: bytes.into(), cluster: 0, key_at: 0, key_len, is_write: false, is_statement: true }
+    }
+
+    /// Whether it belongs among the statements of a frame.
+    pub(super) fn is_statement(&self) -> bool {
+        self.is_statement
+    }
+
+    /// Appends the whole message of a statement to a frame.
+    pub(super) fn append_statement_to(&self, statements: &mut Packed<5>, tag: u32) {
+        let head = v1::StatementOp { tag, request: None }.encode_to_vec();
+        statements.push_packed(&head, &self.bytes[usize::from(self.key_len)..]);
+    }
+
     /// Appends the whole message to a frame for a session in `cluster`.
     pub(super) fn append_to(&self, ops: &mut Packed<3>, tag: u32, number: u64, cluster: u64) {
         let mut head = [0; MAX_HEAD_BYTES];
@@ -101,6 +127,7 @@ impl<'a> OpEncoder<'a> {
             key_at,
             key_len: key.len() as u16,
             is_write: !verb.is_read(),
+            is_statement: false,
         }
     }
 }
@@ -113,10 +140,20 @@ fn append_idempotency_key(block: &mut BytesMut, key: &Bytes, occurrence: u32) {
 
 #[cfg(test)]
 mod tests {
-    use prost::Message;
-
     use super::*;
     use crate::wire::v1;
+
+    #[test]
+    fn a_statement_is_sent_without_the_key_that_routes_it() {
+        let (key, request) =
+            (Key::from(7), v1::SqlRequest { statement: "SELECT 1".into(), ..Default::default() });
+        let (encoded, mut statements) = (EncodedOp::statement(&key, &request), Packed::default());
+        assert_eq!(encoded.key(), key.packed());
+        encoded.append_statement_to(&mut statements, u32::MAX);
+        assert!(statements.len() <= encoded.bytes());
+        let sent = statements.elements().read_next().unwrap().decode();
+        assert_eq!(sent, Ok(v1::StatementOp { tag: u32::MAX, request: Some(request) }));
+    }
 
     #[test]
     fn an_idempotency_key_fits_in_the_reserved_block() {

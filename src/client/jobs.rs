@@ -1,6 +1,6 @@
 //! Jobs: long computations that run in the background of the cluster.
 
-use super::{Client, Map};
+use super::{Client, Map, Sql};
 use embergrid_api::{
     admin::{GetJob, ListJobs, StartBackfill, StartScoring},
     report::job::Job,
@@ -14,7 +14,7 @@ impl Client {
     /// # Examples
     /// ```no_run
     /// # async fn example(client: embergrid_client::Client) -> embergrid_client::Result<()> {
-    /// let mut job = client.start_job("payments", "fraud", Some("fraud IS NULL")).await?;
+    /// let mut job = client.start_job("payments", "fraud", embergrid_client::Sql::new("fraud IS NULL")).await?;
     /// while !job.state.is_over() {
     ///     tokio::time::sleep(std::time::Duration::from_secs(1)).await;
     ///     job = client.job(job.job).await?;
@@ -22,9 +22,15 @@ impl Client {
     /// println!("{}: {:?} of {:?} rows scored", job.state, job.done, job.total);
     /// # Ok(()) }
     /// ```
-    pub async fn start_job(&self, map: &str, binding: &str, condition: Option<&str>) -> Result<Job> {
-        let (map, binding, condition) = (map.to_owned(), binding.to_owned(), condition.map(str::to_owned));
-        self.call(StartScoring { map, binding, condition, include_decided: false }).await
+    pub async fn start_job(
+        &self,
+        map: &str,
+        binding: &str,
+        condition: impl Into<Option<Sql>>,
+    ) -> Result<Job> {
+        let (map, binding) = (map.to_owned(), binding.to_owned());
+        let (condition, parameters) = Sql::split(condition.into());
+        self.call(StartScoring { map, binding, condition, parameters, include_decided: false }).await
     }
 
     /// The latest jobs, oldest first.

@@ -13,6 +13,7 @@
 //! | write conditionally, or repeat a write | [`Map::set_with`], [`Map::remove_if`], [`Map::with_idempotency_key`] |
 //! | read | [`Map::get`], [`Map::query`], [`Map::get_features`] |
 //! | aggregate, sort and project | [`Client::sql`] |
+//! | pass values to a condition or an update | [`Sql`] |
 //! | change some columns | [`Map::update_all`], [`Map::execute_on_key`] |
 //! | follow changes | [`Map::subscribe`] |
 //! | score without storing | [`Map::predict`], [`Client::predict`] |
@@ -48,6 +49,7 @@ mod calls;
 mod channel;
 mod cluster;
 mod connection;
+mod declined;
 mod description;
 mod discovery;
 mod encode;
@@ -58,6 +60,7 @@ mod load;
 mod map;
 mod occurrences;
 mod options;
+mod parameterized;
 mod predict;
 mod processor;
 mod put_options;
@@ -70,6 +73,7 @@ mod row;
 mod score;
 mod shorthands;
 mod sql;
+mod statement;
 mod subscription;
 mod tls;
 mod unary;
@@ -87,13 +91,14 @@ pub use shorthands::Deployment;
 pub use embergrid_api::{admin, report, resource};
 pub use embergrid_base::{
     load::{Fault, LoadInput, LoadMode, LoadOptions, LoadPlan, LoadReport, RowOutcome},
-    row::{Column, Expiry, Kind, Patch, Patcher, RowRef, Scalar, Schema},
+    row::{Column, Expiry, Kind, Parameter, Parameters, Patch, Patcher, RowRef, Scalar, Schema},
     types::{AccessToken, Backoff, Class, Error, Key, KeyKind, Result, RowVersion, TimeUnit, Timestamp},
 };
 pub use key::IntoKey;
 pub use load::{LoadAnswer, LoadValue, Loaded, Loader, Updated};
 pub use map::Map;
 pub use options::Options;
+pub use parameterized::Sql;
 pub use predict::{Output, Prediction, Values};
 pub use processor::{Invocation, Invoked, UpdateJobOptions};
 pub use put_options::{Condition, PutOptions};
@@ -102,6 +107,7 @@ pub use remove_where::Removal;
 pub use row::{Lineage, Row};
 pub use score::{Binding, Cause, Score, Unscored};
 pub use sql::{SqlBatch, SqlRows};
+pub use statement::Statement;
 pub use subscription::{Event, EventKind, Subscribe, Subscription};
 pub use tls::Tls;
 pub use write::{Put, Removed};

@@ -57,7 +57,8 @@ impl Map {
     /// # Examples
     /// ```no_run
     /// # async fn example(stock: embergrid_client::Map) -> embergrid_client::Result<()> {
-    /// stock.with_idempotency_key("order-4711").execute_on_key("lamp", "SET n = n - 1").await?;
+    /// let sale = embergrid_client::Sql::new("SET n = n - :sold").bind("sold", 3);
+    /// stock.with_idempotency_key("order-4711").execute_on_key("lamp", sale).await?;
     /// # Ok(()) }
     /// ```
     #[must_use]

@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use super::{Client, IntoKey, Map, Put, calls::Answer, unique::unique_id};
+use super::{Client, IntoKey, Map, Put, Sql, calls::Answer, unique::unique_id};
 use crate::wire::v1::{self, op::Verb, reply};
 use embergrid_api::{
     admin::{DeployProcessor, DeployedProcessor, Effect, RemoveProcessor, StartUpdate},
@@ -13,7 +13,10 @@ use embergrid_api::{
         processor::{ProcessorSpec, check_argument, check_module_size},
     },
 };
-use embergrid_base::types::{Class, Error, Result};
+use embergrid_base::{
+    row::Parameters,
+    types::{Class, Error, Result, shown_name},
+};
 
 /// A processor and its argument.
 #[derive(Clone, Debug)]
@@ -117,50 +120,66 @@ impl Map {
     ///
     /// # Errors
     /// `conflict` while the same job is running or paused.
-    pub async fn invoke_where(&self, condition: Option<&str>, invocation: &Invocation) -> Result<Job> {
+    pub async fn invoke_where(
+        &self,
+        condition: impl Into<Option<Sql>>,
+        invocation: &Invocation,
+    ) -> Result<Job> {
         self.invoke_where_with(condition, invocation, UpdateJobOptions::default()).await
     }
 
     /// [`invoke_where`](Self::invoke_where) with options.
     pub async fn invoke_where_with(
         &self,
-        condition: Option<&str>,
+        condition: impl Into<Option<Sql>>,
         invocation: &Invocation,
         options: UpdateJobOptions,
     ) -> Result<Job> {
         let v1::InvokeOp { processor, argument, .. } = invocation.0.clone();
         // The argument was checked, so only an empty one is no JSON.
         let (processor, argument) = (Some(processor), serde_json::from_str(&argument).ok());
-        self.start_update(condition, StartUpdate { processor, argument, ..Default::default() }, options).await
+        let update = StartUpdate { processor, argument, ..Default::default() };
+        self.start_update(condition.into(), update, options).await
     }
 
-    /// Like [`invoke_where`](Self::invoke_where), for an update such as `SET visits = visits + 1`.
-    pub async fn execute_where(&self, condition: Option<&str>, update: &str) -> Result<Job> {
+    /// Like [`invoke_where`](Self::invoke_where), for an update such as `SET balance = balance + :bonus`. The condition and
+    /// the update share their parameters.
+    ///
+    /// # Errors
+    /// Also `invalid` if they give one name different values.
+    pub async fn execute_where(
+        &self,
+        condition: impl Into<Option<Sql>>,
+        update: impl Into<Sql>,
+    ) -> Result<Job> {
         self.execute_where_with(condition, update, UpdateJobOptions::default()).await
     }
 
     /// [`execute_where`](Self::execute_where) with options.
     pub async fn execute_where_with(
         &self,
-        condition: Option<&str>,
-        update: &str,
+        condition: impl Into<Option<Sql>>,
+        update: impl Into<Sql>,
         options: UpdateJobOptions,
     ) -> Result<Job> {
-        let update = StartUpdate { update: Some(update.to_owned()), ..Default::default() };
-        self.start_update(condition, update, options).await
+        let Sql { text, parameters } = update.into();
+        let update = StartUpdate { update: Some(text), parameters, ..Default::default() };
+        self.start_update(condition.into(), update, options).await
     }
 
     async fn start_update(
         &self,
-        condition: Option<&str>,
+        condition: Option<Sql>,
         update: StartUpdate,
         UpdateJobOptions { decide_again }: UpdateJobOptions,
     ) -> Result<Job> {
         self.check_no_idempotency_key()?;
+        let (condition, parameters) = Sql::split(condition);
         let request = StartUpdate {
             map: self.name(),
-            condition: condition.map(str::to_owned),
             all: condition.is_none(),
+            condition,
+            parameters: merged(parameters, &update.parameters)?,
             decide_again,
             request_id: Some(unique_id()),
             expected: self.expected().map(|map| (map.cluster, map.id)),
@@ -173,6 +192,20 @@ impl Map {
             _ => error,
         })
     }
+}
+
+/// The parameters of a condition and of its update.
+fn merged(mut parameters: Parameters, others: &Parameters) -> Result<Parameters> {
+    for (name, value) in others.iter() {
+        if parameters.insert(name, value.clone()).is_some_and(|former| former != *value) {
+            return Err(Error::invalid(format!(
+                "the condition and the update give the parameter `{}` different values",
+                shown_name(name)
+            ))
+            .hint("rename one of them"));
+        }
+    }
+    Ok(parameters)
 }
 
 fn take_value(answer: &mut Answer) -> String {

@@ -5,9 +5,9 @@ use std::collections::VecDeque;
 use serde::de::DeserializeOwned;
 use tonic::Streaming;
 
-use super::{IntoKey, Map, channel, map, requirements::Requirements, row::Row};
+use super::{IntoKey, Map, Sql, channel, map, requirements::Requirements, row::Row};
 use crate::wire::{
-    from_status,
+    encode_parameters, from_status,
     v1::{self, op::Verb, reply},
 };
 use embergrid_base::types::{Error, Key, Result};
@@ -87,21 +87,26 @@ impl Map {
         Ok(counted.await?.size)
     }
 
-    /// The rows that satisfy a predicate such as `amount > 100 AND country = 'DE'`; an empty predicate selects all rows.
+    /// The rows that satisfy a predicate such as `amount > :min AND country = :country`; an empty predicate selects all rows.
     ///
     /// # Examples
     /// ```no_run
     /// # async fn example(customers: embergrid_client::Map) -> embergrid_client::Result<()> {
-    /// let mut rows = customers.query("churn > 0.8 AND tenure_months < 12", Some(100)).await?;
+    /// use embergrid_client::Sql;
+    ///
+    /// let at_risk = Sql::new("churn > :risk AND tenure_months < :months").bind("risk", 0.8).bind("months", 12);
+    /// let mut rows = customers.query(at_risk, Some(100)).await?;
     /// while let Some((key, row)) = rows.next().await? {
     ///     println!("{key}: {:?}", row.columns()?);
     /// }
     /// # Ok(()) }
     /// ```
-    pub async fn query(&self, predicate: &str, limit: Option<u64>) -> Result<Rows> {
+    pub async fn query(&self, predicate: impl Into<Sql>, limit: Option<u64>) -> Result<Rows> {
+        let predicate = predicate.into();
         let request = v1::QueryRequest {
             map: self.name(),
-            r#where: predicate.to_string(),
+            r#where: predicate.text,
+            parameters: encode_parameters(&predicate.parameters)?,
             // In the protocol, 0 is no limit. The node is asked even for no rows, so that it checks the predicate.
             limit: limit.map_or(0, |limit| limit.max(1)),
             packed: true,
@@ -112,10 +117,11 @@ impl Map {
     }
 
     /// Selects the rows that are about to be removed.
-    pub(super) async fn query_for_removal(&self, predicate: &str) -> Result<Rows> {
+    pub(super) async fn query_for_removal(&self, predicate: Sql) -> Result<Rows> {
         let request = v1::QueryRequest {
             map: self.name(),
-            r#where: predicate.to_owned(),
+            r#where: predicate.text,
+            parameters: encode_parameters(&predicate.parameters)?,
             packed: true,
             for_removal: true,
             ..Default::default()

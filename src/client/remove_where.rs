@@ -2,7 +2,7 @@
 
 use xxhash_rust::xxh3::xxh3_64;
 
-use super::{Map, Rows, write::written};
+use super::{Map, Rows, Sql, write::written};
 use crate::wire::v1::{self, op::Verb};
 use embergrid_base::types::{Error, Key, Result};
 
@@ -19,12 +19,13 @@ pub struct Removal {
 }
 
 impl Map {
-    /// Removes the rows that satisfy a predicate such as `at < now() - interval '30 days'`.
+    /// Removes the rows that satisfy a predicate such as `at < now() - :age`.
     ///
     /// A row is removed only if it has not changed since it matched. The call is not atomic: after an error some rows are
     /// gone, and it can be repeated. It requires the grants `read` and `write`, and holds one batch of keys at a time.
-    pub async fn remove_where(&self, predicate: &str) -> Result<Removal> {
-        if predicate.trim().is_empty() {
+    pub async fn remove_where(&self, predicate: impl Into<Sql>) -> Result<Removal> {
+        let predicate = predicate.into();
+        if predicate.text.trim().is_empty() {
             return Err(Error::invalid("the condition is empty").hint("write `true` to remove all rows"));
         }
         let rows = self.query_for_removal(predicate).await?;

@@ -3,23 +3,31 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use prost::Message;
 use serde::de::DeserializeOwned;
+use smallvec::smallvec;
 use tonic::Streaming;
 
-use super::{Client, channel};
-use crate::wire::{column, from_status, v1};
+use super::{Client, Statement, channel, encode::EncodedOp};
+use crate::wire::{
+    MAX_STATEMENT_BYTES, column, from_status,
+    v1::{self, reply},
+};
 use embergrid_base::{
     row::{Column, Scalar, from_values, tuple},
-    types::{Error, Result},
+    types::{Class, Error, Key, Result},
 };
 
 impl Client {
     /// Runs a `SELECT` or an `EXPLAIN`, and returns when its first rows are known. The result is no snapshot, but each row that
     /// exists throughout counts once. There is no time limit: dropping the future or the rows cancels the query.
     ///
+    /// A statement that reads a few rows by their keys or by an index travels on the session, as a `get` does.
+    ///
     /// # Errors
     /// `invalid` if the statement is not supported, an expression fails on a row, or the query needs too much memory; `not_found`
-    /// without the map; `denied` without `read` on it; `unavailable` if a partition is lost.
+    /// without the map; `denied` without `read` on it; `unavailable` if a partition is lost; `conflict` if somebody
+    /// [cancels](crate::admin::CancelQuery) it.
     ///
     /// # Examples
     /// ```no_run
@@ -30,37 +38,60 @@ impl Client {
     ///     total: f64,
     /// }
     ///
-    /// let rows = client.sql("SELECT country, sum(amount) AS total FROM payments GROUP BY country").await?;
+    /// let text = "SELECT country, sum(amount) AS total FROM payments WHERE amount > :min GROUP BY country";
+    /// let rows = client.sql(embergrid_client::Sql::new(text).bind("min", 100)).await?;
     /// for Total { country, total } in rows.all().await? {
     ///     println!("{country}: {total}");
     /// }
     /// # Ok(()) }
     /// ```
-    pub async fn sql(&self, statement: &str) -> Result<SqlRows> {
-        self.open_sql(v1::SqlRequest { statement: statement.to_owned(), only_columns: false }).await
+    pub async fn sql(&self, statement: impl Into<Statement>) -> Result<SqlRows> {
+        self.open_sql(statement.into().into_request()?).await
     }
 
     /// Checks a statement as [`sql`](Self::sql) does, and returns the columns of its result. It reads no rows.
-    pub async fn sql_columns(&self, statement: &str) -> Result<Vec<Column>> {
-        let rows =
-            self.open_sql(v1::SqlRequest { statement: statement.to_owned(), only_columns: true }).await?;
-        Ok(rows.columns.to_vec())
+    pub async fn sql_columns(&self, statement: impl Into<Statement>) -> Result<Vec<Column>> {
+        let request = v1::SqlRequest { only_columns: true, ..statement.into().into_request()? };
+        Ok(self.open_sql(request).await?.columns.to_vec())
     }
 
     async fn open_sql(&self, request: v1::SqlRequest) -> Result<SqlRows> {
+        if request.encoded_len() <= MAX_STATEMENT_BYTES
+            && (request.only_columns || !self.declined().skips(&request.statement))
+        {
+            match self.sql_on_session(&request).await? {
+                Some(whole) => return SqlRows::new(whole, None),
+                None => self.declined().insert(&request.statement),
+            }
+        }
+        self.sql_as_stream(request).await
+    }
+
+    /// Offers a statement to a session. `None` if it needs a stream.
+    async fn sql_on_session(&self, request: &v1::SqlRequest) -> Result<Option<v1::SqlReply>> {
+        // Connects a client that has not been used yet.
+        self.channel().await?;
+        // A random key spreads the statements over the nodes.
+        let ops = smallvec![EncodedOp::statement(&Key::from(fastrand::i64(..)), request)];
+        let connection = self.connection(&ops);
+        match connection.call(ops).await.pop().flatten() {
+            Some(Ok(reply::Answer::Rows(whole))) => Ok(Some(whole)),
+            Some(Ok(reply::Answer::Declined(_))) => Ok(None),
+            // The timeout of operations does not apply to queries.
+            Some(Err(error)) if error.class == Class::Deadline => Ok(None),
+            Some(Err(error)) => Err(error),
+            _ => Err(Error::internal("the node answered a statement as an operation on a row")),
+        }
+    }
+
+    async fn sql_as_stream(&self, request: v1::SqlRequest) -> Result<SqlRows> {
         let asked = self.call_idempotent(|channel| {
             let request = request.clone();
             async move { channel::grid(channel).sql(request).await }
         });
         let mut replies = asked.await?;
-        let first = replies.message().await.map_err(from_status)?.filter(|first| !first.columns.is_empty());
-        let first = first.ok_or_else(|| Error::internal("the node sent a result without columns"))?;
-        let columns = first.columns.iter().map(column).collect::<Result<_>>()?;
-        Ok(SqlRows {
-            columns,
-            first: Some(first.values).filter(|values| !values.is_empty()),
-            replies: Ok(replies),
-        })
+        let first = replies.message().await.map_err(from_status)?;
+        SqlRows::new(first.unwrap_or_default(), Some(replies))
     }
 }
 
@@ -69,15 +100,33 @@ impl Client {
 #[derive(Debug)]
 pub struct SqlRows {
     columns: Arc<[Column]>,
+    models: Vec<String>,
     first: Option<Bytes>,
-    /// An error stays, so that a failed result never looks complete.
-    replies: Result<Streaming<v1::SqlReply>>,
+    /// `None` if the first reply was the whole result. An error stays, so that a failed result never looks complete.
+    replies: Result<Option<Streaming<v1::SqlReply>>>,
 }
 
 impl SqlRows {
+    fn new(first: v1::SqlReply, replies: Option<Streaming<v1::SqlReply>>) -> Result<Self> {
+        if first.columns.is_empty() {
+            return Err(Error::internal("the node sent a result without columns"));
+        }
+        Ok(SqlRows {
+            columns: first.columns.iter().map(column).collect::<Result<_>>()?,
+            models: first.models,
+            first: Some(first.values).filter(|values| !values.is_empty()),
+            replies: Ok(replies),
+        })
+    }
+
     /// The names and types of the columns. All are nullable.
     pub fn columns(&self) -> &[Column] {
         &self.columns
+    }
+
+    /// The models that `predict` has used, each as `name@version`.
+    pub fn models(&self) -> &[String] {
+        &self.models
     }
 
     /// The next rows; `None` after the last.
@@ -88,13 +137,10 @@ impl SqlRows {
         let values = match self.first.take() {
             Some(first) => Some(first),
             None => {
-                let reply = self
-                    .replies
-                    .as_mut()
-                    .map_err(|error| error.clone())?
-                    .message()
-                    .await
-                    .map_err(from_status);
+                let Some(replies) = self.replies.as_mut().map_err(|error| error.clone())? else {
+                    return Ok(None);
+                };
+                let reply = replies.message().await.map_err(from_status);
                 reply.inspect_err(|error| self.replies = Err(error.clone()))?.map(|reply| reply.values)
             }
         };

@@ -6,13 +6,13 @@ use tokio::time::{Instant, sleep, timeout};
 use tonic::Streaming;
 
 use super::{
-    Map, channel,
+    Map, Sql, channel,
     discovery::connect_any,
     map,
     row::Row,
     unary::{RETRY, is_broken},
 };
-use crate::wire::{event_kind, from_status, v1};
+use crate::wire::{encode_parameters, event_kind, from_status, v1};
 use embergrid_base::types::{
     Class, Epoch, Error, Generation, Key, PartitionId, Position, Result, ResumeToken, RowVersion, Seq,
 };
@@ -20,8 +20,8 @@ use embergrid_base::types::{
 /// The options of a subscription.
 #[derive(Clone, Debug, Default)]
 pub struct Subscribe {
-    /// A predicate such as `fraud > 0.9`; none: every row.
-    pub predicate: Option<String>,
+    /// A predicate such as `fraud > :threshold`; none: every row.
+    pub predicate: Option<Sql>,
     /// Only these kinds of events, of `Snapshot`, `Added`, `Updated` and `Removed`; all if it is empty. The nodes filter them.
     /// Markers are always delivered.
     pub kinds: Vec<EventKind>,
@@ -122,9 +122,10 @@ impl Map {
     /// # Examples
     /// ```no_run
     /// # async fn example(payments: embergrid_client::Map) -> embergrid_client::Result<()> {
-    /// use embergrid_client::Subscribe;
+    /// use embergrid_client::{Sql, Subscribe};
     ///
-    /// let options = Subscribe { predicate: Some("fraud > 0.9".into()), ..Subscribe::default() };
+    /// let suspicious = Sql::new("fraud > :threshold").bind("threshold", 0.9);
+    /// let options = Subscribe { predicate: Some(suspicious), ..Subscribe::default() };
     /// let mut events = payments.subscribe(options).await?;
     /// for _ in 0..100 {
     ///     let event = events.next().await?;
@@ -136,9 +137,11 @@ impl Map {
     /// ```
     pub async fn subscribe(&self, what: Subscribe) -> Result<Subscription> {
         let kinds = what.kinds.iter().map(|kind| event_kind(kind.name()).map(i32::from));
+        let predicate = what.predicate.unwrap_or_default();
         let request = v1::SubscribeRequest {
             map: self.name(),
-            r#where: what.predicate.unwrap_or_default(),
+            r#where: predicate.text,
+            parameters: encode_parameters(&predicate.parameters)?,
             token: None,
             snapshot: !what.no_snapshot,
             packed: true,

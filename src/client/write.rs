@@ -6,7 +6,7 @@ use bytes::Bytes;
 use serde::Serialize;
 
 use super::{
-    Description, IntoKey, Map,
+    Description, IntoKey, Map, Sql,
     calls::Answer,
     map,
     put_options::{Condition, PutOptions, ttl_ms},
@@ -14,7 +14,10 @@ use super::{
     row::Row,
     score::{Score, Unscored},
 };
-use crate::wire::v1::{self, PutMode, op::Verb, reply};
+use crate::wire::{
+    encode_parameters,
+    v1::{self, PutMode, op::Verb, reply},
+};
 use embergrid_api::resource::decision::FALLBACK_SUFFIX;
 use embergrid_base::{
     row::{Scalar, write_warnings},
@@ -286,27 +289,29 @@ impl Map {
         Ok(!written(self.call(key, Verb::SetTtl(op)).await?)?.skipped)
     }
 
-    /// Runs an update such as `SET visits = visits + 1` on a row, at its primary. Returns the new row.
+    /// Runs an update such as `SET balance = balance + :amount` on a row, at its primary. Returns the new row.
     ///
     /// # Examples
     /// ```no_run
     /// # async fn example(customers: embergrid_client::Map) -> embergrid_client::Result<()> {
-    /// let row = customers.execute_on_key(17, "SET tenure_months = tenure_months + 1").await?;
+    /// use embergrid_client::Sql;
+    ///
+    /// let update = Sql::new("SET tenure_months = tenure_months + :months").bind("months", 3);
+    /// let row = customers.execute_on_key(17, update).await?;
     /// println!("{:?}", row.columns()?);
     /// # Ok(()) }
     /// ```
-    pub async fn execute_on_key(&self, key: impl IntoKey, update: &str) -> Result<Row> {
-        let op = v1::ExecuteOp { update: update.to_string() };
-        self.call_for_row(key, Verb::Execute(op)).await
+    pub async fn execute_on_key(&self, key: impl IntoKey, update: impl Into<Sql>) -> Result<Row> {
+        self.call_for_row(key, execute(update.into())?).await
     }
 
     /// Runs an update on many rows in one batch. Each is atomic and has its own result; a key without a row is `not_found`.
     pub async fn execute_on_keys<K: IntoKey>(
         &self,
         keys: impl IntoIterator<Item = K>,
-        update: &str,
+        update: impl Into<Sql>,
     ) -> Result<Vec<Result<Row>>> {
-        let verb = Verb::Execute(v1::ExecuteOp { update: update.to_string() });
+        let verb = execute(update.into())?;
         let ops = self.encode(keys.into_iter().map(|key| (key, verb.clone())))?;
         let rows = Vec::from_iter(self.call_all(ops).await.into_iter().map(new_row));
         let decode = self.row_decoder(Requirements::of_rows(rows.iter().flatten().map(|(row, _)| row))).await;
@@ -389,6 +394,10 @@ fn put(description: &Result<Arc<Description>>, written: v1::Written) -> Result<P
 fn new_row(answer: Answer) -> Result<(v1::Stored, v1::Written)> {
     let mut rest = written(answer?)?;
     Ok((*rest.row.take().ok_or_else(|| Error::internal("the answer lacks the row"))?, rest))
+}
+
+fn execute(Sql { text: update, parameters }: Sql) -> Result<Verb> {
+    Ok(Verb::Execute(v1::ExecuteOp { update, parameters: encode_parameters(&parameters)? }))
 }
 
 /// A conditional put that returns the row which it finds.

@@ -19,6 +19,7 @@ use embergrid_base::{
 use embergrid_client::wire::v1::op::Verb;
 use embergrid_core::{
     catalog::Action,
+    expr,
     partition::{MapView, Outcome},
 };
 use embergrid_node::budget::Reservation;
@@ -285,7 +286,8 @@ impl Batch {
             Some(PastEventsCheck::Rows([first, last])) => {
                 has_windows(bulk, map, first).await? || has_windows(bulk, map, last).await?
             }
-            Some(PastEventsCheck::Scan(condition)) => {
+            Some(PastEventsCheck::Scan(condition, parameters)) => {
+                let condition = expr::bind(&condition, &parameters)?.into_owned();
                 bulk.service.has_match(&bulk.caller, map.clone(), condition).await?
             }
         })

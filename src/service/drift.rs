@@ -9,19 +9,23 @@ use embergrid_api::{
     admin::{Drift, SetDriftReference},
     report::drift::{DriftReference, DriftReport},
 };
-use embergrid_base::types::{Error, Result};
+use embergrid_base::{
+    row::Parameters,
+    types::{Error, Result},
+};
 use embergrid_client::wire::v1::{KeyedRow, keyed_row::Row};
-use embergrid_core::{partition::MapView, store::Record};
+use embergrid_core::{expr, partition::MapView, store::Record};
 use embergrid_node::runtime::DriftSubject;
 
 impl Handle<Drift> for Service {
     async fn handle(&self, cx: &mut Context, request: Drift) -> Result<DriftReport> {
-        let Drift { binding, condition, candidate } = request;
+        let Drift { binding, condition, parameters, candidate } = request;
         let map = self.map(&cx.catalog.binding(&binding)?.spec.map)?;
         let subject = DriftSubject::find(&cx.catalog, &map, &binding, candidate)?;
         match condition {
             Some(condition) => {
-                self.grid.stored_drift(&subject, self.complete_rows(&cx.caller, map, condition)?).await
+                let rows = self.complete_rows(&cx.caller, map, &condition, &parameters)?;
+                self.grid.stored_drift(&subject, rows).await
             }
             None => self.grid.live_drift(&subject).await,
         }
@@ -30,11 +34,12 @@ impl Handle<Drift> for Service {
 
 impl Handle<SetDriftReference> for Service {
     async fn handle(&self, cx: &mut Context, request: SetDriftReference) -> Result<DriftReference> {
-        let SetDriftReference { binding, condition, candidate } = request;
+        let SetDriftReference { binding, condition, parameters, candidate } = request;
         cx.act.set_subject(format!("binding {binding}"));
         let map = self.map(&cx.catalog.binding(&binding)?.spec.map)?;
         let subject = DriftSubject::find(&cx.catalog, &map, &binding, candidate)?;
-        self.grid.set_drift_reference(&subject, self.complete_rows(&cx.caller, map, condition)?).await
+        let rows = self.complete_rows(&cx.caller, map, &condition, &parameters)?;
+        self.grid.set_drift_reference(&subject, rows).await
     }
 }
 
@@ -44,11 +49,13 @@ impl Service {
         &self,
         caller: &Caller,
         map: Arc<MapView>,
-        condition: String,
+        condition: &str,
+        parameters: &Parameters,
     ) -> Result<BoxStream<'static, Result<Vec<Record>>>> {
         if condition.trim().is_empty() {
             return Err(Error::invalid("`where` is empty").hint("`true` selects all stored rows"));
         }
+        let condition = expr::bind(condition, parameters)?.into_owned();
         let pages = self
             .query(caller, Query { map: map.clone(), condition, limit: u64::MAX, form: RowForm::Packed })?;
         Ok(pages.map(move |page| complete_records(&map, page?.rows)).boxed())

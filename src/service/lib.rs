@@ -12,7 +12,7 @@
 //! | models | [`Service::predict`], [`Service::infer`], [`Service::explain`], [`Service::deploy`] |
 //! | administration | [`Service::call`], [`Service::backup`], [`Service::restore`] |
 //! | sources and sinks | [`connectors`] |
-//! | rows in messages and files | [`rows`], [`row_json`], [`row_files`] |
+//! | rows in messages and files | [`rows`], [`sql_messages`], [`row_json`], [`row_files`] |
 //!
 //! Any node takes any request. What concerns a partition that another node leads is forwarded there, in one hop.
 //!
@@ -47,6 +47,7 @@ mod limits;
 mod memory;
 pub mod offload;
 mod operation_queue;
+mod parameters;
 mod peers;
 mod pipeline;
 mod query;
@@ -62,7 +63,9 @@ mod scan;
 mod service;
 mod session;
 mod size;
+pub mod sql_messages;
 mod start;
+mod statements;
 pub mod stream;
 mod subscription;
 mod throttle;
@@ -76,8 +79,9 @@ pub use self::{
     batch::{Batch, BatchBuilder, Element, ElementResult},
     idempotency::IdempotencyKey,
     limits::Limits,
+    parameters::bind_encoded,
     pipeline::{ANSWER_BYTES, Done, WriteOptions},
-    query::{Query, RowForm, SqlResult},
+    query::{Query, RowForm, RowLookup, SqlQuery, SqlResult},
     sample::{Sample, SampleOptions, SampledRow},
     service::{Service, no_row},
     session::{Frames, Reserver, Session},

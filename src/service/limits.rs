@@ -23,6 +23,8 @@ pub struct Limits {
     pub connections: usize,
     /// The longest time of a query, in seconds.
     pub query_timeout_s: u32,
+    /// The work of a query from which it is logged as slow, in milliseconds; 0: never.
+    pub slow_query_ms: u32,
 }
 
 impl Default for Limits {
@@ -37,6 +39,7 @@ impl Default for Limits {
             calls: 256,
             connections: 10_000,
             query_timeout_s: 3_600,
+            slow_query_ms: 1_000,
         }
     }
 }

@@ -135,7 +135,7 @@ impl Service {
         self.write(caller, (map, key), verb, options).await
     }
 
-    /// Runs an update on one row; the outcome has the new one.
+    /// Runs an update, whose parameters are bound, on one row; the outcome has the new one.
     pub async fn execute(
         &self,
         caller: &Caller,
@@ -144,7 +144,8 @@ impl Service {
         update: String,
         options: WriteOptions,
     ) -> Result<Outcome> {
-        self.write(caller, (map, key), Verb::Execute(v1::ExecuteOp { update }), options).await
+        let verb = Verb::Execute(v1::ExecuteOp { update, parameters: Vec::new() });
+        self.write(caller, (map, key), verb, options).await
     }
 
     /// Runs an entry processor on one key; the outcome has its value.

@@ -1,7 +1,7 @@
 //! An SDK session: an incoming stream of operation frames, and an outgoing stream of reply frames.
 //!
-//! This module handles only framing and the stream's lifecycle; a [`Pipeline`] executes the operations.
-//! Everything runs in the task that writes the replies, which is polled only while the connection can accept
+//! This module handles only framing and the stream's lifecycle; a [`Pipeline`] executes the operations, and [`Statements`] the
+//! short statements. Everything but those runs in the task that writes the replies, which is polled only while the connection can accept
 //! another reply. This gives backpressure: if a client does not read its replies, no more frames are read
 //! from it.
 
@@ -22,6 +22,7 @@ use crate::{
     operation_queue::{OperationQueue, PartitionOrder},
     pipeline::{ANSWER_BYTES, Decoded, EncodedReplies, Operation, Pipeline},
     service::Service,
+    statements::Statements,
     throttle::{BULK_IN_FLIGHT, MAX_COUNTED_LEN, PendingPermit, Throttle},
     turn::SessionTurns,
 };
@@ -109,6 +110,7 @@ impl Service {
             frames: Some(frames),
             welcome: Some(welcome),
             ops: OperationQueue::default(),
+            statements: Statements::new(self.clone(), caller.clone(), reserver.clone()),
             frame_us: 0,
             reserver,
             reservations: Vec::new(),
@@ -137,6 +139,7 @@ pub struct Session {
     ops: OperationQueue,
     /// When that frame was read.
     frame_us: u64,
+    statements: Statements,
     reserver: Reserver,
     /// The memory reservations for the last frame, and for the operations in flight before it.
     reservations: Vec<Reservation>,
@@ -169,12 +172,12 @@ impl Stream for Session {
             this.frames = None;
         }
         loop {
-            if this.has_operations() {
+            if this.has_operations() || this.statements.has_queued() {
                 ready!(this.turns.poll_turn(cx));
             }
             // If so, `execute` polls the permit, which will wake this task.
             let was_throttled = this.pending_permit.is_some();
-            if let Err(error) = this.execute(cx) {
+            if let Err(error) = this.advance_statements(cx).and_then(|()| this.execute(cx)) {
                 this.frames = None;
                 let error = Error::invalid(format!("an operation is malformed: {error}"));
                 return Poll::Ready(Some(Err(error)));
@@ -184,7 +187,7 @@ impl Stream for Session {
                 let replies = this.pipeline.answers().take(ANSWER_BYTES);
                 return Poll::Ready(Some(Ok(ServerFrame { welcome: None, replies })));
             }
-            if !is_waiting {
+            if !is_waiting || this.statements.has_queued() {
                 continue;
             }
             let Some(stop) = &mut this.stop else { return Poll::Ready(None) };
@@ -205,8 +208,7 @@ impl Stream for Session {
                 return Poll::Pending;
             }
             let Some(frames) = &mut this.frames else {
-                let is_done = this.pipeline.under_way() == 0;
-                return if is_done { Poll::Ready(None) } else { Poll::Pending };
+                return if this.is_idle() { Poll::Ready(None) } else { Poll::Pending };
             };
             match Pin::new(frames).poll_next(cx) {
                 Poll::Ready(Some(Ok((frame, memory)))) => this.take_frame(frame, memory),
@@ -228,9 +230,24 @@ impl Session {
     fn wait_for_frame(&mut self) {
         self.turns.end();
         // Busy-poll only when idle: operations in flight may need the CPU on another thread.
-        if self.pipeline.under_way() == 0 {
+        if self.is_idle() {
             self.busy_poll.begin_wait();
         }
+    }
+
+    /// Whether no operation and no statement is in flight.
+    fn is_idle(&self) -> bool {
+        self.pipeline.under_way() == 0 && self.statements.is_idle()
+    }
+
+    fn advance_statements(&mut self, cx: &mut Context<'_>) -> std::result::Result<(), DecodeError> {
+        if self.statements.is_idle() {
+            return Ok(());
+        }
+        let since_us = self.grid.mono_us();
+        let advanced = self.statements.advance(cx, self.pipeline.answers());
+        self.turns.record(0, self.grid.mono_us().saturating_sub(since_us));
+        advanced
     }
 
     /// Moves the reservation from a consumed frame to the operations in flight. Returns false if there is no
@@ -259,6 +276,9 @@ impl Session {
         let elements = frame.ops.elements();
         self.frame_len = elements.count_up_to(MAX_COUNTED_LEN);
         self.ops = OperationQueue::new(elements, batch_len, order);
+        if !frame.statements.is_empty() {
+            self.statements.queue(frame.statements.elements());
+        }
         if frame.goodbye {
             self.has_said_goodbye = true;
             self.frames = None;
@@ -301,7 +321,7 @@ impl Session {
         {
             work += OPERATION_WORK;
             match Operation::decode(element, cluster)? {
-                Decoded { idempotency_key, operation: Ok(operation), .. } => {
+                Decoded { idempotency_key, operation: Ok(mut operation), .. } => {
                     if let Some((queue, len)) =
                         congested.take_if(|(queue, _)| batch.adds_to(*queue, &operation))
                         && self.throttle.is_bulk(len)
@@ -312,6 +332,13 @@ impl Session {
                         break;
                     }
                     work += operation.text_bytes() as u64;
+                    if operation.has_parameters() {
+                        if !batch.bind(&mut operation) {
+                            continue;
+                        }
+                        // The bound text is parsed too, and may be far longer.
+                        work += operation.text_bytes() as u64;
+                    }
                     match idempotency_key {
                         None => batch.push(operation),
                         Some(key) => batch.push_keyed(operation, &self.caller, key),

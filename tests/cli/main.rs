@@ -25,6 +25,7 @@ mod loads;
 mod memory;
 mod misconfiguration;
 mod node;
+mod parameters;
 #[path = "../ports/mod.rs"]
 mod ports;
 mod process;

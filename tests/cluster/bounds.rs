@@ -157,7 +157,7 @@ async fn a_condition_that_takes_too_long_on_a_row_ends_its_query_and_skips_the_r
     assert_eq!(error.class, Class::Invalid);
     assert!(error.message.starts_with("row 1: in `CAST(this") && error.message.contains("steps"), "{error}");
 
-    let predicate = Some(condition);
+    let predicate = Some(condition.into());
     let mut events = map.subscribe(Subscribe { predicate, ..Default::default() }).await.unwrap();
     assert_eq!(events.next().await.unwrap().kind, embergrid_client::EventKind::SnapshotEnd);
     map.put_raw(2, Bytes::from_static(b"short")).await.unwrap();
@@ -199,7 +199,7 @@ async fn a_frame_of_long_updates_is_carried_out_in_many_turns() {
     let update = format!("SET attempts = 1 + COALESCE(attempts, {})", vec!["0"; 1_000].join(","));
     let execute = |number| v1::Op {
         key: Bytes::copy_from_slice(Key::from(1).packed()),
-        verb: Some(Verb::Execute(v1::ExecuteOp { update: update.clone() })),
+        verb: Some(Verb::Execute(v1::ExecuteOp { update: update.clone(), parameters: Vec::new() })),
         ..put(map.description().id.0, number, Bytes::new())
     };
     let (sender, mut replies) = session(&node.address).await;

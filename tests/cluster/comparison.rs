@@ -9,7 +9,7 @@ use embergrid_api::{
     },
     report::comparison::{Baseline, Comparison},
 };
-use embergrid_client::{Client, Result};
+use embergrid_client::{Client, Result, Sql};
 use embergrid_core::catalog::{Command, GuardCounts, JobTask, NewJob};
 use embergrid_node::runtime::{Durability, Grid, Options};
 use serde_json::Value;
@@ -126,7 +126,7 @@ async fn shadows_and_backtests_add_up_over_the_nodes() {
 
     control(&cluster, &client, Rollback { binding: BINDING.into(), revision: None, only_candidate: false })
         .await;
-    over(&client, client.start_job("screening", BINDING, Some("__key <= 30")).await.unwrap().job).await;
+    over(&client, client.start_job("screening", BINDING, Sql::new("__key <= 30")).await.unwrap().job).await;
     for (baseline, scored_by_job) in [(Baseline::Served, 30), (Baseline::Stable, 0)] {
         let report = run(&client, Backtest { baseline, ..backtest() }).await.unwrap();
         assert_eq!((report.rows, report.skipped), (150, scored_by_job));

@@ -24,7 +24,7 @@ fn with_reference() -> Deployment {
 }
 
 fn stored(condition: &str) -> SetDriftReference {
-    SetDriftReference { binding: BINDING.into(), condition: condition.into(), candidate: false }
+    SetDriftReference { binding: BINDING.into(), condition: condition.into(), ..Default::default() }
 }
 
 fn live() -> Drift {

@@ -160,8 +160,8 @@ async fn a_job_replaces_the_score_behind_a_decision_only_if_it_is_told_to() {
             .call(StartScoring {
                 map: "points".into(),
                 binding: "sum".into(),
-                condition: None,
                 include_decided,
+                ..Default::default()
             })
             .await;
         let job = over(&client, job.unwrap().job).await;
@@ -206,8 +206,8 @@ async fn an_old_revision_stays_while_a_row_names_it() {
         .call(StartScoring {
             map: "points".into(),
             binding: "sum".into(),
-            condition: None,
             include_decided: true,
+            ..Default::default()
         })
         .await;
     over(&client, job.unwrap().job).await;

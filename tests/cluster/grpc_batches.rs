@@ -74,8 +74,12 @@ async fn each_element_has_its_result_at_its_index() {
         [true, false]
     );
 
-    let update =
-        v1::ExecuteAllRequest { map: map(), keys: keys([2, 1]), update: "SET amount = amount + 1".into() };
+    let update = v1::ExecuteAllRequest {
+        map: map(),
+        keys: keys([2, 1]),
+        update: "SET amount = amount + 1".into(),
+        ..Default::default()
+    };
     let updated = grid.execute_all(update).await.unwrap().into_inner().results;
     assert_eq!(
         (class(&updated[0].error), cell(&updated[1].row, "amount")),
@@ -200,8 +204,9 @@ async fn a_repeat_with_its_key_gets_the_first_answer() {
     let mut answers = Vec::new();
     for _ in 0..2 {
         let put = v1::PutRequest { map: map(), key: key(1), row: row.clone(), ..Default::default() };
-        let execute = v1::ExecuteRequest { map: map(), key: key(1), update: update(), deadline_ms: 0 };
-        let execute_all = v1::ExecuteAllRequest { map: map(), keys: keys([1, 2]), update: update() };
+        let execute = v1::ExecuteRequest { map: map(), key: key(1), update: update(), ..Default::default() };
+        let execute_all =
+            v1::ExecuteAllRequest { map: map(), keys: keys([1, 2]), update: update(), ..Default::default() };
         let remove = v1::RemoveRequest { map: map(), key: key(2), ..Default::default() };
         answers.push((
             grid.put(keyed("a", put)).await.unwrap().into_inner(),

@@ -11,6 +11,7 @@ use std::{
 
 use embergrid_base::types::{Class, RowVersion};
 use embergrid_client::{
+    Sql,
     admin::{CancelJob, PauseJob, ResumeJob},
     report::job::{Job, JobState},
     {Client, EventKind, Map, Row, Subscribe},
@@ -117,7 +118,7 @@ async fn a_condition_limits_the_job_and_a_row_that_cannot_be_scored_is_named() {
     let condition = format!("diagnosis = 'malignant' or __key = {broken}");
     let wanted = |id: &i64, row: &Value| row["diagnosis"] == "malignant" || *id == broken;
     let wanted: Vec<i64> = rows.iter().filter(|(id, row)| wanted(id, row)).map(|(id, _)| *id).collect();
-    client.start_job("screening", BINDING, Some(&condition)).await.unwrap();
+    client.start_job("screening", BINDING, Sql::new(&condition)).await.unwrap();
     let job = done(&client, 1).await;
     assert_eq!(
         (job.total.unwrap(), job.done.unwrap(), job.refused.unwrap()),
@@ -135,7 +136,7 @@ async fn a_condition_limits_the_job_and_a_row_that_cannot_be_scored_is_named() {
     // The rest, and the broken one mended by a write.
     rows.get_mut(&broken).unwrap()["mean_area"] = json!(500.0);
     map.put(broken, &rows[&broken]).await.unwrap();
-    client.start_job("screening", BINDING, Some("malignant is null")).await.unwrap();
+    client.start_job("screening", BINDING, Sql::new("malignant is null")).await.unwrap();
     let job = done(&client, 2).await;
     assert_eq!(
         (job.done.unwrap(), job.refused.unwrap(), job.refusal),
@@ -143,7 +144,7 @@ async fn a_condition_limits_the_job_and_a_row_that_cannot_be_scored_is_named() {
     );
     assert!(read(&map, &rows).await.values().all(|row| score(row).is_some()));
 
-    let error = client.start_job("screening", BINDING, Some("malignent is null")).await.unwrap_err();
+    let error = client.start_job("screening", BINDING, Sql::new("malignent is null")).await.unwrap_err();
     assert_eq!(error.class, Class::Invalid);
     assert!(error.to_string().contains("did you mean `malignant`?"), "{error}");
     let error = client.start_job("screening", "no-such", None).await.unwrap_err();

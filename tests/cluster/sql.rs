@@ -20,7 +20,7 @@ key = { name = "id", type = "i64", affinity = "card", index = true }
 columns = [{ name = "card", type = "i32" }, { name = "note", type = "str" }]
 "#;
 
-async fn cards(client: &Client, rows: i64, note: &str) -> Map {
+pub(crate) async fn cards(client: &Client, rows: i64, note: &str) -> Map {
     client.create_map("cards", Some(CARDS)).await.unwrap();
     let map = client.map("cards").await.unwrap();
     for first in (0..rows).step_by(100) {

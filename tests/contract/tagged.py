@@ -15,6 +15,8 @@ def encode(value):
             return {"octets": list(value)}
         case datetime():
             return {"millis": (value - EPOCH) // MILLISECOND}
+        case timedelta():
+            return {"interval_ms": value // MILLISECOND}
         case dict():
             return {name: encode(member) for name, member in value.items()}
         case list() | tuple():
@@ -31,4 +33,6 @@ def decode(members):
             return bytes(octets)
         case {"millis": millis}:
             return EPOCH + millis * MILLISECOND
+        case {"interval_ms": millis}:
+            return millis * MILLISECOND
     return members

@@ -41,7 +41,7 @@ def timed(what: str) -> Iterator[None]:
 def export(payments: embergrid.Map, start: pd.Timestamp) -> pd.DataFrame:
     """The stored rows from `start` on, indexed and sorted by id."""
     with timed(f"export {payments.name}"):
-        rows = payments.query(f"paid_at >= TIMESTAMP '{start.isoformat()}'").to_pandas()
+        rows = payments.query("paid_at >= :start", parameters={"start": start}).to_pandas()
     return rows.set_index("id").sort_index()
 
 

@@ -3,6 +3,8 @@
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize, Serializer};
 
+use embergrid_base::row::Parameters;
+
 use crate::{report::comparison::Baseline, resource::rollout::Percent};
 
 /// The last revisions of a binding, and what became of them.
@@ -107,6 +109,9 @@ pub struct Backtest {
     pub condition: Option<String>,
     /// A SQL condition that is true for the positive class, and null for a row without a label.
     pub label: Option<String>,
+    /// The values of the placeholders `:name` in `where` and `label`.
+    #[serde(default, skip_serializing_if = "Parameters::is_empty")]
+    pub parameters: Parameters,
     /// The score column that `label` judges, if the binding has several.
     pub score: Option<String>,
     /// A score of at least this value predicts the positive class; 0.5 by default.
@@ -136,6 +141,9 @@ pub struct Drift {
     /// A SQL condition that selects stored rows.
     #[serde(rename = "where")]
     pub condition: Option<String>,
+    /// The values of the placeholders `:name` in `where`.
+    #[serde(default, skip_serializing_if = "Parameters::is_empty")]
+    pub parameters: Parameters,
     /// Reports on the binding's candidate instead of its stable revision.
     #[serde(default)]
     pub candidate: bool,
@@ -150,6 +158,9 @@ pub struct SetDriftReference {
     /// A SQL condition that selects at least 1,000 rows; `true` selects all.
     #[serde(rename = "where")]
     pub condition: String,
+    /// The values of the placeholders `:name` in `where`.
+    #[serde(default, skip_serializing_if = "Parameters::is_empty")]
+    pub parameters: Parameters,
     /// Sets the reference of the binding's candidate instead.
     #[serde(default)]
     pub candidate: bool,

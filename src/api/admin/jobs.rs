@@ -7,6 +7,8 @@ use serde::{Deserialize, Serialize};
 
 use serde_json::value::RawValue;
 
+use embergrid_base::row::Parameters;
+
 /// Starts a job that scores the stored rows.
 #[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
@@ -18,6 +20,9 @@ pub struct StartScoring {
     /// A SQL condition that selects the rows; all rows by default. It takes the grant `read`.
     #[serde(rename = "where")]
     pub condition: Option<String>,
+    /// The values of the placeholders `:name` in `where`.
+    #[serde(default, skip_serializing_if = "Parameters::is_empty")]
+    pub parameters: Parameters,
     /// Also replaces the scores behind decisions, which are then lost. It takes the grant `read`.
     #[serde(default)]
     pub include_decided: bool,
@@ -75,6 +80,9 @@ pub struct StartUpdate {
     /// A SQL condition that selects the rows.
     #[serde(rename = "where")]
     pub condition: Option<String>,
+    /// The values of the placeholders `:name` in `update` and `where`.
+    #[serde(default, skip_serializing_if = "Parameters::is_empty")]
+    pub parameters: Parameters,
     /// Selects all rows.
     #[serde(default)]
     pub all: bool,

@@ -8,6 +8,7 @@ mod bindings;
 mod cluster;
 mod connectors;
 mod jobs;
+mod queries;
 mod resources;
 mod security;
 mod table;
@@ -17,7 +18,9 @@ use std::fmt;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
-pub use self::{bindings::*, cluster::*, connectors::*, jobs::*, resources::*, security::*, table::CALLS};
+pub use self::{
+    bindings::*, cluster::*, connectors::*, jobs::*, queries::*, resources::*, security::*, table::CALLS,
+};
 use embergrid_base::types::{Error, Result, nearest, shown_name};
 
 /// The request of an administrative call.

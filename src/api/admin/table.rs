@@ -7,6 +7,7 @@ use crate::{
         comparison::Comparison,
         drift::{DriftReference, DriftReport},
         job::{Job, JobList},
+        query::{QueryList, RunningQuery},
         revisions::RevisionLog,
         status::ClusterStatus,
     },
@@ -81,6 +82,9 @@ calls! {
     PauseJob(job)              -> Job,                Once,       Job(&[Admin]),              200 POST "/v1/jobs/{job}/pause";
     ResumeJob(job)             -> Job,                Once,       Job(&[Admin]),              200 POST "/v1/jobs/{job}/resume";
     CancelJob(job)             -> Job,                Once,       Job(&[Admin]),              200 POST "/v1/jobs/{job}/cancel";
+
+    ListQueries()              -> QueryList,          Read,       Any,                        200 GET "/v1/queries";
+    CancelQuery(query)         -> RunningQuery,       Once,       ByHandler("any for one's own, or operate"), 200 POST "/v1/queries/{query}/cancel";
 
     Status()                   -> ClusterStatus,      Read,       Monitor,                    200 GET "/v1/cluster/status";
     GetRates()                 -> Rates,              Read,       Monitor,                    200 GET "/v1/cluster/rates";

@@ -6,6 +6,7 @@ pub mod drift;
 pub mod erasure;
 pub mod explanation;
 pub mod job;
+pub mod query;
 pub mod reasons;
 pub mod revisions;
 pub mod status;

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use super::{LoadMode, LoadTarget, plan::millis};
 use crate::{
-    row::{CONTEXT, RowRef, Schema, enrichment::ContextStatus, with_affinity},
+    row::{CONTEXT, Parameters, RowRef, Schema, enrichment::ContextStatus, with_affinity},
     types::{Class, Key, Result, Timestamp},
 };
 
@@ -31,8 +31,8 @@ pub(super) struct PastEvents {
 pub enum PastEventsCheck<'a> {
     /// After labels alone: whether the row of the earliest or of the latest one [has its windows](Self::has_windows).
     Rows([&'a Key; 2]),
-    /// After new rows of history: whether any row matches this SQL condition.
-    Scan(String),
+    /// After new rows of history: whether any row matches this SQL condition, with these parameters.
+    Scan(String, Parameters),
 }
 
 impl PastEventsCheck<'_> {
@@ -95,11 +95,11 @@ impl PastEvents {
         if !self.has_new_history {
             return Some(PastEventsCheck::Rows([key, &self.latest.as_ref()?.1]));
         }
-        let (time, pending) =
-            (schema.columns()[*time].name.replace('"', "\"\""), ContextStatus::Pending.text());
-        Some(PastEventsCheck::Scan(format!(
-            "\"{time}\" >= TIMESTAMP '{earliest}' AND {CONTEXT} <> '{pending}'"
-        )))
+        let time = schema.columns()[*time].name.replace('"', "\"\"");
+        let mut parameters = Parameters::new();
+        parameters.insert("earliest", *earliest);
+        parameters.insert("pending", ContextStatus::Pending.text().as_ref());
+        Some(PastEventsCheck::Scan(format!("\"{time}\" >= :earliest AND {CONTEXT} <> :pending"), parameters))
     }
 
     /// The warning, given whether a replay is under way or the [check](Self::check) has `found` a row. A writer that may not read
@@ -150,7 +150,7 @@ mod tests {
             for at in [7, 5, 6] {
                 past.record(&Key::from(at), &labelled(at), is_created);
             }
-            assert_eq!(matches!(past.check(), Some(PastEventsCheck::Scan(_))), is_history && is_created);
+            assert_eq!(matches!(past.check(), Some(PastEventsCheck::Scan(..))), is_history && is_created);
         }
     }
 }

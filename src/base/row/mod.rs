@@ -28,6 +28,7 @@ pub mod label;
 mod layout;
 mod lookup;
 mod packed;
+mod parameters;
 mod patch;
 #[cfg(test)]
 mod properties;
@@ -65,6 +66,7 @@ pub use kind::Kind;
 pub use layout::Slot;
 pub use lookup::{Found, KeyLookup};
 pub use packed::{RowRef, written_under};
+pub use parameters::{MAX_PARAMETER_BYTES, MAX_PARAMETER_VALUES, Parameter, Parameters};
 pub use patch::{Patch, Patcher, ignored_warning, uncounted_warning, write_warnings};
 pub use rounding::{check_rounding, rounds_integer};
 pub use scalar::{Scalar, VectorRef};

@@ -10,6 +10,7 @@ use crate::{
     failure::Result,
     interrupt::Interrupt,
     job::{check_outcome, follow, watch},
+    params::Params,
 };
 use embergrid_api::{
     admin,
@@ -54,6 +55,8 @@ pub(super) struct Backtest {
     /// A SQL condition that is true for the positive class, and null for a row without a label.
     #[arg(long, value_name = "SQL")]
     label: Option<String>,
+    #[command(flatten)]
+    params: Params,
     /// The score column that the label judges, if the binding has several.
     #[arg(long, value_name = "COLUMN", requires = "label")]
     score: Option<String>,
@@ -76,10 +79,21 @@ impl Compare {
 
 impl Backtest {
     pub(super) async fn run(self, env: &CommandEnv) -> Result {
-        let Backtest { name, model, file, baseline, condition, label, score, threshold, detach } = self;
+        let Backtest { name, model, file, baseline, condition, label, params, score, threshold, detach } =
+            self;
+        let parameters = params.parameters()?;
         let file = file.as_deref().map(read_text).transpose()?;
-        let request =
-            admin::Backtest { binding: name, model, file, baseline, condition, label, score, threshold };
+        let request = admin::Backtest {
+            binding: name,
+            model,
+            file,
+            baseline,
+            condition,
+            label,
+            parameters,
+            score,
+            threshold,
+        };
         let (interrupt, client) = (Interrupt::listen()?, env.connect().await?);
         let job = client.call(request).await?;
         if detach {

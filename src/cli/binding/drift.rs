@@ -2,7 +2,7 @@
 
 use clap::Args;
 
-use crate::{command_env::CommandEnv, failure::Result, figures::count, table::Table};
+use crate::{command_env::CommandEnv, failure::Result, figures::count, params::Params, table::Table};
 use embergrid_api::{admin, report::drift::DriftReport};
 
 /// Report drift: compare recent features, scores, outcomes, rules and labels with reference data.
@@ -14,6 +14,8 @@ pub(super) struct Drift {
     /// Take the stored rows that satisfy this SQL condition instead.
     #[arg(long = "where", value_name = "CONDITION")]
     condition: Option<String>,
+    #[command(flatten)]
+    params: Params,
     /// Make those rows the reference of the binding and its present model version. There must be at least 1,000.
     #[arg(long, requires = "condition")]
     set_reference: bool,
@@ -24,10 +26,12 @@ pub(super) struct Drift {
 
 impl Drift {
     pub(super) async fn run(self, env: &CommandEnv) -> Result {
+        let Drift { name: binding, condition, params, set_reference, candidate } = self;
+        let parameters = params.parameters()?;
         let client = env.connect().await?;
-        let Drift { name: binding, condition, set_reference, candidate } = self;
         if let Some(condition) = condition.clone().filter(|_| set_reference) {
-            let set = client.call(admin::SetDriftReference { binding, condition, candidate }).await?;
+            let set =
+                client.call(admin::SetDriftReference { binding, condition, parameters, candidate }).await?;
             let text = format!(
                 "the drift of {} is now measured against {} rows",
                 title(&set.binding, set.model.as_deref()),
@@ -35,7 +39,9 @@ impl Drift {
             );
             return Ok(env.output.answer(&set, text)?);
         }
-        let report = client.call(admin::Drift { binding, condition: condition.clone(), candidate }).await?;
+        let report = client
+            .call(admin::Drift { binding, condition: condition.clone(), parameters, candidate })
+            .await?;
         let text = format!(
             "{}: {} {} against {} reference rows\n\n{}",
             title(&report.binding, report.model.as_deref()),

@@ -223,6 +223,8 @@ pub struct ServerSection {
     pub receive_bytes: usize,
     /// Time limit of a query or an export, including the time that its client takes to read the result.
     pub query_timeout_s: u32,
+    /// A query that works for this long is logged when it ends. Waiting for its client does not count. 0 logs none.
+    pub slow_query_ms: u32,
     /// Host names that the node accepts, in addition to IP addresses, `localhost` and the nodes' advertised names.
     pub hosts: Addresses,
     /// Flow-control credits per subscriber and partition. One credit covers 256 bytes of queued rows.
@@ -379,6 +381,7 @@ impl Default for ServerSection {
             calls: limits.calls,
             connections: limits.connections,
             query_timeout_s: limits.query_timeout_s,
+            slow_query_ms: limits.slow_query_ms,
             receive_bytes: runtime::Options::default().receive_bytes,
             hosts: Addresses::default(),
             subscriber_credits: runtime::Options::default().subscriber_credits,

@@ -125,6 +125,7 @@ impl Settings {
             calls: config.server.calls,
             connections: config.server.connections,
             query_timeout_s: config.server.query_timeout_s,
+            slow_query_ms: config.server.slow_query_ms,
         };
         Ok(Settings {
             listen: config.node.listen.clone(),

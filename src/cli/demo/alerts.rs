@@ -37,7 +37,7 @@ impl Alerts {
     /// Subscribes, and receives alerts in the background until the runtime shuts down.
     pub(super) async fn listen(map: &Map, live: Live) -> Result<Arc<Self>> {
         let what = Subscribe {
-            predicate: Some(format!("{WHY} is not null")),
+            predicate: Some(format!("{WHY} is not null").into()),
             no_snapshot: true,
             ..Subscribe::default()
         };

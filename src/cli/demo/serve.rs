@@ -55,7 +55,7 @@ impl Serve {
             phase.refusal.map_or(Ok(()), Err)?;
         }
         let (binding, condition) = (bundle::BINDING_NAME.to_owned(), "true".to_owned());
-        client.call(SetDriftReference { binding, condition, candidate: false }).await?;
+        client.call(SetDriftReference { binding, condition, ..Default::default() }).await?;
         bundle::shadow_stricter_rules(&client).await?;
         self.announce(env, nodes.first_address(), ttl)?;
         self.pay(&map, stream, &live).await

@@ -3,7 +3,7 @@
 use clap::Args;
 
 use super::progress::watch;
-use crate::{command_env::CommandEnv, failure::Result, interrupt::Interrupt};
+use crate::{command_env::CommandEnv, failure::Result, interrupt::Interrupt, params::Params};
 use embergrid_api::admin::StartScoring;
 
 /// Score the stored rows of a map. Scores that a decision was based on are kept, and a row that is written
@@ -23,6 +23,8 @@ pub(super) struct Score {
     /// Only the rows that satisfy a SQL condition.
     #[arg(long = "where", value_name = "EXPR")]
     condition: Option<String>,
+    #[command(flatten)]
+    params: Params,
     /// Also replace scores that a decision was based on. The decisions stay, but `map explain` then explains
     /// the new scores, and backtests skip the rows.
     #[arg(long)]
@@ -34,10 +36,11 @@ pub(super) struct Score {
 
 impl Score {
     pub(super) async fn run(self, env: &CommandEnv) -> Result {
+        let Score { map, binding, condition, params, include_decided, detach } = self;
+        let parameters = params.parameters()?;
         let interrupt = Interrupt::listen()?;
         let client = env.connect().await?;
-        let Score { map, binding, condition, include_decided, detach } = self;
-        let job = client.call(StartScoring { map, binding, condition, include_decided }).await?;
+        let job = client.call(StartScoring { map, binding, condition, parameters, include_decided }).await?;
         watch(env, client, job, (!detach).then_some(interrupt)).await
     }
 }

@@ -3,12 +3,12 @@
 use clap::{ArgGroup, Args};
 
 use super::progress::watch;
-use crate::{command_env::CommandEnv, failure::Result, interrupt::Interrupt, row_text};
+use crate::{command_env::CommandEnv, failure::Result, interrupt::Interrupt, params::Params, row_text};
 use embergrid_base::{
     row::{Kind, uncounted_warning},
     types::Timestamp,
 };
-use embergrid_client::{Description, Invocation, UpdateJobOptions};
+use embergrid_client::{Description, Invocation, Sql, UpdateJobOptions};
 use embergrid_core::expr::{self, Scope};
 
 /// Run a SQL update or a WebAssembly processor on the stored rows of a map: exactly once on each row that
@@ -20,7 +20,7 @@ use embergrid_core::expr::{self, Scope};
 #[command(
     group = ArgGroup::new("operation").required(true),
     group = ArgGroup::new("rows").required(true),
-    after_help = "Example:\n  embergrid job update accounts 'SET balance = balance + 5' --where 'balance < 100'"
+    after_help = "Example:\n  embergrid job update accounts 'SET cents = cents - :fee' --where 'cents >= :fee' --param fee=5"
 )]
 pub(super) struct Update {
     /// The map's name.
@@ -40,6 +40,8 @@ pub(super) struct Update {
     /// All rows.
     #[arg(long, group = "rows")]
     all: bool,
+    #[command(flatten)]
+    params: Params,
     /// Decide a row again if the update changes one of its inputs. Otherwise it keeps its decision, with the scores and the context
     /// behind it.
     #[arg(long)]
@@ -51,9 +53,11 @@ pub(super) struct Update {
 
 impl Update {
     pub(super) async fn run(self, env: &CommandEnv) -> Result {
+        let condition = self.condition.as_deref().map(|text| self.params.sql(text)).transpose()?;
+        let update = self.update.as_deref().map(|text| self.params.sql(text)).transpose()?;
         let client = env.connect().await?;
-        let (map, condition) = (client.map(&self.map).await?, self.condition.as_deref());
-        if let Some(update) = &self.update {
+        let map = client.map(&self.map).await?;
+        if let Some(update) = &update {
             warn_of_window_inputs(env, &map.description(), update);
         }
         let interrupt = Interrupt::listen()?;
@@ -63,7 +67,7 @@ impl Update {
                 let invocation = Invocation::from_json(name, self.argument.unwrap_or_default())?;
                 map.invoke_where_with(condition, &invocation, options).await?
             }
-            None => map.execute_where_with(condition, &self.update.unwrap_or_default(), options).await?,
+            None => map.execute_where_with(condition, update.unwrap_or_default(), options).await?,
         };
         watch(env, client, job, (!self.detach).then_some(interrupt)).await
     }
@@ -71,10 +75,11 @@ impl Update {
 
 /// Warns in advance if a SQL update sets columns that windows read, since a job's writes have no replies. The node reports the
 /// errors of an invalid update.
-fn warn_of_window_inputs(env: &CommandEnv, map: &Description, update: &str) {
+fn warn_of_window_inputs(env: &CommandEnv, map: &Description, update: &Sql) {
     let Some(schema) = &map.schema else { return };
     let scope = Scope::feature(schema, map.key_kind).with_key_name(map.key_name.as_deref());
-    let Ok(update) = expr::Update::parse(update, &scope.with_now(Some(Timestamp(0)))) else { return };
+    let Ok(text) = expr::bind(&update.text, &update.parameters) else { return };
+    let Ok(update) = expr::Update::parse(&text, &scope.with_now(Some(Timestamp(0)))) else { return };
     // A label that turns true or is taken back may bring the values of other labels, such as a loss.
     let labels = Vec::from_iter(map.labels.iter().filter_map(|name| schema.column(name)));
     let relabels = labels.iter().any(|at| schema.columns()[*at].kind == Kind::Bool && update.assigns(*at));

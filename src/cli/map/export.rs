@@ -15,6 +15,7 @@ use crate::{
     figures::count,
     interrupt::Interrupt,
     output_file::{self, OutputFile},
+    params::Params,
     rows::{Exporter, Format, FormatArg, unwritable},
 };
 use embergrid_base::{
@@ -31,7 +32,7 @@ use embergrid_client::{Cause, Row, Rows, Unscored};
 /// same features. Rows with null scores are counted by binding and cause, on stderr and in the JSON result.
 #[derive(Debug, Args)]
 #[command(
-    after_help = "Example:\n  embergrid map export screening screening.csv --where \"malignant > 0.9\""
+    after_help = "Example:\n  embergrid map export screening screening.csv --where \"malignant > :risk\" --param risk=0.9"
 )]
 pub(super) struct Export {
     /// The map's name.
@@ -45,6 +46,8 @@ pub(super) struct Export {
     /// Only the rows that satisfy an SQL condition.
     #[arg(long = "where", value_name = "EXPR")]
     predicate: Option<String>,
+    #[command(flatten)]
+    params: Params,
 }
 
 impl Export {
@@ -60,9 +63,10 @@ impl Export {
             let error = Error::invalid("Parquet is binary, and stdout is a terminal");
             return Err(error.hint("give a file, or redirect the output").into());
         }
+        let predicate = self.params.sql(self.predicate.as_deref().unwrap_or_default())?;
         let map = env.map(&self.map).await?;
         let exporter = Exporter::new(&map.description(), format)?;
-        let rows = map.query(self.predicate.as_deref().unwrap_or_default(), None).await?;
+        let rows = map.query(predicate, None).await?;
         if is_stdout {
             write(rows, exporter, io::stdout(), io::stdout().is_terminal()).await?.note(env);
             return Ok(());

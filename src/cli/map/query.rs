@@ -9,6 +9,7 @@ use crate::{
     command_env::CommandEnv,
     failure::Result,
     output::Output,
+    params::Params,
     row_table::{Cell, RowTable, print},
 };
 use embergrid_base::{
@@ -28,7 +29,7 @@ const KEY: &str = "__key";
 /// does `--json`.
 #[derive(Debug, Args)]
 #[command(
-    after_help = "Example:\n  embergrid map query screening --where \"malignant > 0.9\" --columns malignant,mean_radius --limit 5"
+    after_help = "Example:\n  embergrid map query screening --where \"malignant > :risk\" --param risk=0.9 --limit 5"
 )]
 pub(super) struct Query {
     /// The map's name.
@@ -36,6 +37,8 @@ pub(super) struct Query {
     /// An SQL condition over the columns and `__key`.
     #[arg(long = "where", value_name = "EXPR")]
     predicate: String,
+    #[command(flatten)]
+    params: Params,
     /// Print only these columns, in this order. The key and its affinity column always come first.
     #[arg(long, value_name = "A,B", value_delimiter = ',')]
     columns: Vec<String>,
@@ -58,13 +61,14 @@ enum Field {
 
 impl Query {
     pub(super) async fn run(self, env: &CommandEnv) -> Result {
+        let predicate = self.params.sql(&self.predicate)?;
         let map = env.map(&self.map).await?;
         let description = map.description();
         let selected = match self.columns.as_slice() {
             [] => None,
             names => Some(select(description.require_schema()?, key_name(&description), names)?),
         };
-        let rows = map.query(&self.predicate, self.limit).await?;
+        let rows = map.query(predicate, self.limit).await?;
         if env.output.json() || !io::stdout().is_terminal() {
             return print_json(rows, selected.as_deref()).await;
         }

@@ -4,9 +4,9 @@ use clap::Args;
 
 use serde_json::json;
 
-use crate::{command_env::CommandEnv, confirm::confirm, failure::Result, figures::count};
+use crate::{command_env::CommandEnv, confirm::confirm, failure::Result, figures::count, params::Params};
 use embergrid_base::types::Key;
-use embergrid_client::{Map, Removal};
+use embergrid_client::{Map, Removal, Sql};
 use embergrid_service::row_json::{Old, Removed, keyed};
 
 /// Remove one row and print its old version, or remove all rows that match a condition.
@@ -27,6 +27,8 @@ pub(super) struct Remove {
     /// An SQL condition over the columns and `__key`, such as `time < now() - interval '30 days'`.
     #[arg(long = "where", value_name = "EXPR")]
     predicate: Option<String>,
+    #[command(flatten)]
+    params: Params,
     /// Do not ask for confirmation before removing the matching rows.
     #[arg(long)]
     yes: bool,
@@ -34,17 +36,18 @@ pub(super) struct Remove {
 
 impl Remove {
     pub(super) async fn run(self, env: &CommandEnv) -> Result {
+        let predicate = self.params.sql(self.predicate.as_deref().unwrap_or_default())?;
         let map = env.map(&self.map).await?;
         match &self.key {
             Some(key) => self.remove_one(env, &map, key).await,
-            None => self.remove_where(env, &map, self.predicate.as_deref().unwrap_or_default()).await,
+            None => self.remove_where(env, &map, predicate).await,
         }?;
         super::erase::note_other_windows(env, &map);
         Ok(())
     }
 
-    async fn remove_where(&self, env: &CommandEnv, map: &Map, predicate: &str) -> Result {
-        let goes_on = self.yes || ask(env, map, predicate).await?;
+    async fn remove_where(&self, env: &CommandEnv, map: &Map, predicate: Sql) -> Result {
+        let goes_on = self.yes || ask(env, map, predicate.clone()).await?;
         let Removal { removed, skipped } =
             if goes_on { map.remove_where(predicate).await? } else { Removal::default() };
         let mut text = format!("removed {} rows of {}", count(removed), self.map);
@@ -68,7 +71,7 @@ impl Remove {
 }
 
 /// Counts the matching rows and asks the user to confirm their removal. Returns false if there are none.
-async fn ask(env: &CommandEnv, map: &Map, predicate: &str) -> Result<bool> {
+async fn ask(env: &CommandEnv, map: &Map, predicate: Sql) -> Result<bool> {
     let (mut rows, mut matching) = (map.query(predicate, None).await?, 0_u64);
     while rows.next().await?.is_some() {
         matching += 1;

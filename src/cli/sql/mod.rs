@@ -1,16 +1,19 @@
 //! `embergrid sql`
 
+mod lookups;
 mod prompt;
 
 use std::io::{self, BufWriter, IsTerminal, Write};
 
 use clap::Args;
 
+use self::lookups::Lookups;
 use crate::{
     command_env::CommandEnv,
     failure::Result,
     figures,
     output::Output,
+    params::Params,
     row_table::{Cell, RowTable, print},
     row_text::json,
 };
@@ -31,21 +34,47 @@ use embergrid_service::row_json::Members;
 pub(super) struct Sql {
     /// A SELECT. With EXPLAIN before it, its steps are printed instead.
     statement: Option<String>,
+    #[command(flatten)]
+    params: Params,
+    #[command(flatten)]
+    lookups: Lookups,
 }
 
 impl Sql {
     pub(super) async fn run(self, env: &CommandEnv) -> Result {
-        let client = env.connect().await?;
-        match self.statement {
-            Some(statement) => execute(&client, env.output, &statement).await,
-            None if io::stdin().is_terminal() => prompt::interact(&client, env.output).await,
-            None => prompt::run_script(&client, env.output).await,
+        let Sql { statement, params, lookups } = self;
+        // Usage errors come before the prompt.
+        params.parameters()?;
+        lookups.check()?;
+        let runner = Runner { client: env.connect().await?, output: env.output, params, lookups };
+        match statement {
+            Some(statement) => runner.execute(&statement).await,
+            None if io::stdin().is_terminal() => prompt::interact(&runner).await,
+            None => prompt::run_script(&runner).await,
         }
     }
 }
 
-async fn execute(client: &Client, output: Output, statement: &str) -> Result {
-    let rows = client.sql(statement).await?;
+/// Runs statements, all with the same parameters and lookups.
+struct Runner {
+    client: Client,
+    output: Output,
+    params: Params,
+    lookups: Lookups,
+}
+
+impl Runner {
+    async fn execute(&self, text: &str) -> Result {
+        let statement = self.lookups.add_to(&self.client, self.params.sql(text)?.into()).await?;
+        let rows = self.client.sql(statement).await?;
+        if !rows.models().is_empty() && !self.output.json() {
+            self.output.note(format_args!("predicted with {}", rows.models().join(", ")));
+        }
+        print_rows(rows, self.output).await
+    }
+}
+
+async fn print_rows(rows: SqlRows, output: Output) -> Result {
     if output.json() || !io::stdout().is_terminal() {
         return print_json(rows).await;
     }

@@ -5,13 +5,9 @@ use std::{env, fmt::Display, io, mem, path::Path};
 use rustyline::{Behavior, Config, DefaultEditor, error::ReadlineError};
 use tokio::signal::ctrl_c;
 
-use super::execute;
-use crate::{
-    failure::{Failure, Result},
-    output::Output,
-};
+use super::Runner;
+use crate::failure::{Failure, Result};
 use embergrid_base::types::Error;
-use embergrid_client::Client;
 use embergrid_core::expr::ends_with_semicolon;
 
 /// In the user's home directory.
@@ -34,18 +30,19 @@ impl Pending {
 }
 
 /// Runs the statements of stdin, until one fails. The last needs no `;`.
-pub(super) async fn run_script(client: &Client, output: Output) -> Result {
+pub(super) async fn run_script(runner: &Runner) -> Result {
     let mut pending = Pending::default();
     for line in io::stdin().lines() {
         if let Some(statement) = pending.push(&line.map_err(unreadable)?) {
-            execute(client, output, &statement).await?;
+            runner.execute(&statement).await?;
         }
     }
-    if pending.0.is_empty() { Ok(()) } else { execute(client, output, &pending.0).await }
+    if pending.0.is_empty() { Ok(()) } else { runner.execute(&pending.0).await }
 }
 
 /// Runs the prompt until Ctrl-D. It blocks this thread, while the client's tasks run on others.
-pub(super) async fn interact(client: &Client, output: Output) -> Result {
+pub(super) async fn interact(runner: &Runner) -> Result {
+    let output = runner.output;
     // The prompt goes to the terminal even if the rows go to a file.
     let config = Config::builder().behavior(Behavior::PreferTerm).build();
     let mut editor = DefaultEditor::with_config(config).map_err(unreadable)?;
@@ -62,7 +59,7 @@ pub(super) async fn interact(client: &Client, output: Output) -> Result {
         editor.add_history_entry(statement.trim()).map_err(unreadable)?;
         history.take_if(|file| editor.append_history(file).map_err(|error| warn(file, error)).is_err());
         tokio::select! {
-            outcome = execute(client, output, &statement) => match outcome {
+            outcome = runner.execute(&statement) => match outcome {
                 Err(Failure::Refused(error)) => output.error(&error),
                 other => other?,
             },

@@ -21,7 +21,7 @@ use crate::{
     calls::Answer,
     channel::{self, Channel},
     wire::{
-        ClientFrame, ServerFrame, from_status,
+        ClientFrame, Packed, ServerFrame, from_status,
         v1::{self, reply},
     },
 };
@@ -109,11 +109,20 @@ impl Stream for Writer {
             return Poll::Pending;
         }
         let cluster = session.identity().map_or(0, |identity| identity.cluster);
-        let acknowledged_below = session
-            .frame(link, this.shared.now_us(), |op, tag, number| op.append_to(frame, tag, number, cluster));
+        let mut statements = Packed::default();
+        let acknowledged_below =
+            session.frame(link, this.shared.now_us(), |op, tag, number| match op.is_statement() {
+                true => op.append_statement_to(&mut statements, tag),
+                false => op.append_to(frame, tag, number, cluster),
+            });
         if let Some(acknowledged_below) = acknowledged_below {
             let ops = frame.take(usize::MAX);
-            return Poll::Ready(Some(ClientFrame { acknowledged_below, ops, ..Default::default() }));
+            return Poll::Ready(Some(ClientFrame {
+                acknowledged_below,
+                ops,
+                statements,
+                ..Default::default()
+            }));
         }
         if *is_closed {
             // The reader stays until the node ends the stream: dropping it earlier would reset the stream, and lose the goodbye.

@@ -17,7 +17,7 @@
 
 use std::{error::Error, io, path::Path};
 
-use embergrid_client::{Client, EventKind, Subscribe};
+use embergrid_client::{Client, EventKind, Sql, Subscribe};
 use serde::Deserialize;
 use tokio::fs;
 
@@ -36,7 +36,7 @@ async fn main() -> Result<(), Box<dyn Error>> {
 
     let payments = Client::connect("127.0.0.1:7700").await?.map("payments").await?;
     let options = Subscribe {
-        predicate: Some("fraud > 0.9".to_owned()),
+        predicate: Some(Sql::new("fraud > :threshold").bind("threshold", 0.9)),
         kinds: vec![EventKind::Snapshot, EventKind::Added],
         from: load_token(token_file).await?,
         token_each: true,

@@ -13,7 +13,7 @@
 
 use std::{collections::BTreeMap, error::Error};
 
-use embergrid_client::Client;
+use embergrid_client::{Client, Sql};
 use serde::Deserialize;
 use serde_json::{Value, json};
 
@@ -39,7 +39,10 @@ async fn main() -> Result<(), Box<dyn Error>> {
     println!("{scored} rows stored and scored");
 
     // The predicate is evaluated on the nodes.
-    let mut missed = screening.query("malignant < 0.5 AND diagnosis = 'malignant'", None).await?;
+    let contradicted = Sql::new("malignant < :threshold AND diagnosis = :diagnosis")
+        .bind("threshold", 0.5)
+        .bind("diagnosis", "malignant");
+    let mut missed = screening.query(contradicted, None).await?;
     while let Some((id, row)) = missed.next().await? {
         let Finding { diagnosis, malignant } = row.decode()?;
         println!("tumour {id} is {diagnosis}, but scored {malignant:.3}");

@@ -10,7 +10,7 @@ use super::{
     repacker::Repacker,
 };
 use crate::{
-    Map, Put,
+    Map, Put, Sql,
     occurrences::Occurrences,
     wire::v1::{self, PutMode, op::Verb},
 };
@@ -342,8 +342,8 @@ impl Loader {
             Some(PastEventsCheck::Rows([first, last])) => {
                 self.has_windows(first).await? || self.has_windows(last).await?
             }
-            Some(PastEventsCheck::Scan(condition)) => {
-                self.map.query(&condition, Some(1)).await?.next().await?.is_some()
+            Some(PastEventsCheck::Scan(text, parameters)) => {
+                self.map.query(Sql { text, parameters }, Some(1)).await?.next().await?.is_some()
             }
         })
     }

@@ -26,6 +26,8 @@ pub struct ClientFrame {
     pub ops: Packed<3>,
     /// Nothing of the session will be retried.
     pub goodbye: bool,
+    /// Each a [`v1::StatementOp`].
+    pub statements: Packed<5>,
 }
 
 /// To the SDK: the message `ServerFrame`.
@@ -49,6 +51,9 @@ impl Message for ClientFrame {
         if self.goodbye {
             encoding::bool::encode(4, &self.goodbye, buf);
         }
+        if !self.statements.is_empty() {
+            buf.put_slice(&self.statements.0);
+        }
     }
 
     fn merge_field(
@@ -63,6 +68,7 @@ impl Message for ClientFrame {
             2 => encoding::uint64::merge(wire_type, &mut self.acknowledged_below, buf, ctx),
             3 => self.ops.merge(wire_type, buf, ctx),
             4 => encoding::bool::merge(wire_type, &mut self.goodbye, buf, ctx),
+            5 => self.statements.merge(wire_type, buf, ctx),
             _ => encoding::skip_field(wire_type, tag, buf, ctx),
         }
     }
@@ -73,6 +79,7 @@ impl Message for ClientFrame {
             + if acknowledged == 0 { 0 } else { encoding::uint64::encoded_len(2, &acknowledged) }
             + self.ops.0.len()
             + if self.goodbye { encoding::bool::encoded_len(4, &true) } else { 0 }
+            + self.statements.0.len()
     }
 
     fn clear(&mut self) {
@@ -213,7 +220,7 @@ impl<const FIELD: u32> Packed<FIELD> {
     }
 }
 
-/// The field `tag` of both [`v1::Op`] and [`v1::Reply`].
+/// The field `tag` of [`v1::Op`], [`v1::StatementOp`] and [`v1::Reply`].
 pub const TAG: u32 = 1;
 
 /// The maximum size of a field's key and an element's length prefix.
@@ -355,6 +362,8 @@ mod tests {
         ops: Vec<v1::Op>,
         #[prost(bool, tag = "4")]
         goodbye: bool,
+        #[prost(message, repeated, tag = "5")]
+        statements: Vec<v1::StatementOp>,
     }
 
     fn op() -> impl Strategy<Value = v1::Op> {
@@ -380,13 +389,16 @@ mod tests {
             hello in prop::option::of(any::<u64>()),
             acknowledged_below: u64,
             goodbye: bool,
+            tags in prop::collection::vec(any::<u32>(), 0..3),
         ) {
+            let statements = Vec::from_iter(tags.into_iter().map(|tag| v1::StatementOp { tag, request: None }));
             let hello = hello.map(|session| v1::Hello { session: Some(session), ..Default::default() });
-            let bytes = Generated { hello: hello.clone(), acknowledged_below, ops: ops.clone(), goodbye }.encode_to_vec();
+            let bytes = Generated { hello: hello.clone(), acknowledged_below, ops: ops.clone(), goodbye, statements: statements.clone() }.encode_to_vec();
             let frame = ClientFrame::decode(&bytes[..]).unwrap();
             prop_assert_eq!(frame.encode_to_vec(), bytes);
             prop_assert_eq!((frame.hello, frame.acknowledged_below, frame.goodbye), (hello, acknowledged_below, goodbye));
             prop_assert_eq!(read::<v1::Op, 3>(frame.ops), ops);
+            prop_assert_eq!(read::<v1::StatementOp, 5>(frame.statements), statements);
         }
 
         #[test]

@@ -12,7 +12,7 @@ use prost::{
 };
 
 use super::{
-    Element,
+    Element, MAX_EXECUTE_BYTES,
     v1::{self, op::Verb},
     varint::{Ordered, key, varint},
 };
@@ -38,6 +38,8 @@ pub struct OpRef<'a> {
     pub deadline_ms: u32,
     /// The action to perform.
     pub verb: Option<Verb>,
+    /// Whether an update with parameters exceeds [`MAX_EXECUTE_BYTES`]. It is not decoded.
+    pub is_too_long: bool,
 }
 
 impl<'a> OpRef<'a> {
@@ -68,6 +70,7 @@ impl<'a> OpRef<'a> {
                 key,
                 deadline_ms,
                 verb,
+                is_too_long: false,
             }
         })
     }
@@ -90,8 +93,8 @@ impl<'a> OpRef<'a> {
                 }
                 9 => op.verb = Some(Verb::SetTtl(v1::TtlOp::decode(delimited(wire_type, tag, &mut rest)?)?)),
                 10 => {
-                    op.verb =
-                        Some(Verb::Execute(v1::ExecuteOp::decode(delimited(wire_type, tag, &mut rest)?)?))
+                    op.verb = execute(delimited(wire_type, tag, &mut rest)?)?.map(Verb::Execute);
+                    op.is_too_long = op.verb.is_none();
                 }
                 11 => {
                     op.verb =
@@ -235,6 +238,18 @@ fn put(element: Element<'_>, mut rest: &[u8]) -> Result<v1::PutOp, DecodeError> 
     Ok(put)
 }
 
+/// `None` if the message has parameters and exceeds [`MAX_EXECUTE_BYTES`].
+fn execute(mut rest: &[u8]) -> Result<Option<v1::ExecuteOp>, DecodeError> {
+    let (mut execute, is_long) = (v1::ExecuteOp::default(), rest.len() > MAX_EXECUTE_BYTES);
+    while !rest.is_empty() {
+        match key(&mut rest)? {
+            (2, _) if is_long => return Ok(None),
+            (tag, wire_type) => execute.merge_field(tag, wire_type, &mut rest, context())?,
+        }
+    }
+    Ok(Some(execute))
+}
+
 /// The value of an integer field.
 #[inline(always)]
 fn number(wire_type: WireType, rest: &mut &[u8]) -> Result<u64, DecodeError> {
@@ -275,6 +290,13 @@ mod tests {
         assert_eq!(put.checked_turns().unwrap(), [turn(1, 2), turn(2, 0)]);
     }
 
+    #[test]
+    fn a_flood_of_parameters_is_not_decoded() {
+        let parameters = vec![v1::Parameter::default(); MAX_EXECUTE_BYTES / 2];
+        let flood = v1::ExecuteOp { update: "SET n = 1".into(), parameters };
+        assert_eq!(execute(&flood.encode_to_vec()), Ok(None));
+    }
+
     fn verb() -> impl Strategy<Value = Option<Verb>> {
         let value = || prop::collection::vec(any::<u8>(), 0..300).prop_map(Bytes::from);
         prop_oneof![
@@ -301,7 +323,12 @@ mod tests {
                 })
             )),
             any::<u64>().prop_map(|ttl_ms| Some(Verb::SetTtl(v1::TtlOp { ttl_ms }))),
-            "[ -~]{0,40}".prop_map(|update| Some(Verb::Execute(v1::ExecuteOp { update }))),
+            "[ -~]{0,40}"
+                .prop_map(|update| Some(Verb::Execute(v1::ExecuteOp { update, parameters: Vec::new() }))),
+            ("[a-z]{1,8}", any::<i64>()).prop_map(|(name, ms)| Some(Verb::Execute(v1::ExecuteOp {
+                update: format!("SET at = at + :{name}"),
+                parameters: vec![v1::Parameter { name, kind: Some(v1::parameter::Kind::IntervalMs(ms)) }],
+            }))),
             (value(), value())
                 .prop_map(|(assigned, values)| Some(Verb::Patch(v1::PatchOp { assigned, values }))),
         ]

@@ -4,8 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::{
     Compiled, Former, Mode, ModelKey, OnDeadline, ReasonsPlan,
-    compiled::{FeaturePlan, InputPlan},
-    outputs, reads, sources,
+    compiled::{FeaturePlan, InputPlan, Source},
+    outputs, reads,
+    sources::{self, Element},
 };
 use crate::{
     catalog::{Binding, BindingSpec, ElementKind, InputSignature, Map, ModelVersion, NullPolicy},
@@ -141,6 +142,15 @@ pub(super) fn plan_input(
     expressions: &BTreeMap<String, String>,
     rows: (Option<KeyKind>, &Schema),
 ) -> Result<InputPlan> {
+    plan_input_with(input, rows.1, |name, element| sources::find(name, element, expressions, rows))
+}
+
+/// Plans an input. `source` finds each of its features, in their order.
+pub(super) fn plan_input_with(
+    input: &InputSignature,
+    schema: &Schema,
+    mut source: impl FnMut(&str, Element<'_>) -> Result<Source>,
+) -> Result<InputPlan> {
     let context = format!("input `{}`", input.name);
     if input.null == NullPolicy::Nan && !matches!(input.kind, ElementKind::F32 | ElementKind::F64) {
         return Err(Error::invalid(format!("{context}: null = \"nan\", but {} has no NaN", input.kind))
@@ -148,7 +158,7 @@ pub(super) fn plan_input(
     }
     let plan = |(at, name): (usize, &String)| {
         let categories = input.categories.get(at).and_then(Option::as_deref);
-        sources::plan(name, input.kind, categories, expressions, rows)
+        sources::plan(name, input.kind, categories, |element| source(name, element))
     };
     let features = input.features.iter().enumerate().map(plan).collect::<Result<Vec<FeaturePlan>>>();
     let features = features.map_err(|error| error.within(&context))?;
@@ -159,11 +169,11 @@ pub(super) fn plan_input(
             input.width,
             features.len()
         ))
-        .hint("a number gives one element, a vector column as many as it has"));
+        .hint("a number gives one element, a vector as many as it has"));
     }
     let missing = input.missing.clone();
     let program = Program::new(
-        rows.1,
+        schema,
         &Vec::from_iter(features.iter().filter_map(|feature| feature.source.expression())),
     );
     Ok(InputPlan {

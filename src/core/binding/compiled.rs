@@ -118,7 +118,7 @@ pub(super) enum Source {
     Column(usize),
     /// A vector column: all its elements.
     Vector { column: usize, len: usize },
-    /// An expression over the row and its key: one element.
+    /// An expression over the row and its key: one element, or all of a vector.
     Expression(Arc<Expr>),
     /// The code of what a column or an expression gives: one element.
     Category { of: Box<Source>, codes: Arc<Codes> },

@@ -16,7 +16,7 @@ use crate::{
     expr::{BatchRow, Expr, LaneMask, MAX_LANES, Machine, StepBudget},
 };
 use embergrid_base::{
-    row::{MAX_ROW_BYTES, RowRef, Scalar, Slot},
+    row::{Kind, MAX_ROW_BYTES, RowRef, Scalar, Slot},
     types::{Error, Key, KeyRef, Result},
 };
 
@@ -156,7 +156,10 @@ impl<const LANES: usize> Input<'_, '_, LANES> {
                     self.expression(feature, (machine, entry, expression), out);
                     entry += 1;
                 }
-                Source::Vector { column, len } => self.vectors(feature, *column, *len, out),
+                Source::Vector { column, .. } => {
+                    let rows = self.rows;
+                    self.vectors(feature, out, |lane| rows[lane].row.value(*column))
+                }
                 Source::Category { .. } => debug_assert!(false, "categories do not nest"),
             }
             at += feature.width();
@@ -193,6 +196,9 @@ impl<const LANES: usize> Input<'_, '_, LANES> {
         let output = machine.run(entry, self.refusals.alive);
         for (lane, error) in machine.errors(expression) {
             self.refusals.add(lane, error.within(format_args!("the feature `{}`", feature.name)));
+        }
+        if let Some(Kind::Vector(_)) = expression.kind() {
+            return self.vectors(feature, out, |lane| machine.scalar(output, lane));
         }
         self.values(
             feature,
@@ -261,10 +267,16 @@ impl<const LANES: usize> Input<'_, '_, LANES> {
     }
 
     #[inline(never)]
-    fn vectors<E: Element>(&mut self, feature: &FeaturePlan, column: usize, len: usize, out: &mut [E]) {
+    fn vectors<'v, E: Element>(
+        &mut self,
+        feature: &FeaturePlan,
+        out: &mut [E],
+        value: impl Fn(usize) -> Scalar<'v>,
+    ) {
+        let len = feature.width();
         for lane in self.refusals.alive {
             let out = &mut out[lane * self.plan.width..][..len];
-            match self.rows[lane].row.value(column) {
+            match value(lane) {
                 Scalar::Vector(vector)
                     if self.binding.nan == Nan::Reject && vector.iter().any(f32::is_nan) =>
                 {

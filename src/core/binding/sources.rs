@@ -15,22 +15,15 @@ use embergrid_base::{
     types::{Categories, Error, ErrorDetail, KeyKind, Result},
 };
 
-/// Finds the source of a feature: its expression, or the column of the same name.
+/// Plans a feature whose values come from `source`.
 pub(super) fn plan(
     name: &str,
     element: ElementKind,
     categories: Option<&Categories>,
-    expressions: &BTreeMap<String, String>,
-    (key, schema): (Option<KeyKind>, &Schema),
+    source: impl FnOnce(Element<'_>) -> Result<Source>,
 ) -> Result<FeaturePlan> {
     let codes = categories.map(Codes::new);
-    let element = Element { kind: element, codes: codes.as_ref() };
-    let text = expressions.get(name).map(|text| text.trim());
-    let source = match text {
-        // The name of another column is no expression, and that column may be a vector.
-        Some(text) if schema.column(text).is_none() => expression(text, element, key, schema),
-        _ => column(text.unwrap_or(name), element, schema),
-    };
+    let source = source(Element { kind: element, codes: codes.as_ref() });
     let source = source.map_err(|error| error.within(format_args!("feature `{name}`")))?;
     let source = match codes {
         Some(codes) => Source::Category { of: Box::new(source), codes: Arc::new(codes) },
@@ -39,12 +32,39 @@ pub(super) fn plan(
     Ok(FeaturePlan { name: Arc::from(name), source })
 }
 
+/// Finds the source of a binding's feature: its expression, or the column of the same name.
+pub(super) fn find(
+    name: &str,
+    element: Element<'_>,
+    expressions: &BTreeMap<String, String>,
+    (key, schema): (Option<KeyKind>, &Schema),
+) -> Result<Source> {
+    match expressions.get(name).map(|text| text.trim()) {
+        // The name of another column is no expression, and needs no quotes.
+        Some(text) if schema.column(text).is_none() => expression(text, element, key, schema),
+        text => column(text.unwrap_or(name), element, schema),
+    }
+}
+
+/// The source that evaluates an expression, or reads the column that it is.
+pub(super) fn compiled(expression: Expr, element: Element<'_>, schema: &Schema) -> Result<Source> {
+    let column = expression.as_column();
+    match (column, column.map(|at| schema.columns()[at].kind).or(expression.kind())) {
+        (_, Some(kind)) if !element.takes(kind) && !element.takes_vector(kind) => {
+            Err(misfit(format_args!("`{}`", expression.text()), kind, element))
+        }
+        (Some(column), Some(Kind::Vector(len))) => Ok(Source::Vector { column, len: len as usize }),
+        (Some(column), _) => Ok(Source::Column(column)),
+        (None, _) => Ok(Source::Expression(Arc::new(expression))),
+    }
+}
+
 fn column(name: &str, element: Element<'_>, schema: &Schema) -> Result<Source> {
     let at = schema.require(name)?;
     check_written(at, schema)?;
     match schema.columns()[at].kind {
         kind if element.takes(kind) => Ok(Source::Column(at)),
-        Kind::Vector(len) if element.kind != ElementKind::Str && element.codes.is_none() => {
+        kind @ Kind::Vector(len) if element.takes_vector(kind) => {
             Ok(Source::Vector { column: at, len: len as usize })
         }
         kind => Err(misfit(format_args!("the column `{name}`"), kind, element)
@@ -60,7 +80,9 @@ fn expression(text: &str, element: Element<'_>, key: Option<KeyKind>, schema: &S
     let expression = Expr::parse(text, &Scope::feature(schema, key))?;
     expression.columns().try_for_each(|column| check_written(column, schema))?;
     match expression.kind() {
-        Some(kind) if element.takes(kind) => Ok(Source::Expression(Arc::new(expression))),
+        Some(kind) if element.takes(kind) || element.takes_vector(kind) => {
+            Ok(Source::Expression(Arc::new(expression)))
+        }
         Some(kind) => Err(misfit(format_args!("`{text}`"), kind, element)),
         None => Err(Error::invalid(format!("`{text}` is always null"))),
     }
@@ -68,7 +90,7 @@ fn expression(text: &str, element: Element<'_>, key: Option<KeyKind>, schema: &S
 
 /// The values that one element of an input accepts.
 #[derive(Clone, Copy)]
-struct Element<'a> {
+pub(super) struct Element<'a> {
     kind: ElementKind,
     /// The codes that stand for its values.
     codes: Option<&'a Codes>,
@@ -86,6 +108,11 @@ impl Element<'_> {
             Kind::Str => self.kind == ElementKind::Str,
             Kind::Bytes | Kind::Vector(_) => false,
         }
+    }
+
+    /// Whether the type is a vector, whose elements can fill it and the next ones.
+    fn takes_vector(self, kind: Kind) -> bool {
+        matches!(kind, Kind::Vector(_)) && self.kind != ElementKind::Str && self.codes.is_none()
     }
 
     fn wanted(self) -> &'static str {
@@ -142,9 +169,10 @@ impl Source {
 impl FeaturePlan {
     /// Elements per row.
     pub(super) fn width(&self) -> usize {
-        match self.source {
+        match &self.source {
+            Source::Vector { len, .. } => *len,
+            Source::Expression(expression) if let Some(Kind::Vector(len)) = expression.kind() => len as usize,
             Source::Column(_) | Source::Expression(_) | Source::Category { .. } => 1,
-            Source::Vector { len, .. } => len,
         }
     }
 }

@@ -288,7 +288,7 @@ fn a_vector_column_gives_all_its_elements() {
     assert_eq!(
         compiled(file(), narrow).unwrap_err().to_string(),
         "binding `risk`: input `X` takes 5 elements a row, its 2 features give 4 (a number gives one element, a \
-         vector column as many as it has)"
+         vector as many as it has)"
     );
 }
 

@@ -1,12 +1,21 @@
-//! The plan for rows that belong to no map: they are scored as a binding would score them, and not stored.
+//! Plans without a binding: rows are scored as a binding would score them, and the scores are not stored.
 
 use std::collections::BTreeMap;
 
-use super::{Compiled, Mode, ModelKey, Nan, OnDeadline, OutputPlan, compile::plan_input, reads::ReadSet};
-use crate::catalog::{ElementKind, InputSignature, ModelVersion, NullPolicy};
+use super::{
+    Compiled, Mode, ModelKey, Nan, OnDeadline, OutputPlan,
+    compile::{plan_input, plan_input_with},
+    compiled::InputPlan,
+    reads::ReadSet,
+    sources,
+};
+use crate::{
+    catalog::{ElementKind, InputSignature, Location, ModelVersion, NullPolicy},
+    expr::Expr,
+};
 use embergrid_base::{
     row::Schema,
-    types::{BindingId, MapId, Result},
+    types::{BindingId, Error, MapId, Result},
 };
 
 /// The catalog counts bindings from 1.
@@ -19,9 +28,37 @@ impl Compiled {
     /// Errors: a feature without a column, or with one of the wrong type.
     pub fn unbound(schema: &Schema, model: &ModelVersion) -> Result<Compiled> {
         let inputs = model.inputs.iter().map(|input| plan_input(input, &BTreeMap::new(), (None, schema)));
+        Ok(Compiled::without_binding(schema, model, inputs.collect::<Result<_>>()?, OutputPlan::all(model)))
+    }
+
+    /// Plans a call of `predict`. `features` has an expression over `schema` for each feature, in the model's order.
+    ///
+    /// Errors: a feature of the wrong type or length.
+    pub(crate) fn for_query(
+        schema: &Schema,
+        model: &ModelVersion,
+        features: &[(String, Expr)],
+        outputs: Vec<OutputPlan>,
+    ) -> Result<Compiled> {
+        let mut expressions = features.iter().map(|(_, expression)| expression);
+        let inputs = model.inputs.iter().map(|input| {
+            plan_input_with(input, schema, |_, element| {
+                let expression = expressions.next().ok_or_else(|| Error::internal("it has no expression"))?;
+                sources::compiled(expression.clone(), element, schema)
+            })
+        });
+        Ok(Compiled::without_binding(schema, model, inputs.collect::<Result<_>>()?, outputs))
+    }
+
+    fn without_binding(
+        schema: &Schema,
+        model: &ModelVersion,
+        inputs: Vec<InputPlan>,
+        outputs: Vec<OutputPlan>,
+    ) -> Compiled {
         let takes_nan =
             |input: &InputSignature| input.null == NullPolicy::Nan || input.kind == ElementKind::Str;
-        Ok(Compiled {
+        Compiled {
             id: UNBOUND,
             revision: 0,
             name: model.name.as_str().into(),
@@ -32,13 +69,13 @@ impl Compiled {
             deadline_us: u64::MAX,
             on_deadline: OnDeadline::Reject,
             nan: if model.inputs.iter().all(takes_nan) { Nan::Pass } else { Nan::Reject },
-            outputs: OutputPlan::all(model),
+            outputs,
             reads: ReadSet::default(),
             reasons: None,
             former: Vec::new(),
             created: None,
-            inputs: inputs.collect::<Result<_>>()?,
-        })
+            inputs,
+        }
     }
 
     /// Whether it was compiled from a binding, which errors may then refer to.
@@ -48,6 +85,15 @@ impl Compiled {
 }
 
 impl OutputPlan {
+    /// One element, in its own type.
+    pub fn at(
+        column: usize,
+        Location { output, element, is_complement }: Location,
+        model: &ModelVersion,
+    ) -> Self {
+        OutputPlan { column, kind: model.outputs[output].kind.column_kind(), output, element, is_complement }
+    }
+
     /// All elements of all outputs in the model's order, each with its index as its column.
     pub fn all(model: &ModelVersion) -> Vec<OutputPlan> {
         let mut outputs = Vec::new();

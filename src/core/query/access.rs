@@ -54,6 +54,15 @@ impl Access {
         }
     }
 
+    /// Whether it finds the rows of `map` by their keys or by its index.
+    pub fn is_lookup(&self, map: &Map) -> bool {
+        match self {
+            Access::Scan => false,
+            Access::Entities(_) => map.has_affinity_index,
+            Access::Rows(_) | Access::BareKeys(_) => true,
+        }
+    }
+
     /// The partitions to read.
     pub fn partitions(&self, partition_count: u16) -> Vec<PartitionId> {
         match self {

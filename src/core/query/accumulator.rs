@@ -5,7 +5,11 @@ use std::{cmp::Ordering, collections::BTreeSet};
 use serde::{Deserialize, Serialize};
 
 use super::{
+    moments::Moments,
+    ordered::{First, Texts},
+    percentile::Ordinals,
     quantiles::Quantiles,
+    sorter::push_key,
     sum::{FloatSum, IntSum},
 };
 use crate::expr::{Aggregate, AggregateFunction};
@@ -22,6 +26,7 @@ const ROOT_BYTES: usize = 320;
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) enum Accumulator {
     Count(i64),
+    /// The values of an aggregate with `DISTINCT`, whose function is applied at the end.
     Distinct(Distinct),
     Ints {
         sum: IntSum,
@@ -36,10 +41,11 @@ pub(super) enum Accumulator {
         best: Vec<u8>,
         is_max: bool,
     },
-    Quantile {
-        sketch: Quantiles,
-        fraction: f64,
-    },
+    Moments(Moments),
+    Sketch(Quantiles),
+    Ordinals(Ordinals),
+    First(First),
+    Texts(Texts),
 }
 
 /// A set of tuples of one value.
@@ -56,37 +62,63 @@ impl Distinct {
             self.bytes += bytes;
         }
     }
+
+    /// Moves the values to an accumulator of the aggregate's function.
+    fn accumulate(self, aggregate: &Aggregate) -> Result<Accumulator> {
+        if aggregate.function == AggregateFunction::Count {
+            return Ok(Accumulator::Count(self.values.len() as i64));
+        }
+        let (mut accumulator, mut key) = (Accumulator::of_function(aggregate), Vec::new());
+        for value in self.values {
+            let value = decoded(&value)?;
+            key.clear();
+            if let Some((_, direction)) = aggregate.order.first() {
+                push_key(&mut key, value.into(), *direction);
+            }
+            accumulator.add(value, &key)?;
+        }
+        Ok(accumulator)
+    }
 }
 
 impl Accumulator {
     pub(super) fn new(aggregate: &Aggregate) -> Self {
+        if aggregate.is_distinct {
+            Accumulator::Distinct(Distinct::default())
+        } else {
+            Self::of_function(aggregate)
+        }
+    }
+
+    fn of_function(aggregate: &Aggregate) -> Self {
         match aggregate.function {
             AggregateFunction::Count => Accumulator::Count(0),
-            AggregateFunction::CountDistinct => Accumulator::Distinct(Distinct::default()),
             AggregateFunction::Sum | AggregateFunction::Avg => match aggregate.argument.kind() {
                 Some(Kind::I64) => Accumulator::Ints { sum: IntSum::default(), count: 0 },
                 _ => Accumulator::Floats { sum: FloatSum::default(), count: 0 },
             },
             AggregateFunction::Min => Accumulator::Extreme { best: Vec::new(), is_max: false },
             AggregateFunction::Max => Accumulator::Extreme { best: Vec::new(), is_max: true },
-            AggregateFunction::Quantile(fraction) => {
-                Accumulator::Quantile { sketch: Quantiles::default(), fraction }
-            }
+            AggregateFunction::Variance { .. } => Accumulator::Moments(Moments::default()),
+            AggregateFunction::ApproxQuantile(_) => Accumulator::Sketch(Quantiles::default()),
+            AggregateFunction::Percentile(_) => Accumulator::Ordinals(Ordinals::default()),
+            AggregateFunction::First => Accumulator::First(First::default()),
+            AggregateFunction::Join(_) => Accumulator::Texts(Texts::default()),
         }
     }
 
     /// The steps that [`add`](Self::add) takes.
     pub(super) fn steps(&self) -> u64 {
         match self {
-            Accumulator::Distinct(_) => 200,
-            Accumulator::Quantile { .. } => 50,
+            Accumulator::Distinct(_) | Accumulator::Texts(_) => 200,
+            Accumulator::Sketch(_) | Accumulator::First(_) => 50,
             _ => 10,
         }
     }
 
-    /// Adds a value, which is not NaN.
+    /// Adds a value, which is not NaN. `key` is its place in the order of the aggregate, if that has one.
     #[inline]
-    pub(super) fn add(&mut self, value: Scalar<'_>) -> Result<()> {
+    pub(super) fn add(&mut self, value: Scalar<'_>, key: &[u8]) -> Result<()> {
         match (self, value) {
             (_, Scalar::Null) => {}
             (Accumulator::Count(count), _) => *count += 1,
@@ -105,7 +137,11 @@ impl Accumulator {
                     *best = encoded(value);
                 }
             }
-            (Accumulator::Quantile { sketch, .. }, _) => sketch.add(value.as_f64().ok_or_else(mismatch)?),
+            (Accumulator::Moments(moments), _) => moments.add(value.as_f64().ok_or_else(mismatch)?),
+            (Accumulator::Sketch(sketch), _) => sketch.add(value.as_f64().ok_or_else(mismatch)?),
+            (Accumulator::Ordinals(ordinals), _) => ordinals.add(value).ok_or_else(mismatch)?,
+            (Accumulator::First(first), _) => first.add(key, || encoded(value)),
+            (Accumulator::Texts(texts), Scalar::Str(text)) => texts.add(key, text)?,
             _ => return Err(mismatch()),
         }
         Ok(())
@@ -126,48 +162,69 @@ impl Accumulator {
                 *count += more;
             }
             (this @ Accumulator::Extreme { .. }, Accumulator::Extreme { best, .. }) => {
-                this.add(decoded(&best)?)?
+                this.add(decoded(&best)?, &[])?
             }
-            (Accumulator::Quantile { sketch, .. }, Accumulator::Quantile { sketch: more, .. }) => {
-                sketch.merge(more)
+            (Accumulator::Moments(moments), Accumulator::Moments(more)) => moments.merge(more),
+            (Accumulator::Sketch(sketch), Accumulator::Sketch(more)) => sketch.merge(more),
+            (Accumulator::Ordinals(ordinals), Accumulator::Ordinals(more)) => ordinals.merge(more),
+            (Accumulator::First(first), Accumulator::First(more)) => first.merge(more),
+            (Accumulator::Texts(texts), Accumulator::Texts(more)) => texts.merge(more)?,
+            _ => return Err(mismatch()),
+        }
+        Ok(())
+    }
+
+    /// Appends the value of the aggregate to a tuple. Fails if a sum of integers overflows, or a text gets too long.
+    pub(super) fn finish(self, aggregate: &Aggregate, out: &mut Vec<u8>) -> Result<()> {
+        use AggregateFunction::{ApproxQuantile, Avg, Join, Percentile, Variance};
+        let float = |number: Option<f64>| number.map_or(Scalar::Null, Scalar::F64);
+        let mut push = |value: Scalar<'_>| tuple::push(out, value);
+        match (self, &aggregate.function) {
+            (Accumulator::Distinct(set), _) => set.accumulate(aggregate)?.finish(aggregate, out)?,
+            (Accumulator::Count(count), _) => push(Scalar::I64(count)),
+            (Accumulator::Ints { count: 0, .. } | Accumulator::Floats { count: 0, .. }, _) => {
+                push(Scalar::Null)
+            }
+            (Accumulator::Ints { sum, count }, Avg) => push(Scalar::F64(sum.total() as f64 / count as f64)),
+            (Accumulator::Floats { sum, count }, Avg) => push(Scalar::F64(sum.total() / count as f64)),
+            (Accumulator::Ints { sum, .. }, _) => {
+                push(Scalar::I64(sum.total().try_into().map_err(|_| overflow(aggregate))?))
+            }
+            (Accumulator::Floats { sum, .. }, _) => push(Scalar::F64(sum.total())),
+            (Accumulator::Extreme { best, .. }, _) => push(decoded(&best)?),
+            (Accumulator::Moments(moments), Variance { is_sample }) => {
+                push(float(moments.variance(*is_sample)))
+            }
+            (Accumulator::Sketch(sketch), ApproxQuantile(fraction)) => {
+                push(float(sketch.quantile(*fraction)))
+            }
+            (Accumulator::Ordinals(ordinals), Percentile(percentile)) => {
+                push(ordinals.finish(*percentile, aggregate.argument.kind()))
+            }
+            (Accumulator::First(first), _) => push(decoded(first.value())?),
+            (Accumulator::Texts(texts), Join(separator)) => {
+                let joined = texts.join(separator)?;
+                push(joined.as_deref().map_or(Scalar::Null, Scalar::Str));
             }
             _ => return Err(mismatch()),
         }
         Ok(())
     }
 
-    /// The value of the aggregate. Fails if a sum of integers overflows.
-    pub(super) fn finish(&self, aggregate: &Aggregate) -> Result<Scalar<'_>> {
-        let is_mean = aggregate.function == AggregateFunction::Avg;
-        Ok(match self {
-            Accumulator::Count(count) => Scalar::I64(*count),
-            Accumulator::Distinct(set) => Scalar::I64(set.values.len() as i64),
-            Accumulator::Ints { count: 0, .. } | Accumulator::Floats { count: 0, .. } => Scalar::Null,
-            Accumulator::Ints { sum, count } if is_mean => Scalar::F64(sum.total() as f64 / *count as f64),
-            Accumulator::Floats { sum, count } if is_mean => Scalar::F64(sum.total() / *count as f64),
-            Accumulator::Ints { sum, .. } => Scalar::I64(sum.total().try_into().map_err(|_| {
-                Error::invalid(format!(
-                    "in `{}` a sum of integers overflows",
-                    shown_name(aggregate.argument.text())
-                ))
-                .hint("sum floats instead: sum(CAST(x AS DOUBLE))")
-            })?),
-            Accumulator::Floats { sum, .. } => Scalar::F64(sum.total()),
-            Accumulator::Extreme { best, .. } => decoded(best)?,
-            Accumulator::Quantile { sketch, fraction } => {
-                sketch.quantile(*fraction).map_or(Scalar::Null, Scalar::F64)
-            }
-        })
-    }
-
     /// Its memory on the heap.
     #[inline]
     pub(super) fn bytes(&self) -> usize {
         match self {
-            Accumulator::Count(_) | Accumulator::Ints { .. } | Accumulator::Floats { .. } => 0,
+            Accumulator::Count(_)
+            | Accumulator::Ints { .. }
+            | Accumulator::Floats { .. }
+            | Accumulator::Moments(_) => 0,
             Accumulator::Distinct(set) => ROOT_BYTES + set.bytes,
             Accumulator::Extreme { best, .. } => best.capacity(),
-            Accumulator::Quantile { sketch, .. } => sketch.bytes(),
+            Accumulator::Sketch(sketch) => sketch.bytes(),
+            Accumulator::Ordinals(ordinals) => ordinals.bytes(),
+            Accumulator::First(first) => first.bytes(),
+            Accumulator::Texts(texts) => texts.bytes(),
         }
     }
 }
@@ -195,6 +252,11 @@ fn compare(value: Scalar<'_>, other: &[u8]) -> Result<Ordering> {
         (Scalar::Timestamp(a), Scalar::Timestamp(b)) => a.cmp(&b),
         _ => return Err(mismatch()),
     })
+}
+
+fn overflow(aggregate: &Aggregate) -> Error {
+    Error::invalid(format!("in `{}` a sum of integers overflows", shown_name(aggregate.argument.text())))
+        .hint("sum floats instead: sum(CAST(x AS DOUBLE))")
 }
 
 fn mismatch() -> Error {

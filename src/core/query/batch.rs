@@ -3,7 +3,10 @@
 use bytes::{Bytes, BytesMut};
 use serde::{Deserialize, Serialize};
 
-use embergrid_base::{row::tuple, types::Result};
+use embergrid_base::{
+    row::{Column, Kind, Scalar, tuple},
+    types::Result,
+};
 
 /// Rows as [tuples](tuple), one after another.
 #[derive(Debug, Default, Serialize, Deserialize)]
@@ -13,6 +16,20 @@ pub struct Batch {
 }
 
 impl Batch {
+    /// A whole result whose columns are texts.
+    pub(super) fn of_texts<'a, const N: usize>(
+        names: [&str; N],
+        rows: impl Iterator<Item = [Option<&'a str>; N]>,
+    ) -> (Vec<Column>, Batch) {
+        let mut batch = Batch::default();
+        for texts in rows {
+            let mut row = Vec::new();
+            texts.into_iter().for_each(|text| tuple::push(&mut row, text.map_or(Scalar::Null, Scalar::Str)));
+            batch.push(&row);
+        }
+        (names.map(|name| Column::new(name, Kind::Str).nullable()).into(), batch)
+    }
+
     /// The number of rows.
     pub fn rows(&self) -> u64 {
         self.rows
@@ -32,15 +49,15 @@ impl Batch {
         self.values.extend_from_slice(row);
     }
 
-    /// Keeps at most `rows` rows, each of which has `columns` values.
-    pub(super) fn truncate(&mut self, rows: u64, columns: usize) -> Result<()> {
-        if rows < self.rows {
-            let mut rest = &self.values[..];
-            (0..rows * columns as u64).try_for_each(|_| tuple::take(&mut rest).map(drop))?;
-            let length = self.values.len() - rest.len();
-            self.values.truncate(length);
-            self.rows = rows;
+    /// Removes up to `rows` rows from its start, each of which has `columns` values, and returns them.
+    pub(super) fn split_to(&mut self, rows: u64, columns: usize) -> Result<Batch> {
+        if rows >= self.rows {
+            return Ok(std::mem::take(self));
         }
-        Ok(())
+        let mut rest = &self.values[..];
+        (0..rows * columns as u64).try_for_each(|_| tuple::take(&mut rest).map(drop))?;
+        let length = self.values.len() - rest.len();
+        self.rows -= rows;
+        Ok(Batch { rows, values: self.values.split_to(length) })
     }
 }

@@ -1,32 +1,40 @@
 //! `EXPLAIN`: the steps of a query, as a result.
 
-use super::{Access, Batch};
+use super::{Access, Batch, Plan};
 use crate::{
     catalog::Map,
-    expr::{Direction, Expr, Select},
+    expr::{Direction, Expr},
 };
-use embergrid_base::row::{Column, Kind, Scalar, tuple};
+use embergrid_base::row::Column;
 
-/// Describes a query: a row for each step, with the text columns `step` and `detail`.
-pub fn explain(select: &Select, access: &Access, map: &Map, partition_count: u16) -> (Vec<Column>, Batch) {
-    let mut steps = vec![read_step(access, map, partition_count)];
+/// Describes a query: a row for each step, with the text columns `step` and `detail`. `map` is none without `FROM`.
+pub fn explain(plan: &Plan, map: Option<&Map>, partition_count: u16) -> (Vec<Column>, Batch) {
+    let select = plan.select();
+    let mut steps = vec![match map {
+        Some(map) => {
+            read_step(&Access::choose(map, select.filter.as_ref(), partition_count), map, partition_count)
+        }
+        None => ("values", "one row".to_owned()),
+    }];
     steps.extend(select.filter.iter().map(|filter| ("filter", filter.text().to_owned())));
+    steps.extend(
+        plan.predictors().map(|it| ("predict", format!("{}@{}", it.version.name, it.version.version))),
+    );
     if let Some(grouping) = &select.grouping {
         let keys: Vec<_> = grouping.keys.iter().map(Expr::text).collect();
         steps.push(("group", if keys.is_empty() { "all rows".to_owned() } else { keys.join(", ") }));
         steps.extend(grouping.having.iter().map(|having| ("having", having.text().to_owned())));
     }
+    steps.extend(select.has_distinct_groups.then(|| ("distinct", "all columns".to_owned())));
     if !select.order.is_empty() {
         steps.push(("sort", select.order.iter().map(sort_term).collect::<Vec<_>>().join(", ")));
     }
+    steps.extend((select.offset > 0).then(|| ("offset", select.offset.to_string())));
     steps.extend(select.limit.map(|rows| ("limit", rows.to_string())));
-    let mut batch = Batch::default();
-    for (step, detail) in steps {
-        let mut row = Vec::new();
-        [step, &detail].into_iter().for_each(|text| tuple::push(&mut row, Scalar::Str(text)));
-        batch.push(&row);
-    }
-    (["step", "detail"].map(|name| Column::new(name, Kind::Str).nullable()).into(), batch)
+    Batch::of_texts(
+        ["step", "detail"],
+        steps.iter().map(|(step, detail)| [Some(*step), Some(detail.as_str())]),
+    )
 }
 
 fn read_step(access: &Access, map: &Map, partition_count: u16) -> (&'static str, String) {

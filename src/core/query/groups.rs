@@ -6,8 +6,8 @@ use hashbrown::HashTable;
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64;
 
-use super::{accumulator::Accumulator, values::with_normalized};
-use crate::expr::{Grouping, Source};
+use super::{accumulator::Accumulator, sorter::push_key, values::with_normalized};
+use crate::expr::{Aggregate, AggregateFunction, Grouping, Source};
 use embergrid_base::{
     row::{Scalar, tuple},
     types::Result,
@@ -34,11 +34,11 @@ impl Group {
         GROUP_BYTES + self.key.len() + accumulators.sum::<usize>()
     }
 
-    /// The values of its keys, then those of its aggregates.
-    pub(super) fn values(&self, grouping: &Grouping) -> Result<Vec<Scalar<'_>>> {
-        let mut values = tuple::values(&self.key)?;
-        for (accumulator, aggregate) in self.accumulators.iter().zip(&grouping.aggregates) {
-            values.push(accumulator.finish(aggregate)?);
+    /// The tuple of its keys, then of its aggregates.
+    pub(super) fn finish(self, grouping: &Grouping) -> Result<Vec<u8>> {
+        let mut values = self.key;
+        for (accumulator, aggregate) in self.accumulators.into_iter().zip(&grouping.aggregates) {
+            accumulator.finish(aggregate, &mut values)?;
         }
         Ok(values)
     }
@@ -52,7 +52,7 @@ pub(super) struct PartialGroups {
     /// Positions in `groups`.
     #[serde(skip)]
     index: HashTable<usize>,
-    /// The key of the current row.
+    /// Scratch space for the keys of the current row.
     #[serde(skip)]
     key: Vec<u8>,
 }
@@ -71,7 +71,10 @@ impl PartialGroups {
         let at = self.find_or_insert(grouping);
         for (accumulator, aggregate) in self.groups[at].accumulators.iter_mut().zip(&grouping.aggregates) {
             let before = accumulator.bytes();
-            with_normalized(&aggregate.argument, row, |value| accumulator.add(value))??;
+            with_normalized(&aggregate.argument, row, |value| match aggregate.order.is_empty() {
+                true => accumulator.add(value, &[]),
+                false => add_in_order(accumulator, aggregate, value, row, &mut self.key),
+            })??;
             row.steps().spend(accumulator.steps());
             self.bytes = self.bytes + accumulator.bytes() - before;
         }
@@ -88,6 +91,33 @@ impl PartialGroups {
         self.groups.push(group);
         self.index.insert_unique(hash, at, |at| xxh3_64(&self.groups[*at].key));
         at
+    }
+}
+
+/// Adds a value with its sort key, which is evaluated only if the value counts. `key` is scratch space.
+#[inline(never)]
+fn add_in_order(
+    accumulator: &mut Accumulator,
+    aggregate: &Aggregate,
+    value: Scalar<'_>,
+    row: &Source<'_>,
+    key: &mut Vec<u8>,
+) -> Result<()> {
+    if value == Scalar::Null {
+        return Ok(());
+    }
+    let mut has_null = false;
+    key.clear();
+    for (term, direction) in &aggregate.order {
+        with_normalized(term, row, |part| {
+            has_null |= part == Scalar::Null;
+            push_key(key, part.into(), *direction);
+        })?;
+    }
+    if has_null && aggregate.function == AggregateFunction::First {
+        Ok(())
+    } else {
+        accumulator.add(value, key)
     }
 }
 

@@ -1,31 +1,46 @@
 //! The second phase of a query, on the node that was asked: partial results in, the result out.
 
+use std::sync::Arc;
+
 use super::{Batch, Partial, Plan, groups::MergedGroups, sorter::Sorter};
 use crate::expr::{Source, StepBudget, TURN_STEPS};
-use embergrid_base::types::Result;
+use embergrid_base::{row::tuple, types::Result};
 
 /// Merges the partial results of one query. Call [`merge`](Self::merge) for each of them, then [`drain`](Self::drain) until it
 /// [is empty](Self::is_empty).
 #[derive(Debug)]
 pub struct Merger {
-    plan: Plan,
+    plan: Arc<Plan>,
     groups: MergedGroups,
     sorted: Sorter,
     rows_wanted: u64,
+    /// The rest of `OFFSET`.
+    rows_to_skip: u64,
 }
 
 impl Merger {
     /// A merger that has seen no rows.
-    pub fn new(plan: Plan) -> Self {
+    pub fn new(plan: Arc<Plan>) -> Self {
         Merger {
             groups: plan.select().grouping.as_ref().map(MergedGroups::new).unwrap_or_default(),
             sorted: Sorter::default(),
-            rows_wanted: plan.select().limit.unwrap_or(u64::MAX),
+            rows_wanted: plan.select().rows_needed().unwrap_or(u64::MAX),
+            rows_to_skip: plan.select().offset,
             plan,
         }
     }
 
-    /// The number of rows that [`merge`](Self::merge) may still return. At 0, the scan can stop.
+    /// The result of a `SELECT` without `FROM`: one row at most.
+    ///
+    /// # Errors
+    /// `invalid` if an expression fails.
+    pub fn without_map(plan: Plan) -> Result<Batch> {
+        let (partial, mut merger) = (plan.without_map()?, Merger::new(Arc::new(plan)));
+        let rows = merger.merge(partial)?;
+        if merger.is_empty() { Ok(rows) } else { merger.drain(usize::MAX) }
+    }
+
+    /// The number of rows that [`merge`](Self::merge) may still take. At 0, the scan can stop.
     pub fn rows_wanted(&self) -> u64 {
         self.rows_wanted
     }
@@ -46,24 +61,31 @@ impl Merger {
     /// `internal` if it is of another plan.
     pub fn merge(&mut self, Partial { mut rows, sorted, groups }: Partial) -> Result<Batch> {
         self.groups.merge(groups)?;
-        self.sorted.merge(sorted, self.plan.select().limit);
-        rows.truncate(self.rows_wanted, self.plan.select().outputs.len())?;
+        self.sorted.merge(sorted, self.plan.select().rows_needed());
+        let columns = self.plan.select().outputs.len();
+        let mut rows = rows.split_to(self.rows_wanted, columns)?;
         self.rows_wanted -= rows.rows();
+        self.rows_to_skip -= rows.split_to(self.rows_to_skip, columns)?.rows();
         Ok(rows)
     }
 
-    /// Returns the next rows, of about `max_bytes`. While groups are still being finished, a turn at a time, there are none.
+    /// Returns the next rows, of about `max_bytes`. While groups are still being finished, a turn at a time, or rows are skipped,
+    /// there are none.
     ///
     /// # Errors
-    /// `invalid` if a sum overflows, or an expression on a group fails.
+    /// `invalid` if a sum overflows, a joined text is too long, or an expression on a group fails.
     pub fn drain(&mut self, max_bytes: usize) -> Result<Batch> {
         self.finish_groups()?;
-        let mut batch = Batch::default();
+        let (mut batch, mut bytes) = (Batch::default(), 0);
         while self.groups.is_empty()
-            && batch.bytes() < max_bytes
+            && bytes < max_bytes
             && let Some(row) = self.sorted.pop()
         {
-            batch.push(&row);
+            bytes += row.len();
+            match self.rows_to_skip.checked_sub(1) {
+                Some(rest) => self.rows_to_skip = rest,
+                None => batch.push(&row),
+            }
         }
         Ok(batch)
     }
@@ -75,12 +97,14 @@ impl Merger {
         while !turn.is_exhausted()
             && let Some(group) = self.groups.pop()
         {
-            let (values, steps) = (group.values(grouping)?, StepBudget::for_row());
+            turn.spend(group.bytes() as u64);
+            let finished = group.finish(grouping)?;
+            let (values, steps) = (tuple::values(&finished)?, StepBudget::for_row());
             let source = Source::group(&values, &steps);
             if grouping.having.as_ref().map_or(Ok(true), |having| having.matches(&source))? {
                 self.sorted.add(select, &source)?;
             }
-            turn.spend(steps.spent() + group.bytes() as u64);
+            turn.spend(steps.spent());
         }
         Ok(())
     }

@@ -3,16 +3,23 @@
 //! 1. The [`Access`] path names the partitions, and reads the candidate rows of each.
 //! 2. A [`ScanCursor`] puts them in an order that all replicas share, so that a scan can continue at another primary.
 //! 3. On a primary, the [`Plan`] filters rows into a [`Partial`] result of bounded size: rows, the top rows, or groups.
+//!    With `predict`, the caller scores the rows that pass the filter by each [`Predictor`], and adds them as [`Candidate`]s.
 //! 4. On the node that was asked, the [`Merger`] combines the partial results, and returns the result in [`Batch`]es.
 
 mod access;
 mod accumulator;
 mod batch;
+mod context;
 mod cursor;
+mod describe;
 mod explain;
 mod groups;
 mod merger;
+mod moments;
+mod ordered;
+mod percentile;
 mod plan;
+mod predictor;
 mod quantiles;
 mod sorter;
 mod sum;
@@ -22,8 +29,11 @@ mod values;
 
 pub use access::Access;
 pub use batch::Batch;
+pub use context::{Arguments, Context};
 pub use cursor::ScanCursor;
+pub use describe::{describe, show_tables};
 pub use explain::explain;
 pub use merger::Merger;
-pub use plan::{Partial, Plan};
+pub use plan::{Candidate, Partial, Plan};
+pub use predictor::Predictor;
 pub use values::MAX_RESULT_ROW_BYTES;

@@ -12,16 +12,20 @@ use embergrid_base::types::Result;
 const ENTRY_BYTES: usize = 96;
 /// The steps to insert a row.
 const INSERT_STEPS: u64 = 300;
+const ASCENDING: Direction = Direction { is_descending: false, nulls_first: false };
 
 /// A normalized key, and a serial number that keeps ties apart.
 type SortKey = (Box<[u8]>, u64);
 
-/// The first `LIMIT` rows in the order of a query.
+/// The rows of a query in their order, up to the last that it returns.
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub(super) struct Sorter {
     rows: BTreeMap<SortKey, Box<[u8]>>,
     inserted: u64,
     bytes: usize,
+    /// The key of the current row.
+    #[serde(skip)]
+    key: Vec<u8>,
 }
 
 impl Sorter {
@@ -35,15 +39,25 @@ impl Sorter {
 
     /// Adds a row or group. One beyond the limit is not projected.
     pub(super) fn add(&mut self, select: &Select, source: &Source<'_>) -> Result<()> {
-        let mut key = Vec::with_capacity(16 * select.order.len());
-        for (expr, direction) in &select.order {
-            with_normalized(expr, source, |value| push_key(&mut key, Value::from(value), *direction))?;
+        let (key, limit) = (&mut self.key, select.rows_needed());
+        key.clear();
+        // With all columns in the key, equal rows have equal keys.
+        let outputs = select.outputs.iter().filter(|_| select.has_distinct_groups);
+        let terms = select.order.iter().map(|(expr, direction)| (expr, *direction));
+        for (expr, direction) in terms.chain(outputs.map(|(_, expr)| (expr, ASCENDING))) {
+            with_normalized(expr, source, |value| push_key(key, Value::from(value), direction))?;
         }
-        let is_full = select.limit == Some(self.rows.len() as u64);
-        if !is_full || self.rows.last_key_value().is_some_and(|((last, _), _)| *key < **last) {
-            self.insert(key.into(), project(select, source)?.into(), select.limit);
-            source.steps().spend(INSERT_STEPS);
+        let is_full = limit == Some(self.rows.len() as u64);
+        if is_full && self.rows.last_key_value().is_none_or(|((last, _), _)| **key >= **last) {
+            return Ok(());
         }
+        let first = (Box::from(key.as_slice()), 0);
+        if !select.has_distinct_groups
+            || self.rows.range(&first..).next().is_none_or(|((next, _), _)| *next != first.0)
+        {
+            self.insert(first.0, project(select, source)?.into(), limit);
+        }
+        source.steps().spend(INSERT_STEPS);
         Ok(())
     }
 
@@ -75,7 +89,7 @@ fn entry_bytes(key: &[u8], row: &[u8]) -> usize {
 }
 
 /// Appends a value that is not NaN. No encoding is a prefix of another of the same type.
-fn push_key(key: &mut Vec<u8>, value: Value<'_>, direction: Direction) {
+pub(super) fn push_key(key: &mut Vec<u8>, value: Value<'_>, direction: Direction) {
     key.push(u8::from((value == Value::Null) != direction.nulls_first));
     let start = key.len();
     match &value {

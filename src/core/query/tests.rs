@@ -7,13 +7,13 @@ use proptest::prelude::*;
 use super::*;
 use crate::{
     catalog::{Map, MapKind},
-    expr::{Statement, StepBudget},
+    expr::{Staged, Statement, StepBudget},
     store::{Record, Writer},
 };
 use embergrid_api::resource::map::MapSpec;
 use embergrid_base::{
-    row::{Builder, Column, Kind, Scalar, tuple},
-    types::{Class, Epoch, JoinId, Key, KeyRef, MapId, PartitionId, Result, SchemaId, Timestamp},
+    row::{Builder, Column, Kind, Parameter, Parameters, Scalar, tuple},
+    types::{Class, Epoch, Error, JoinId, Key, KeyRef, MapId, PartitionId, Result, SchemaId},
 };
 
 const MAP: MapId = MapId(1);
@@ -62,7 +62,22 @@ fn rows(map: &Map) -> Vec<Record> {
 }
 
 fn plan(map: &Map, text: &str) -> Result<Plan> {
-    Plan::compile(&Statement::parse(text)?, map, Timestamp(0), Some(SchemaId(0)))
+    let Statement::Select(parsed) = Statement::parse(text)? else {
+        return Err(Error::invalid("it is no SELECT"));
+    };
+    let model = |_: &str| Err(Error::invalid("there are no models"));
+    let context = Context { map: parsed.map.as_ref().map(|_| map), bindings: &[], model: &model };
+    let ids = Parameter::from(Vec::from_iter(5..50));
+    let parameters =
+        Parameters::from_iter([("two", 2.into()), ("ids", ids), ("none", Parameter::List(Vec::new()))]);
+    match Plan::compile(
+        &parsed,
+        &context,
+        &Arguments { began_under: Some(SchemaId(0)), parameters, ..Arguments::default() },
+    )? {
+        Staged::Ready(plan) => Ok(plan),
+        Staged::Needs(..) => unreachable!("there are no models"),
+    }
 }
 
 fn shown(batches: Vec<Batch>, width: usize) -> String {
@@ -74,7 +89,7 @@ fn shown(batches: Vec<Batch>, width: usize) -> String {
 fn run(text: &str, page_rows: usize) -> Result<String> {
     let map = map("");
     let plan = plan(&map, text)?;
-    let (mut merger, mut batches) = (Merger::new(plan.clone()), Vec::new());
+    let (mut merger, mut batches) = (Merger::new(plan.clone().into()), Vec::new());
     for page in rows(&map).chunks(page_rows) {
         let mut partial = Partial::default();
         page.iter().try_for_each(|row| plan.add(&mut partial, row, &StepBudget::for_row()))?;
@@ -111,10 +126,70 @@ fn results_do_not_depend_on_the_pages() {
         ("SELECT id / 4 AS q FROM m GROUP BY q ORDER BY max(id) DESC", "1; 0"),
         ("SELECT card FROM m GROUP BY 1 HAVING max(x) = 0.1", "'a'"),
         ("SELECT DISTINCT length(card) FROM m ORDER BY 1", "0; 1; 2"),
+        ("SELECT ALL p.id, p.* FROM m AS p WHERE p.id = 6", "6 6 '' -2 3 null"),
+        ("SELECT m.n count FROM m WHERE m.id IN (:ids) GROUP BY m.n ORDER BY count", "3"),
+        ("SELECT id FROM m p ORDER BY p.id LIMIT :two OFFSET :two + 1", "4; 5"),
+        ("SELECT id FROM m OFFSET 1 LIMIT 3", "2; 3; 4"),
+        ("SELECT id FROM m FETCH FIRST ROW ONLY", "1"),
+        ("SELECT id FROM m LIMIT ALL OFFSET 5", "6"),
+        ("SELECT id FROM m ORDER BY id DESC OFFSET 4 ROWS FETCH FIRST 1 ROW ONLY", "2"),
+        ("SELECT id FROM m ORDER BY id LIMIT 9223372036854775807 OFFSET 9223372036854775807", ""),
+        ("SELECT DISTINCT count(*) FROM m", "6"),
+        ("SELECT DISTINCT count(*) AS c FROM m GROUP BY card ORDER BY c DESC", "2; 1"),
+        ("SELECT DISTINCT count(*) FROM m GROUP BY card LIMIT 1 OFFSET 1", "2"),
+        ("SELECT length(card), 7, count(*) FROM m GROUP BY ALL ORDER BY 1", "0 7 1; 1 7 4; 2 7 1"),
+        ("SELECT n > 0, id FROM m ORDER BY ALL DESC LIMIT 2", "true 6; true 5"),
+        ("SELECT id FROM m WHERE id IN (:none)", ""),
         ("SELECT id FROM m WHERE id <> 1 AND 1 / (id - 1) = 1", "2"),
     ] {
         for page_rows in [1, 2, 6] {
             assert_eq!(run(text, page_rows).as_deref(), Ok(expected), "{text}");
+        }
+    }
+}
+
+#[test]
+fn aggregates_do_not_depend_on_the_pages() {
+    for (list, expected) in [
+        ("count(*) FILTER (WHERE x >= 0), sum(6 / (id - 2)) FILTER (WHERE id > 2), count(ALL x)", "3 12 4"),
+        (
+            "sum(DISTINCT id / 2), avg(DISTINCT id / 2), max(DISTINCT id), median(DISTINCT id / 2)",
+            "6 1.5 6 1.5",
+        ),
+        (
+            "count_if(x < 0), bool_and(x < 0), bool_or(x < 0), any_value(x) FILTER (WHERE id = 6)",
+            "1 false true -2",
+        ),
+        (
+            "round(variance(id), 9), round(stddev_pop(id / 4), 9), stddev(id) FILTER (WHERE id = 1)",
+            "3.5 0.5 null",
+        ),
+        (
+            "median(id), median(x), quantile_cont(id, 0.25), quantile_disc(x, 0), quantile_disc(x, 1)",
+            "3.5 0 2.25 -2 0.1",
+        ),
+        (
+            "percentile_disc(0.5) WITHIN GROUP (ORDER BY id DESC), percentile_cont(0.25) WITHIN GROUP (ORDER BY id DESC)",
+            "4 4.75",
+        ),
+        ("median(DATE '2025-01-01' + id)", "2025-01-04T12:00:00Z"),
+        (
+            "arg_max(card, x), arg_min(id, x), max_by(x, -abs(id - 2)), arg_max(id, x) FILTER (WHERE id = 3)",
+            "'a' 6 0.1 null",
+        ),
+        (
+            "string_agg(id, '-' ORDER BY x DESC NULLS FIRST, id), string_agg(id) FILTER (WHERE id > 9)",
+            "'2-3-1-4-5-6' null",
+        ),
+        ("string_agg(DISTINCT card, ', ' ORDER BY card DESC) FILTER (WHERE id <> 3)", "'b, a, '"),
+        (
+            "sum(NULL), avg(NULL), count(NULL), median(NULL), count(*) FILTER (WHERE x = NULL)",
+            "null null 0 null 0",
+        ),
+        ("sum(id::INT) / 2, sum(id) / 2, sum(CASE WHEN id > 3 THEN 1 END) / count(*)", "10 10.5 0.5"),
+    ] {
+        for page_rows in [1, 2, 6] {
+            assert_eq!(run(&format!("SELECT {list} FROM m"), page_rows).as_deref(), Ok(expected), "{list}");
         }
     }
 }
@@ -126,24 +201,39 @@ fn unsupported_sql_is_refused() {
         ("DELETE FROM m", "expected SELECT, found `DELETE` at column 1"),
         ("SELECT id, FROM m", "expected an expression, found `FROM`"),
         ("SELECT * FROM m a LEFT JOIN o b ON a.id = b.id", "joins are not supported at column 24"),
-        ("SELECT * FROM m, o", "DuckDB"),
+        ("SELECT * FROM m, o", "grid.duckdb()"),
         ("SELECT * FROM m WHERE id IN (SELECT id FROM m)", "subqueries"),
         ("SELECT id FROM m UNION SELECT id FROM m", "unions"),
         ("SELECT id FROM my-map", "double quotes"),
         ("SELECT id FROM m; SELECT id FROM m", "expected the end"),
-        ("SELECT id FROM m LIMIT 1 OFFSET 1", "found `OFFSET`"),
+        ("SELECT id FROM m OFFSET id", "OFFSET takes a number of rows"),
+        ("SELECT m.id FROM m p", "there is no `m.id` at column 8"),
+        ("SELECT o.* FROM m", "there is no `o.*`"),
+        ("SELECT id", "the statement has no FROM"),
+        ("SELECT *", "needs a FROM"),
+        ("SELECT x ISNULL FROM m", "found `ISNULL`"),
+        ("SELECT __model.b FROM m", "no binding `b`"),
         ("SELECT id FROM m LIMIT -1", "a number of rows"),
-        ("SELECT DISTINCT ON (card) id FROM m", "expected FROM"),
-        ("SELECT DISTINCT count(*) FROM m", "DISTINCT is not supported"),
-        ("SELECT count(*) FILTER (WHERE x > 0) FROM m", "found `FILTER`"),
-        ("SELECT sum(x) OVER () FROM m", "not supported"),
+        ("SELECT DISTINCT ON (card) id FROM m", "arg_max"),
+        ("SELECT DISTINCT card FROM m GROUP BY card ORDER BY sum(id)", "cannot be sorted"),
+        ("SELECT abs(x) FILTER (WHERE x > 0) FROM m", "not supported"),
+        ("SELECT count(*) FILTER (WHERE max(x) > 0) FROM m", "aggregate functions"),
+        ("SELECT sum(x) OVER () FROM m", "grid.duckdb()"),
         ("SELECT sum(x) IGNORE NULLS FROM m", "not supported"),
-        ("SELECT sum(x ORDER BY id) FROM m", "no clause"),
-        ("SELECT sum(DISTINCT x) FROM m", "no DISTINCT"),
+        ("SELECT sum(x ORDER BY id) FROM m", "no ORDER BY"),
+        ("SELECT string_agg(DISTINCT card, ',' ORDER BY id) FROM m", "no other order"),
+        ("SELECT string_agg(card, card) FROM m", "a constant text"),
+        ("SELECT percentile_cont(0.5) FROM m", "WITHIN GROUP"),
+        ("SELECT median(card) FROM m", "numbers or times"),
+        ("SELECT arg_max(id, v) FROM m", "no vector"),
+        (
+            &format!("SELECT string_agg(replace('{0}', 'a', '{0}'), '') FROM m", "a".repeat(500)),
+            "longer than a row",
+        ),
         ("SELECT sum() FROM m", "one number"),
         ("SELECT summ(x) FROM m", "did you mean `sum`"),
         ("SELECT count_distinct(x) FROM m", "count(DISTINCT x)"),
-        ("SELECT COUNT_IF(x > 0) FROM m", "count(CASE WHEN"),
+        ("SELECT COUNT_IF(x) FROM m", "one condition"),
         ("SELECT approx_quantile(x, 50) FROM m", "from 0 to 1"),
         ("SELECT date_trunc('day', n) FROM m", "a unit in quotes and a timestamp"),
         ("SELECT max(count(*)) FROM m", "aggregate functions are not supported at column 12"),
@@ -161,7 +251,7 @@ fn unsupported_sql_is_refused() {
         ("SELECT 0x10 FROM m", "malformed"),
         ("SELECT id FROM m ORDER BY 'id'", "without single quotes"),
         ("SELECT id FROM m ORDER BY v", "vector"),
-        ("SELECT *, x FROM m", "two columns `x`"),
+        ("SELECT id AS a, x AS a FROM m ORDER BY a", "two columns `a`"),
         (
             "SELECT id FROM m WHERE 1 / (id - 2) = 1",
             "row 2: in `1 / (id - 2) = 1` an integer is divided by zero",
@@ -175,6 +265,27 @@ fn unsupported_sql_is_refused() {
         let error = run(text, 6).expect_err(text);
         assert!(error.class == Class::Invalid && error.to_string().contains(expected), "{text}: {error}");
     }
+}
+
+#[test]
+fn a_select_without_a_map_has_one_row() {
+    for (text, expected) in [
+        ("SELECT 1, :two", "1 2"),
+        ("SELECT DISTINCT count(*), sum(:two) ORDER BY 1", "1 2"),
+        ("SELECT count(*) WHERE FALSE", "0"),
+        ("SELECT 1 WHERE FALSE", ""),
+        ("SELECT 1 OFFSET 1", ""),
+    ] {
+        let plan = plan(&map(""), text).unwrap();
+        let width = plan.select().outputs.len();
+        assert_eq!(shown(vec![Merger::without_map(plan).unwrap()], width), expected, "{text}");
+    }
+}
+
+#[test]
+fn repeated_names_are_numbered() {
+    let plan = plan(&map(""), "SELECT x, m.x, n AS x_1, x FROM m").unwrap();
+    assert!(plan.select().outputs.iter().map(|(column, _)| &column.name).eq(["x", "x_2", "x_1", "x_3"]));
 }
 
 #[test]
@@ -193,6 +304,9 @@ fn conditions_on_key_and_affinity_narrow_the_access() {
     let (by_card, indexed) = (", affinity = 'card'", ", affinity = 'card', index = true");
     for (key, condition, expected) in [
         ("", "id = 1 + 1 AND x > 0", "'key lookup' '1 of"),
+        ("", "id IN (:ids) AND id IN (1, NULL)", "'key lookup' '1 of"),
+        ("", "id IN (:ids)", "'key lookup'"),
+        (by_card, "card IN (:none)", "'scan' '0 of"),
         ("", "id = 1.0", "'scan' '271 of"),
         ("", "card = 'a'", "'scan' '271 of"),
         (by_card, "'a' = card", "'scan' '1 of"),
@@ -205,8 +319,7 @@ fn conditions_on_key_and_affinity_narrow_the_access() {
     ] {
         let map = map(key);
         let plan = plan(&map, &format!("SELECT id FROM m WHERE {condition}")).unwrap();
-        let access = Access::choose(&map, plan.select().filter.as_ref(), 271);
-        let steps = shown(vec![explain(plan.select(), &access, &map, 271).1], 2);
+        let steps = shown(vec![explain(&plan, Some(&map), 271).1], 2);
         assert!(steps.starts_with(expected), "{condition}: {steps}");
     }
 }
@@ -285,5 +398,5 @@ proptest! {
 
 const WORDS: &[&str] = &[
     "*", ",", "x", "v", "1", "NULL", "min(", "sum(n)", ")", "DISTINCT", "GROUP BY", "HAVING", "ORDER BY",
-    "LIMIT", "AS",
+    "LIMIT", "AS", "OFFSET", "ALL", "m.", ":ids", "[", "]", "predict(",
 ];

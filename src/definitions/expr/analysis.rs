@@ -71,11 +71,7 @@ impl Predicate {
 impl Expr {
     /// Whether it has `IS NULL` or `IS NOT NULL` of this column.
     pub(crate) fn tests_for_null(&self, column: usize) -> bool {
-        let mut is_tested = false;
-        self.node().walk(&mut |node| {
-            is_tested |= matches!(node, Node::IsNull { of, .. } if **of == Node::Column(column))
-        });
-        is_tested
+        self.node().any(|node| matches!(node, Node::IsNull { of, .. } if **of == Node::Column(column)))
     }
 }
 
@@ -93,7 +89,11 @@ fn trend(node: &Node, column: usize) -> Trend {
         Node::IsMissing(_) => Trend::Flat,
         Node::And(_) | Node::Or(_) | Node::Coalesce(_) | Node::Try(_) | Node::Extreme { .. } => operands(),
         Node::Call {
-            function: Function::Cast { to: Target::Int { .. } | Target::Single | Target::Float, .. },
+            function:
+                Function::Cast {
+                    to: Target::Int { .. } | Target::Decimal { .. } | Target::Single | Target::Float,
+                    ..
+                },
             ..
         } => operands(),
         Node::Not(_) | Node::Call { function: Function::Negate, .. } => operands().reversed_if(true),

@@ -1,7 +1,7 @@
-//! Dates in expressions: `EXTRACT` and `AT TIME ZONE`.
+//! Dates in expressions: `EXTRACT`, `AT TIME ZONE` and the arithmetic of months.
 
 use jiff::{
-    SignedDuration,
+    SignedDuration, Span,
     civil::DateTime,
     tz::{AmbiguousOffset, TimeZone, TimeZoneDatabase},
 };
@@ -35,6 +35,19 @@ pub(super) fn zone_of_row(name: &str, source: &Source<'_>) -> Result<TimeZone, F
     zone(name).ok_or(Fault::Argument(&("a text is not a time zone", ZONE_HINT)))
 }
 
+/// Passes a zone to `compute`: the one that is `known` from compilation, or else the one that the row names.
+pub(super) fn in_zone<T>(
+    known: Option<&TimeZone>,
+    name: &str,
+    source: &Source<'_>,
+    compute: impl FnOnce(&TimeZone) -> Result<T, Fault>,
+) -> Result<T, Fault> {
+    match known {
+        Some(zone) => compute(zone),
+        None => compute(&zone_of_row(name, source)?),
+    }
+}
+
 /// Refuses a time that no column could hold.
 pub(super) fn in_range(at: Timestamp) -> Result<Timestamp, Fault> {
     if at.is_in_range() { Ok(at) } else { Err(OUT_OF_RANGE) }
@@ -43,6 +56,14 @@ pub(super) fn in_range(at: Timestamp) -> Result<Timestamp, Fault> {
 /// The date and time in UTC.
 pub(super) fn civil(at: Timestamp) -> Result<DateTime, Fault> {
     EPOCH.checked_add(SignedDuration::from_millis(at.0)).ok().filter(|_| at.is_in_range()).ok_or(OUT_OF_RANGE)
+}
+
+/// Shifts a time by months, in UTC. A day that the new month lacks becomes its last.
+pub(super) fn add_months(at: Timestamp, months: i64) -> Result<Timestamp, Fault> {
+    let start = civil(at)?;
+    let shifted =
+        Span::new().try_months(months).and_then(|span| start.checked_add(span)).map_err(|_| OUT_OF_RANGE)?;
+    in_range(Timestamp(shifted.duration_since(EPOCH).as_millis() as i64))
 }
 
 /// Converts an instant to the reading of clocks in `zone`, or back if `is_local`. A reading that is skipped or repeated when clocks
@@ -98,6 +119,27 @@ impl Field {
             DateTimeField::Isodow => Field::IsoDayOfWeek,
             DateTimeField::Doy | DateTimeField::DayOfYear => Field::DayOfYear,
             DateTimeField::Epoch => Field::Epoch,
+            _ => return None,
+        })
+    }
+
+    /// The part of this name, as `DATE_PART` takes it.
+    pub(super) fn named(name: &str) -> Option<Field> {
+        let name = name.to_ascii_lowercase();
+        Some(match name.strip_suffix('s').unwrap_or(&name) {
+            "year" => Field::Year,
+            "quarter" => Field::Quarter,
+            "month" => Field::Month,
+            "week" => Field::Week,
+            "day" => Field::Day,
+            "hour" => Field::Hour,
+            "minute" => Field::Minute,
+            "second" => Field::Second,
+            "millisecond" => Field::Millisecond,
+            "dow" | "dayofweek" => Field::DayOfWeek,
+            "isodow" => Field::IsoDayOfWeek,
+            "doy" | "dayofyear" => Field::DayOfYear,
+            "epoch" => Field::Epoch,
             _ => return None,
         })
     }

@@ -27,6 +27,11 @@ pub(super) enum Target {
         min: i64,
         max: i64,
     },
+    /// Of at most `precision` digits, `scale` of them after the point.
+    Decimal {
+        precision: u8,
+        scale: u8,
+    },
     Single,
     Float,
     Str,
@@ -36,6 +41,8 @@ pub(super) enum Target {
 
 impl Target {
     pub(super) const BIGINT: Target = Target::Int { min: i64::MIN, max: i64::MAX };
+    /// `NUMERIC` without a precision.
+    pub(super) const NUMERIC: Target = Target::Decimal { precision: u8::MAX, scale: decimal::ANY_SCALE };
 
     pub(super) fn of(data_type: &DataType) -> Option<Target> {
         Some(match data_type {
@@ -48,6 +55,11 @@ impl Target {
                 Target::Int { min: i32::MIN.into(), max: i32::MAX.into() }
             }
             DataType::BigInt(_) | DataType::Int8(_) | DataType::Int64 => Target::BIGINT,
+            DataType::Numeric(digits) | DataType::Decimal(digits) | DataType::Dec(digits) => match *digits {
+                ExactNumberInfo::None => Target::NUMERIC,
+                ExactNumberInfo::Precision(precision) => Target::decimal(precision, 0)?,
+                ExactNumberInfo::PrecisionAndScale(precision, scale) => Target::decimal(precision, scale)?,
+            },
             DataType::Real | DataType::Float4 | DataType::Float32 => Target::Single,
             DataType::Double(_) | DataType::DoublePrecision | DataType::Float8 | DataType::Float64 => {
                 Target::Float
@@ -66,10 +78,17 @@ impl Target {
         })
     }
 
+    /// Within the limits of DuckDB.
+    fn decimal(precision: u64, scale: i64) -> Option<Target> {
+        let (precision, scale) = (u8::try_from(precision).ok()?, u8::try_from(scale).ok()?);
+        ((1..=38).contains(&precision) && scale <= precision).then_some(Target::Decimal { precision, scale })
+    }
+
     pub(super) fn value_type(self) -> Type {
         match self {
             Target::Bool => Type::Bool,
             Target::Int { .. } => Type::Int,
+            Target::Decimal { scale, .. } => Type::Decimal(scale),
             Target::Single => Type::Single,
             Target::Float => Type::Float,
             Target::Str => Type::Str,
@@ -120,6 +139,13 @@ impl Target {
                 number if (min..=max).contains(&number) => Ok(Value::Int(number)),
                 _ => Err(Fault::Overflow),
             },
+            Target::Decimal { precision, scale } => {
+                source.spend(decimal::CONVERSION_STEPS)?;
+                let number = decimal::of_float(float(&value)?, from == Type::Single);
+                decimal::fitted(number, precision, scale)
+                    .map(Value::Float)
+                    .ok_or(Fault::Cast("within the digits of its NUMERIC type"))
+            }
             Target::Single => single(&value).map(|number| Value::Float(number.into())),
             Target::Float => float(&value).map(Value::Float),
             Target::Str => text(value, from).map(Value::Str),
@@ -189,6 +215,7 @@ fn text(value: Value<'_>, from: Type) -> Result<Cow<'_, str>, Fault> {
         }
         Value::Bool(_) | Value::Int(_) => Ok(Cow::Owned(value.scalar().to_string())),
         Value::Float(number) => Ok(Cow::Owned(match from {
+            Type::Decimal(decimal::ANY_SCALE) => number.to_string(),
             Type::Decimal(scale) => decimal::text(number, scale).ok_or(INEXACT)?,
             Type::Single => float_text(number as f32),
             _ => float_text(number),

@@ -7,6 +7,10 @@
 pub(super) const LIMIT: f64 = 1e15;
 /// The greatest power of ten that an `f64` holds exactly.
 const MAX_SCALE: u8 = 22;
+/// The scale of a float that was cast to `NUMERIC`. It is computed as a float, and rounded as a decimal.
+pub(super) const ANY_SCALE: u8 = u8::MAX;
+/// The steps to find the decimal digits of a float.
+pub(super) const CONVERSION_STEPS: usize = 300;
 
 fn unit(scale: u8) -> f64 {
     10f64.powi(scale.into())
@@ -28,8 +32,28 @@ pub(super) fn remainder(left: f64, right: f64, scale: u8) -> f64 {
     digits.map_or(left % right, |(left, right)| left % right / unit(scale))
 }
 
+/// The decimal that a float stands for: its first 15 digits, as in PostgreSQL, or the shortest that identify a float of 32 bits.
+pub(super) fn of_float(number: f64, is_single: bool) -> f64 {
+    let digits = if is_single { format!("{:e}", number as f32) } else { format!("{number:.14e}") };
+    digits.parse().ok().filter(|_| number.abs() < LIMIT).unwrap_or(number)
+}
+
+/// Rounds to `scale`; `None` if the result has more than `precision` digits.
+pub(super) fn fitted(number: f64, precision: u8, scale: u8) -> Option<f64> {
+    if scale == ANY_SCALE {
+        return Some(number);
+    }
+    let rounded = round(number, ANY_SCALE, scale.into()).unwrap_or(number);
+    (rounded.abs() < unit(precision - scale)).then_some(rounded)
+}
+
 /// Rounds half away from zero; `None` for more than 15 digits.
 pub(super) fn round(number: f64, scale: u8, decimals: i64) -> Option<f64> {
+    if scale == ANY_SCALE {
+        let decimals = u8::try_from(decimals).ok().filter(|decimals| *decimals <= MAX_SCALE)?;
+        let digits = of_float(number * unit(decimals), false).round() + 0.0;
+        return (digits.abs() < LIMIT).then(|| digits / unit(decimals));
+    }
     let digits = round_integer(unscaled(number, scale)? as i64, decimals.saturating_sub(scale.into()))?;
     Some(digits as f64 / unit(scale))
 }

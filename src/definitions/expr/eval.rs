@@ -4,7 +4,7 @@ use std::{borrow::Cow, cmp::Ordering};
 
 use super::{
     arithmetic::arithmetic,
-    function::epoch_function,
+    function::{Function, epoch_function},
     missing,
     node::{Comparand, Comparison, Node},
     scope::{Source, Stored, check_length},
@@ -105,6 +105,7 @@ pub(super) fn apply<'v>(node: &'v Node, source: &Source<'v>) -> Result<'v> {
             Stored::Record(fields) if let Some(field) = fields.get(*at) => field.read(),
             _ => Err(Fault::Schema),
         },
+        Node::Attached(at) => source.attached.get(*at).map(Value::borrowed).ok_or(Fault::Schema),
         Node::Not(_) | Node::And(_) | Node::Or(_) | Node::Compare { .. } => {
             Ok(test(node, source)?.map_or(Value::Null, Value::Bool))
         }
@@ -152,9 +153,16 @@ pub(super) fn apply<'v>(node: &'v Node, source: &Source<'v>) -> Result<'v> {
             [a] => function.call(&mut [eval(a, source)?], source),
             [a, b] => function.call(&mut [eval(a, source)?, eval(b, source)?], source),
             [a, b, c] => function.call(&mut [eval(a, source)?, eval(b, source)?, eval(c, source)?], source),
-            _ => Ok(Value::Null),
+            all => call_with_many(function, all, source),
         },
     }
+}
+
+/// Not inlined, so that the frames of the recursion stay small.
+#[inline(never)]
+fn call_with_many<'v>(function: &Function, of: &'v [Node], source: &Source<'v>) -> Result<'v> {
+    let arguments = of.iter().map(|node| eval(node, source)).collect::<std::result::Result<Vec<_>, _>>();
+    function.call(&mut arguments?, source)
 }
 
 /// The value of a condition. Logic and comparisons make no [`Value`] on the way.
@@ -247,7 +255,7 @@ impl Comparand {
 }
 
 /// Null, or NaN, which data frames write for a missing number.
-fn is_null(value: &Value<'_>) -> bool {
+pub(super) fn is_null(value: &Value<'_>) -> bool {
     matches!(value, Value::Null) || matches!(value, Value::Float(number) if number.is_nan())
 }
 
@@ -322,7 +330,7 @@ impl Comparison {
 }
 
 /// The compiler admits only pairs that have an order, null and NaN apart.
-fn order(
+pub(super) fn order(
     left: &Value<'_>,
     right: &Value<'_>,
     source: &Source<'_>,

@@ -76,7 +76,7 @@ impl Expr {
     }
 
     /// The column, if it is nothing else.
-    pub(crate) fn as_column(&self) -> Option<usize> {
+    pub fn as_column(&self) -> Option<usize> {
         if let Node::Column(at) = self.node { Some(at) } else { None }
     }
 

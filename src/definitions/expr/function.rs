@@ -7,17 +7,21 @@ use jiff::tz::TimeZone;
 use super::{
     calendar::{self, Field},
     cast::{INEXACT, Target},
-    eval::Fault,
+    eval::{Fault, compared, is_null},
+    json::{Extraction, Output},
     like::Pattern,
     math::Math,
     node::{Comparison, Node},
     record::{Demand, compare_fields},
     regex::Regex,
     scope::Source,
+    set::ConstantSet,
     text::{Text, slice},
     time_format::TimeFormat,
+    time_printer::TimePrinter,
     truncate::Unit,
     value::{Type, Value},
+    vector::{Distance, VectorFunction},
 };
 use embergrid_base::types::TimeUnit;
 
@@ -28,12 +32,16 @@ pub(super) enum Callee {
     Coalesce,
     /// The texts of the arguments that are not null.
     Concat,
-    /// A timestamp, rounded down.
-    DateTrunc,
+    /// A measure of two vectors.
+    Distance(Distance),
+    /// A function of the calendar.
+    Date(DateCall),
     /// The time of a number of these units since 1970.
     Epoch(TimeUnit),
     /// The greatest or the least argument that is not null.
     Extreme { greatest: bool },
+    /// A field of JSON.
+    Json(Output),
     /// Whether the argument is missing.
     Missing,
     /// The time of the query or operation.
@@ -48,6 +56,8 @@ pub(super) enum Callee {
     RegexExtract,
     /// The time in a text of some format.
     Strptime { or_null: bool },
+    /// The vector of some bytes.
+    ToVector,
     /// Null if the argument fails.
     Try,
     /// A function of numbers.
@@ -56,21 +66,38 @@ pub(super) enum Callee {
     Text(Text),
 }
 
+/// A function of the calendar.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum DateCall {
+    Date,
+    Difference,
+    Field(Field),
+    /// The field that its first argument names.
+    Part,
+    Strftime,
+    Today,
+    Truncate,
+}
+
 impl Callee {
     /// The type that a field takes as the argument with this index; none if that depends on the other arguments.
     pub(super) fn demand(self, index: usize) -> Option<Demand> {
         Some(match self {
             Callee::Concat | Callee::Regex | Callee::RegexExtract | Callee::Strptime { .. } => Demand::Text,
-            Callee::DateTrunc => Demand::Time,
+            Callee::Json(_) => Demand::Text,
+            Callee::Date(DateCall::Truncate) if index == 2 => Demand::Text,
+            Callee::Date(_) => Demand::Time,
             Callee::Math(Math::Round) if index == 1 => Demand::Integer,
             Callee::Math(_) | Callee::Epoch(_) => Demand::Number,
             Callee::Text(function) => function.demand(index),
             Callee::Coalesce
+            | Callee::Distance(_)
             | Callee::Extreme { .. }
             | Callee::Missing
             | Callee::Now
             | Callee::NullIf
             | Callee::Pi
+            | Callee::ToVector
             | Callee::Try => return None,
         })
     }
@@ -103,14 +130,56 @@ pub(super) const TABLE: &[Entry] = &[
     entry(&["concat"], Callee::Concat, "CONCAT(x, ..)", "the arguments that are not null, joined as text"),
     entry(&["cos"], Callee::Math(Math::Cos), "COS(x)", "the cosine of an angle in radians"),
     entry(&["cosh"], Callee::Math(Math::Cosh), "COSH(x)", "the hyperbolic cosine"),
+    entry(
+        &["cosine_distance", "array_cosine_distance"],
+        Callee::Distance(Distance::Cosine),
+        "COSINE_DISTANCE(a, b)",
+        "1 minus the cosine of the angle between two vectors, from 0 to 2; null if one has only zeros",
+    ),
     entry(&["cot"], Callee::Math(Math::Cot), "COT(x)", "the cotangent of an angle in radians"),
     entry(
+        &["current_date", "today"],
+        Callee::Date(DateCall::Today),
+        "CURRENT_DATE",
+        "the date of `NOW()` in UTC",
+    ),
+    entry(
+        &["date"],
+        Callee::Date(DateCall::Date),
+        "DATE(x)",
+        "the date of a timestamp or a text, as `x::DATE`",
+    ),
+    entry(
+        &["date_diff", "datediff"],
+        Callee::Date(DateCall::Difference),
+        "DATE_DIFF('unit', start, end)",
+        "how many seconds, minutes, hours, days, months, quarters or years begin after start and up to end, in UTC; a week is seven such days",
+    ),
+    entry(
+        &["date_part"],
+        Callee::Date(DateCall::Part),
+        "DATE_PART('part', timestamp)",
+        "the same as `EXTRACT(part FROM timestamp)`",
+    ),
+    entry(
         &["date_trunc"],
-        Callee::DateTrunc,
-        "DATE_TRUNC('unit', timestamp)",
-        "the start of the second, minute, hour, day, week (Monday), month, quarter or year, in UTC",
+        Callee::Date(DateCall::Truncate),
+        "DATE_TRUNC('unit', timestamp [, zone])",
+        "the start of the second, minute, hour, day, week (Monday), month, quarter or year, in UTC or in the zone",
+    ),
+    entry(
+        &["day"],
+        Callee::Date(DateCall::Field(Field::Day)),
+        "DAY(timestamp)",
+        "the day of the month, from 1",
     ),
     entry(&["degrees"], Callee::Math(Math::Degrees), "DEGREES(x)", "radians as degrees"),
+    entry(
+        &["dot", "inner_product", "array_inner_product"],
+        Callee::Distance(Distance::Dot),
+        "DOT(a, b)",
+        "the dot product of two vectors",
+    ),
     entry(
         &["epoch_ms"],
         Callee::Epoch(TimeUnit::Milliseconds),
@@ -131,6 +200,7 @@ pub(super) const TABLE: &[Entry] = &[
         "HASH(x)",
         "an integer from 0 that never changes: the upper 63 bits of XXH3 of a text, bytes or an integer's digits. `HASH(card) % 100 < 5` samples 5 % of cards",
     ),
+    entry(&["hour"], Callee::Date(DateCall::Field(Field::Hour)), "HOUR(timestamp)", "the hour, from 0 to 23"),
     entry(
         &["in_network"],
         Callee::Text(Text::InNetwork),
@@ -142,6 +212,30 @@ pub(super) const TABLE: &[Entry] = &[
         Callee::Text(Text::Network),
         "IP_NETWORK(address, bits)",
         "the network of an IP address: '192.0.2.0/24' for '192.0.2.7' and 24",
+    ),
+    entry(
+        &["json_array_length"],
+        Callee::Json(Output::Length),
+        "JSON_ARRAY_LENGTH(text [, 'path'])",
+        "the number of elements of a JSON array",
+    ),
+    entry(
+        &["json_extract"],
+        Callee::Json(Output::Json),
+        "JSON_EXTRACT(text, 'path')",
+        "the JSON at a path such as '$.reasons[0]'; also written `text -> 'path'`",
+    ),
+    entry(
+        &["json_extract_string"],
+        Callee::Json(Output::Text),
+        "JSON_EXTRACT_STRING(text, 'path')",
+        "the value at a path as text, without the quotes of a string; also written `text ->> 'path'`",
+    ),
+    entry(
+        &["l2_distance", "array_distance"],
+        Callee::Distance(Distance::L2),
+        "L2_DISTANCE(a, b)",
+        "the Euclidean distance of two vectors",
     ),
     entry(
         &["least"],
@@ -185,7 +279,13 @@ pub(super) const TABLE: &[Entry] = &[
         "MISSING(x)",
         "whether x should have a value that could not be had, such as a late score; false for an ordinary null",
     ),
-    entry(&["now"], Callee::Now, "NOW()", "the time at which the query, update or job began"),
+    entry(&["month"], Callee::Date(DateCall::Field(Field::Month)), "MONTH(timestamp)", "the month, from 1"),
+    entry(
+        &["now", "current_timestamp"],
+        Callee::Now,
+        "NOW()",
+        "the time at which the query, update or job began",
+    ),
     entry(&["nullif"], Callee::NullIf, "NULLIF(x, y)", "null if x equals y, otherwise x"),
     entry(&["pi"], Callee::Pi, "PI()", "3.14159.."),
     entry(&["power", "pow"], Callee::Math(Math::Power), "POWER(x, y)", "x to the power of y"),
@@ -237,6 +337,12 @@ pub(super) const TABLE: &[Entry] = &[
     ),
     entry(&["sqrt"], Callee::Math(Math::Sqrt), "SQRT(x)", "the square root"),
     entry(
+        &["strftime"],
+        Callee::Date(DateCall::Strftime),
+        "STRFTIME(timestamp, 'format')",
+        "the time as a text of a format such as '%Y-%m'",
+    ),
+    entry(
         &["strpos"],
         Callee::Text(Text::Position),
         "STRPOS(text, part)",
@@ -263,6 +369,12 @@ pub(super) const TABLE: &[Entry] = &[
         "the instant x seconds after 1970",
     ),
     entry(
+        &["to_vector"],
+        Callee::ToVector,
+        "TO_VECTOR(X'0000803f')",
+        "the vector whose little-endian `f32` elements are these constant bytes",
+    ),
+    entry(
         &["trim"],
         Callee::Text(Text::Trim),
         "TRIM(text [, characters])",
@@ -282,6 +394,7 @@ pub(super) const TABLE: &[Entry] = &[
         "as `STRPTIME`, or null for a text of another format",
     ),
     entry(&["upper"], Callee::Text(Text::Upper), "UPPER(text)", "the text in upper case"),
+    entry(&["year"], Callee::Date(DateCall::Field(Field::Year)), "YEAR(timestamp)", "the year"),
 ];
 
 const fn entry(
@@ -309,13 +422,18 @@ impl Entry {
     }
 }
 
-/// A function or operator that evaluates all its arguments, and is null if one of them is.
+/// A function or operator that evaluates all its arguments. Except for `IsDistinct`, it is null if one of them is.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) enum Function {
     /// With the type of its first argument.
     Math(Math, Type),
     Text(Text),
+    Vector(VectorFunction),
     Negate,
+    In {
+        set: Arc<ConstantSet>,
+        negated: bool,
+    },
     Like {
         pattern: Arc<Pattern>,
         negated: bool,
@@ -331,6 +449,11 @@ pub(super) enum Function {
     Convert(Demand),
     /// A comparison of two fields, of which neither has a type.
     CompareFields(Comparison),
+    /// `IS [NOT] DISTINCT FROM`.
+    IsDistinct {
+        negated: bool,
+    },
+    Json(Extraction),
     Cast {
         from: Type,
         to: Target,
@@ -338,6 +461,16 @@ pub(super) enum Function {
     },
     Extract(Field),
     Truncate(Unit),
+    /// Takes an instant and the name of a zone.
+    TruncateInZone {
+        unit: Unit,
+        /// The zone, if its name is a constant.
+        known: Option<TimeZone>,
+    },
+    /// Takes a time and a number of months.
+    AddMonths,
+    Difference(Unit),
+    Strftime(Arc<TimePrinter>),
     /// Takes a time and the name of a zone.
     AtTimeZone {
         /// The zone, if its name is a constant.
@@ -363,6 +496,10 @@ impl Function {
         match (self, arguments) {
             (Function::Math(function, first), arguments) => function.call(*first, arguments),
             (Function::Text(function), arguments) => function.call(arguments, source),
+            (Function::Vector(function), arguments) => function.call(arguments, source),
+            (Function::In { set, negated }, [value]) => {
+                Ok(set.contains(value, source)?.map_or(Null, |is_found| Bool(is_found != *negated)))
+            }
             (Function::Negate, [Int(number)]) => number.checked_neg().map(Int).ok_or(Fault::Overflow),
             (Function::Negate, [Float(number)]) => Ok(Float(-*number)),
             (Function::Like { pattern, negated }, [Str(text)]) => {
@@ -394,11 +531,28 @@ impl Function {
             (Function::Truncate(unit), [Timestamp(at)]) => {
                 unit.truncate(*at).map(Timestamp).ok_or(Fault::Overflow)
             }
-            (Function::AtTimeZone { known, is_local }, [Timestamp(at), Str(name)]) => match known {
-                Some(zone) => calendar::at_time_zone(*at, zone, *is_local),
-                None => calendar::at_time_zone(*at, &calendar::zone_of_row(name, source)?, *is_local),
+            (Function::AtTimeZone { known, is_local }, [Timestamp(at), Str(name)]) => {
+                calendar::in_zone(known.as_ref(), name, source, |zone| {
+                    calendar::at_time_zone(*at, zone, *is_local)
+                })
+                .map(Timestamp)
             }
-            .map(Timestamp),
+            (Function::TruncateInZone { unit, known }, [Timestamp(at), Str(name)]) => {
+                calendar::in_zone(known.as_ref(), name, source, |zone| unit.truncate_in(zone, *at))
+                    .map(Timestamp)
+            }
+            (Function::AddMonths, [Timestamp(at), Int(months)]) => {
+                calendar::add_months(*at, *months).map(Timestamp)
+            }
+            (Function::Difference(unit), [Timestamp(start), Timestamp(end)]) => {
+                unit.difference(*start, *end).map(Int)
+            }
+            (Function::Strftime(printer), [Timestamp(at)]) => Ok(Str(printer.print(*at, source)?.into())),
+            (Function::Json(extraction), [Str(document)]) => extraction.call(document, source),
+            (Function::IsDistinct { negated }, [left, right]) => {
+                let is_equal = compared(Comparison::Equal, left, right, source)?;
+                Ok(Bool(is_equal.unwrap_or_else(|| is_null(left) && is_null(right)) == *negated))
+            }
             _ => Ok(Null),
         }
     }

@@ -7,8 +7,11 @@
 //!
 #![doc = include_str!("language.md")]
 
+mod aggregate;
 mod analysis;
 mod arithmetic;
+mod attachment;
+mod bind;
 mod calendar;
 mod cast;
 mod compile;
@@ -16,11 +19,13 @@ mod decimal;
 mod eval;
 mod expression;
 mod function;
+mod json;
 mod like;
 mod math;
 mod missing;
 mod network;
 mod node;
+mod parameter;
 mod parse;
 mod periodic;
 mod predicate;
@@ -29,18 +34,24 @@ mod record;
 mod regex;
 mod scope;
 mod select;
+mod set;
 mod statement;
 mod steps;
 #[cfg(test)]
 mod tests;
 mod text;
 mod time_format;
+mod time_printer;
 mod time_text;
 mod truncate;
 mod update;
 mod value;
+mod vector;
 
+pub use aggregate::{Aggregate, AggregateFunction, Percentile};
 pub use analysis::Trend;
+pub use attachment::{Attachment, CallSite, Models, Prediction};
+pub use bind::bind;
 pub use expression::Expr;
 pub use function::epoch_function;
 pub use parse::is_same_sql;
@@ -50,8 +61,8 @@ pub use predicate::Predicate;
 pub use program::{BatchRow, LaneMask, MAX_LANES, Machine, Output, Program};
 pub use record::{Argument, FieldPath, Part, RecordExpr, Step};
 pub use scope::{Scope, Source};
-pub use select::{Aggregate, AggregateFunction, Direction, Grouping, Select};
-pub use statement::Statement;
+pub use select::{Direction, Grouping, Select, SelectContext, Staged};
+pub use statement::{ParsedSelect, Statement};
 pub use steps::{MAX_ROW_STEPS, StepBudget, TURN_STEPS};
 pub use update::Update;
 pub use value::Value;

@@ -19,6 +19,8 @@ pub(super) enum Node {
     This,
     /// A value of a group: its keys come first, then its aggregates. Or a field of a record.
     Slot(usize),
+    /// The value of an [`Attachment`](super::Attachment).
+    Attached(usize),
     Not(Box<Node>),
     And(Vec<Node>),
     Or(Vec<Node>),
@@ -121,7 +123,8 @@ pub(super) enum Operator {
 macro_rules! visit_operands {
     ($node:ident, $iter:ident, $visit:ident) => {
         match $node {
-            Node::Constant(_) | Node::Column(_) | Node::Key { .. } | Node::This | Node::Slot(_) => {}
+            Node::Constant(_) | Node::Column(_) | Node::Key { .. } | Node::This => {}
+            Node::Slot(_) | Node::Attached(_) => {}
             Node::Not(of) | Node::IsMissing(of) | Node::Try(of) => $visit(of),
             Node::IsNull { of, .. } | Node::Is { of, .. } => $visit(of),
             Node::And(of) | Node::Or(of) | Node::Coalesce(of) => of.$iter().for_each($visit),
@@ -186,6 +189,18 @@ impl Node {
             constant &= matches!(operand, Node::Constant(_));
         });
         operands > 0 && constant
+    }
+
+    /// Whether it is a value of a row.
+    pub(super) fn reads_row(&self) -> bool {
+        matches!(self, Node::Column(_) | Node::Key { .. } | Node::This | Node::Attached(_))
+    }
+
+    /// Whether it, or anything below it, passes a test.
+    pub(super) fn any(&self, test: impl Fn(&Node) -> bool) -> bool {
+        let mut is_found = false;
+        self.walk(&mut |node| is_found |= test(node));
+        is_found
     }
 
     /// Hands itself and everything below it to `visit`.

@@ -62,7 +62,15 @@ impl Dialect for Sql {
         }
     }
 
+    fn supports_filter_during_aggregation(&self) -> bool {
+        true
+    }
+
     fn supports_comma_separated_trim(&self) -> bool {
+        true
+    }
+
+    fn supports_in_empty_list(&self) -> bool {
         true
     }
 
@@ -145,6 +153,15 @@ pub(super) fn tokens(text: &str) -> Result<Vec<TokenWithSpan>> {
         return Err(Error::invalid(format!("there is no operator `&&`{}", position(and.span.start)))
             .hint("write AND"));
     }
+    if let Some(distance) =
+        tokens.windows(2).find(|pair| is_distance_operator(&pair[0].token, &pair[1].token))
+    {
+        return Err(Error::invalid(format!(
+            "there are no operators of vectors{}",
+            position(distance[0].span.start)
+        ))
+        .hint("write l2_distance(a, b), cosine_distance(a, b) or dot(a, b)"));
+    }
     // The tokenizer splits this operator in two.
     tokens.dedup_by(|next, first| {
         let is_operator = first.token == Token::ShiftLeft && next.token == Token::Eq;
@@ -152,6 +169,12 @@ pub(super) fn tokens(text: &str) -> Result<Vec<TokenWithSpan>> {
             first.token = Token::CustomBinaryOperator(IN_NETWORK.to_owned());
         }
         is_operator
+    });
+    // And a placeholder.
+    tokens.dedup_by(|next, first| {
+        let (Token::Colon, Token::Word(name)) = (&first.token, &next.token) else { return false };
+        (first.token, first.span.end) = (Token::Placeholder(format!(":{}", name.value)), next.span.end);
+        true
     });
     // They are names like any other.
     for token in &mut tokens {
@@ -207,6 +230,11 @@ fn check_numbers(tokens: &[TokenWithSpan]) -> Result<()> {
 pub fn ends_with_semicolon(text: &str) -> bool {
     let tokens = bare_tokens(text).unwrap_or_default();
     tokens.iter().rfind(|token| !matches!(token, Token::Whitespace(_))) == Some(&Token::SemiColon)
+}
+
+/// Whether the tokens begin with `<->`, `<#>` or `<=>` of pgvector.
+fn is_distance_operator(first: &Token, next: &Token) -> bool {
+    matches!((first, next), (Token::Lt, Token::Arrow | Token::HashArrow) | (Token::Spaceship, _))
 }
 
 fn is_regex_operator(token: &Token) -> bool {

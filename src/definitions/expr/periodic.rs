@@ -50,12 +50,17 @@ impl Periodicity {
     fn dependence(&self, node: &Node) -> Dependence {
         let wraps_around = match node {
             Node::Column(at) => return self.0.get(*at).copied().unwrap_or(Dependence::Other),
-            Node::Key { .. } | Node::This | Node::Slot(_) => return Dependence::Other,
+            Node::Key { .. } | Node::This | Node::Slot(_) | Node::Attached(_) => return Dependence::Other,
             // A zone from another column only shifts the period.
-            Node::Call { function: Function::AtTimeZone { .. }, of, .. } => return self.dependence(&of[0]),
+            Node::Call {
+                function: Function::AtTimeZone { .. } | Function::TruncateInZone { .. },
+                of,
+                ..
+            } => return self.dependence(&of[0]),
             Node::Call { function: Function::Extract(field), .. } => {
                 !matches!(field, Field::Year | Field::Epoch)
             }
+            Node::Call { function: Function::Strftime(printer), .. } => !printer.has_year,
             Node::Arithmetic { op: Operator::Remainder, right, .. } => matches!(**right, Node::Constant(_)),
             _ => false,
         };
@@ -87,6 +92,10 @@ mod tests {
             ("cast(extract(epoch from paid) as bigint) % 86400", true),
             ("paid < timestamp '2020-01-01 00:00:00'", false),
             ("extract(year from paid) < 2020", false),
+            ("strftime(paid, '%a') = 'Sun' or date_part('hour', paid) < 6", true),
+            ("day(date_trunc('week', paid - interval '1 month', region))", true),
+            ("strftime(paid, '%Y-%m')", false),
+            ("date_diff('day', opened, paid)", false),
             ("paid is null", false),
             ("paid - opened", false),
             ("extract(hour from paid) < 6 and region = 'UTC'", false),

@@ -3,6 +3,7 @@
 use super::{
     Expr, Periodicity, Scope, Source,
     eval::test,
+    function::Function,
     missing,
     node::{Comparison, Node},
     value::{Type, Value},
@@ -73,9 +74,7 @@ impl Predicate {
 
     /// Whether it calls `MISSING`.
     pub fn tests_missing(&self) -> bool {
-        let mut is_found = false;
-        self.0.node().walk(&mut |node| is_found |= matches!(node, Node::IsMissing(_)));
-        is_found
+        self.0.node().any(|node| matches!(node, Node::IsMissing(_)))
     }
 
     /// Constants of which the key equals one in every matching row. `None` if it finds none, or the key has no declared type.
@@ -96,7 +95,11 @@ fn required_values<'n>(
 ) -> Option<Vec<&'n Value<'static>>> {
     let constant = |node: &'n Node| if let Node::Constant(value) = node { Some(value) } else { None };
     let required = |term| required_values(term, is_subject);
-    match condition {
+    let values = match condition {
+        Node::Constant(Value::Null | Value::Bool(false)) => Some(Vec::new()),
+        Node::Call { function: Function::In { set, negated: false }, of, .. } if is_subject(&of[0]) => {
+            Some(set.values().iter().collect())
+        }
         Node::Compare { op: Comparison::Equal, left, right } if is_subject(left) => {
             Some(vec![constant(right)?])
         }
@@ -109,5 +112,6 @@ fn required_values<'n>(
         Node::And(terms) => terms.iter().filter_map(required).min_by_key(Vec::len),
         Node::Or(terms) => Some(terms.iter().map(required).collect::<Option<Vec<_>>>()?.concat()),
         _ => None,
-    }
+    };
+    values.map(|values| values.into_iter().filter(|value| **value != Value::Null).collect())
 }

@@ -13,6 +13,8 @@ use regex_syntax::ast::{
     parse::ParserBuilder,
 };
 
+use embergrid_base::types::check_expression_length;
+
 use super::{eval::Fault, function::Function, node::Node, scope::Source};
 
 /// The memory of all regular expressions of one expression, update or statement, in bytes.
@@ -51,6 +53,7 @@ impl PartialEq for Regex {
 impl Regex {
     /// Compiles a pattern, or says why it cannot.
     pub(super) fn new(pattern: &str, ignores_case: bool, group: usize) -> Result<Regex, String> {
+        check_expression_length(pattern).map_err(|_| TOO_LARGE)?;
         let (pattern, ignores_case) =
             pattern.strip_prefix("(?i)").map_or((pattern, ignores_case), |rest| (rest, true));
         let tree = ParserBuilder::new().nest_limit(MAX_NESTING).build().parse(pattern);

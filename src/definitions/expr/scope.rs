@@ -1,11 +1,13 @@
 //! The names that an expression may use, and the row that it is evaluated on.
 
 use embergrid_base::{
-    row::{MAX_ROW_BYTES, RowRef, Scalar, Schema},
+    row::{MAX_ROW_BYTES, Parameters, RowRef, Scalar, Schema},
     types::{KeyKind, KeyRef, Timestamp},
 };
 
-use super::{eval::Fault, record::Argument, steps::StepBudget};
+use super::{eval::Fault, record::Argument, steps::StepBudget, value::Value};
+
+static NO_PARAMETERS: Parameters = Parameters::new();
 
 /// The names that an expression may use.
 #[derive(Clone, Copy, Debug)]
@@ -18,17 +20,18 @@ pub struct Scope<'s> {
     pub(super) key_name: Option<&'s str>,
     /// The value of `now()`; `None` where it is refused.
     pub(super) now: Option<Timestamp>,
+    pub(super) parameters: &'s Parameters,
 }
 
 impl<'s> Scope<'s> {
     /// The columns of a feature map and `__key`.
     pub fn feature(schema: &'s Schema, key: Option<KeyKind>) -> Self {
-        Scope { schema: Some(schema), key, key_name: None, now: None }
+        Scope { schema: Some(schema), ..Scope::plain(key) }
     }
 
     /// `this`, the bytes of a plain map's value, and `__key`.
     pub fn plain(key: Option<KeyKind>) -> Self {
-        Scope { schema: None, key, key_name: None, now: None }
+        Scope { schema: None, key, key_name: None, now: None, parameters: &NO_PARAMETERS }
     }
 
     /// Lets the key be called by the name that the map gives it, too.
@@ -42,6 +45,12 @@ impl<'s> Scope<'s> {
     pub fn with_now(self, now: Option<Timestamp>) -> Self {
         Scope { now, ..self }
     }
+
+    /// Gives placeholders their values.
+    #[must_use]
+    pub fn with_parameters(self, parameters: &'s Parameters) -> Self {
+        Scope { parameters, ..self }
+    }
 }
 
 /// The row and key that an expression is evaluated on.
@@ -49,6 +58,7 @@ impl<'s> Scope<'s> {
 pub struct Source<'a> {
     pub(super) value: Stored<'a>,
     pub(super) key: KeyRef<'a>,
+    pub(super) attached: &'a [Value<'a>],
     steps: &'a StepBudget,
     /// Whether a missing value is a [`Fault::Missing`], as in rules. Otherwise it reads as it is stored.
     pub(super) is_strict: bool,
@@ -65,7 +75,13 @@ pub(super) enum Stored<'a> {
 impl<'a> Source<'a> {
     /// A row of a feature map, read with the schema that the expression was parsed for.
     pub fn row(row: RowRef<'a>, key: KeyRef<'a>, steps: &'a StepBudget) -> Self {
-        Source { value: Stored::Row(row), key, steps, is_strict: false }
+        Source { value: Stored::Row(row), key, attached: &[], steps, is_strict: false }
+    }
+
+    /// The same row, with a value for each [attachment](super::Attachment) of its query.
+    #[must_use]
+    pub fn with_attached(self, attached: &'a [Value<'a>]) -> Self {
+        Source { attached, ..self }
     }
 
     /// The same row, on which missing values propagate.
@@ -75,17 +91,17 @@ impl<'a> Source<'a> {
 
     /// A value of a plain map.
     pub fn plain(value: &'a [u8], key: KeyRef<'a>, steps: &'a StepBudget) -> Self {
-        Source { value: Stored::Plain(value), key, steps, is_strict: false }
+        Source { value: Stored::Plain(value), key, attached: &[], steps, is_strict: false }
     }
 
     /// A group of a query: the values of its keys, then those of its aggregates.
     pub fn group(values: &'a [Scalar<'a>], steps: &'a StepBudget) -> Self {
-        Source { value: Stored::Group(values), key: KeyRef::I64(0), steps, is_strict: false }
+        Source { value: Stored::Group(values), key: KeyRef::I64(0), attached: &[], steps, is_strict: false }
     }
 
     /// The fields of a record.
     pub(super) fn record(fields: &'a [Argument<'a>], steps: &'a StepBudget) -> Self {
-        Source { value: Stored::Record(fields), key: KeyRef::I64(0), steps, is_strict: false }
+        Source { value: Stored::Record(fields), key: KeyRef::I64(0), attached: &[], steps, is_strict: false }
     }
 
     /// Its row; none for a plain value or a group.

@@ -1,14 +1,18 @@
 //! A type-checked `SELECT`.
 
-use super::{Expr, Predicate, Scope, Statement, compile};
+use super::{
+    Aggregate, Attachment, CallSite, Expr, Models, ParsedSelect, Predicate, Prediction, Scope, compile,
+};
 use embergrid_base::{
-    row::Column,
+    row::{Column, Parameter},
     types::{Result, SchemaId},
 };
 
 /// The clauses of a query, in the order of their evaluation. With a grouping, `order` and `outputs` are evaluated on groups.
 #[derive(Debug)]
 pub struct Select {
+    /// The values that its expressions expect to be attached to a row.
+    pub attachments: Vec<Attachment>,
     /// `WHERE`.
     pub filter: Option<Predicate>,
     /// Present with `GROUP BY`, `HAVING`, `DISTINCT` or an aggregate.
@@ -17,24 +21,53 @@ pub struct Select {
     pub order: Vec<(Expr, Direction)>,
     /// The columns of the result, at least one, with their values.
     pub outputs: Vec<(Column, Expr)>,
+    /// `DISTINCT` beside `GROUP BY`. Without that, `DISTINCT` is the grouping.
+    pub has_distinct_groups: bool,
+    /// `OFFSET`.
+    pub offset: u64,
     /// `LIMIT`.
     pub limit: Option<u64>,
+    /// The memory of the constants that its parameters have become, in bytes.
+    pub parameter_bytes: usize,
+}
+
+/// What a statement is compiled with, beside its [`Scope`].
+pub struct SelectContext<'a> {
+    /// The map's schema when the query began. Later columns neither join `*` nor shadow an alias, so that a statement keeps its
+    /// meaning when the map gains columns.
+    pub began_under: Option<SchemaId>,
+    /// The models and bindings.
+    pub models: &'a dyn Models,
+    /// The values of the calls of `predict` that read no column, as far as they have run.
+    pub predicted: &'a [(CallSite, Parameter)],
+}
+
+/// The outcome of a compilation that may have to wait for a model.
+#[derive(Debug)]
+pub enum Staged<T, P> {
+    /// The statement is compiled.
+    Ready(T),
+    /// This call reads no column. Run it on a row without columns, add its value to [`SelectContext::predicted`], and compile again.
+    Needs(CallSite, P),
 }
 
 impl Select {
     /// Resolves the names of a statement, and checks its types.
     ///
-    /// `began_under` is the map's schema when the query began. Later columns neither join `*` nor shadow an alias, so that a
-    /// statement keeps its meaning when the map gains columns.
-    ///
     /// # Errors
-    /// `invalid` for an unknown name, a wrong type, a misplaced aggregate, or a column that is neither grouped nor aggregated.
+    /// `invalid` for an unknown name, a wrong type, a misplaced aggregate, or a column that is neither grouped nor aggregated;
+    /// and those of [`Models`].
     pub fn compile(
-        statement: &Statement,
+        parsed: &ParsedSelect,
         scope: &Scope<'_>,
-        began_under: Option<SchemaId>,
-    ) -> Result<Select> {
-        compile::select(statement, scope, began_under)
+        context: &SelectContext<'_>,
+    ) -> Result<Staged<Select, Prediction>> {
+        compile::select(parsed, scope, context)
+    }
+
+    /// The number of rows up to the last that is returned; none without a limit.
+    pub fn rows_needed(&self) -> Option<u64> {
+        self.limit.map(|limit| if limit == 0 { 0 } else { limit.saturating_add(self.offset) })
     }
 }
 
@@ -47,34 +80,6 @@ pub struct Grouping {
     pub aggregates: Vec<Aggregate>,
     /// `HAVING`, which is evaluated on groups.
     pub having: Option<Predicate>,
-}
-
-/// A call of an aggregate function.
-#[derive(Debug)]
-pub struct Aggregate {
-    /// The function.
-    pub function: AggregateFunction,
-    /// Its argument, with the text of the expression that contains the call. That of `count(*)` is `TRUE`.
-    pub argument: Expr,
-}
-
-/// An aggregate function. All of them skip null and NaN.
-#[derive(Clone, Copy, Debug, PartialEq)]
-pub enum AggregateFunction {
-    /// The number of values.
-    Count,
-    /// The exact number of different values.
-    CountDistinct,
-    /// The sum.
-    Sum,
-    /// The arithmetic mean.
-    Avg,
-    /// The least value.
-    Min,
-    /// The greatest value.
-    Max,
-    /// The approximate quantile at this fraction, from 0 to 1.
-    Quantile(f64),
 }
 
 /// The sort order of one term of `ORDER BY`.

@@ -1,4 +1,4 @@
-//! The syntax of `SELECT`.
+//! The syntax of statements.
 //!
 //! sqlparser reads the expressions, and this file the clauses between them. So a clause that is not listed here is a syntax
 //! error, and cannot be ignored.
@@ -6,8 +6,7 @@
 use std::sync::Arc;
 
 use sqlparser::{
-    ast::Expr,
-    keywords::Keyword,
+    ast::{Expr, Value},
     parser::Parser,
     tokenizer::{Token, TokenWithSpan},
 };
@@ -18,30 +17,75 @@ use super::{
 };
 use embergrid_base::types::{Error, Result, shown_name};
 
-const GRAMMAR: &str = "a query is [EXPLAIN] SELECT [DISTINCT] .. FROM map [WHERE ..] [GROUP BY ..] [HAVING ..] [ORDER BY ..] [LIMIT n]";
-const ONE_MAP: &str = "a query reads one map: combine results in DuckDB, which reads `grid.sql(..)` in Python, \
-                       or copy the maps to a database with sinks";
+const GRAMMAR: &str = "a statement is [EXPLAIN] SELECT [DISTINCT] .. [FROM map] [WHERE ..] [GROUP BY ..] [HAVING ..] [ORDER BY ..] \
+                       [LIMIT n] [OFFSET n], SHOW TABLES, or DESCRIBE map";
+const ONE_MAP: &str = "a query reads one map: in Python, `grid.duckdb()` gives a DuckDB connection in which every map is a table";
+/// The words that are an alias only after `AS` or in quotes: they may begin a clause, or continue an expression in other dialects.
+const RESERVED: &str = "AND AS BY CROSS EXCEPT EXCLUDE FETCH FILTER FOR FROM FULL GROUP HAVING INNER INTERSECT INTO ISNULL JOIN LEFT \
+                        LIMIT NATURAL NOT NOTNULL NULL OFFSET ON OR ORDER OVER QUALIFY RIGHT SELECT UNION USING WHERE WINDOW WITH";
 
-/// A parsed `SELECT`, whose names are not resolved yet.
+/// A parsed statement.
 #[derive(Debug)]
-pub struct Statement {
+pub enum Statement {
+    /// `SELECT`.
+    Select(Arc<ParsedSelect>),
+    /// `EXPLAIN SELECT`.
+    Explain(Arc<ParsedSelect>),
+    /// `SHOW TABLES`.
+    ShowTables,
+    /// `DESCRIBE`, with the name of a map.
+    Describe(String),
+}
+
+/// A `SELECT` whose names are not resolved yet.
+#[derive(Debug)]
+pub struct ParsedSelect {
     /// The name after `FROM`.
-    pub map: String,
-    /// Whether it begins with `EXPLAIN`.
-    pub is_explain: bool,
+    pub map: Option<String>,
+    alias: Option<String>,
     pub(super) is_distinct: bool,
     pub(super) items: Vec<Item>,
     pub(super) filter: Option<Term>,
-    pub(super) group_by: Vec<Term>,
+    pub(super) group_by: GroupBy,
     pub(super) having: Option<Term>,
-    pub(super) order_by: Vec<(Term, Direction)>,
-    pub(super) limit: Option<u64>,
+    pub(super) order_by: OrderBy,
+    pub(super) limit: Option<Term>,
+    pub(super) offset: Option<Term>,
+}
+
+impl ParsedSelect {
+    /// Whether it reads all rows of a map, whatever its parameters are.
+    pub fn is_full_scan(&self) -> bool {
+        self.map.is_some() && self.filter.is_none()
+    }
+
+    /// The name by which its expressions know the map.
+    pub(super) fn qualifier(&self) -> Option<&str> {
+        self.alias.as_deref().or(self.map.as_deref())
+    }
+}
+
+#[derive(Debug)]
+pub(super) enum GroupBy {
+    /// Empty without the clause.
+    Terms(Vec<Term>),
+    /// `GROUP BY ALL`: the elements of the select list that have no aggregate.
+    All,
+}
+
+#[derive(Debug)]
+pub(super) enum OrderBy {
+    /// Empty without the clause.
+    Terms(Vec<(Term, Direction)>),
+    /// `ORDER BY ALL`: the columns of the result, from the left.
+    All(Direction),
 }
 
 /// An element of the select list.
 #[derive(Debug)]
 pub(super) enum Item {
-    Wildcard,
+    /// `*`, or `qualifier.*`.
+    Wildcard(Option<String>),
     Named(String, Term),
 }
 
@@ -60,6 +104,7 @@ impl Statement {
     pub fn parse(text: &str) -> Result<Statement> {
         let dialect = Sql::default();
         let mut clauses = Clauses(parser(text, &dialect)?);
+        clauses.refuse_windows()?;
         clauses.statement().map_err(|error| clauses.second_source().unwrap_or(error))
     }
 }
@@ -68,48 +113,93 @@ struct Clauses<'a>(Parser<'a>);
 
 impl Clauses<'_> {
     fn statement(&mut self) -> Result<Statement> {
-        let is_explain = self.accept("EXPLAIN");
-        self.expect("SELECT")?;
-        let statement = Statement {
-            is_explain,
-            is_distinct: self.accept("DISTINCT"),
-            items: self.list(Self::item)?,
-            map: self.map()?,
-            filter: self.accept("WHERE").then(|| self.term()).transpose()?,
-            group_by: self.list_by("GROUP", Self::term)?,
-            having: self.accept("HAVING").then(|| self.term()).transpose()?,
-            order_by: self.list_by("ORDER", |clauses| Ok((clauses.term()?, clauses.direction()?)))?,
-            limit: self.accept("LIMIT").then(|| self.limit()).transpose()?,
+        let statement = if self.accept("SHOW") {
+            self.expect("TABLES").map(|()| Statement::ShowTables)?
+        } else if self.accept("DESCRIBE") || self.accept("DESC") {
+            Statement::Describe(self.map()?)
+        } else if ["INSERT", "UPDATE", "DELETE"].iter().any(|verb| is_word(self.peek(), verb)) {
+            return Err(self.expected("SELECT").hint(
+                "a statement only reads: write with `map put`, `execute`, `job update` or `map remove`",
+            ));
+        } else if self.accept("EXPLAIN") {
+            Statement::Explain(self.select()?.into())
+        } else {
+            Statement::Select(self.select()?.into())
         };
         let _ = self.0.consume_token(&Token::SemiColon);
         if *self.peek() == Token::EOF { Ok(statement) } else { Err(self.expected("the end of the query")) }
     }
 
+    fn select(&mut self) -> Result<ParsedSelect> {
+        self.expect("SELECT")?;
+        let is_distinct = !self.accept("ALL") && self.accept("DISTINCT");
+        if is_distinct && is_word(self.peek(), "ON") {
+            return Err(self
+                .expected("an expression")
+                .hint("in place of DISTINCT ON, write GROUP BY with `arg_max`"));
+        }
+        let items = self.list(Self::item)?;
+        let map = self.accept("FROM").then(|| self.map()).transpose()?;
+        let alias = if map.is_some() { self.alias("a name for the map")? } else { None };
+        if *self.peek() == Token::Comma {
+            return Err(unsupported("joins", self.0.peek_token_ref()));
+        }
+        let filter = self.accept("WHERE").then(|| self.term()).transpose()?;
+        let group_by = match self.accept_by("GROUP")? {
+            true if self.accept("ALL") => GroupBy::All,
+            true => GroupBy::Terms(self.list(Self::term)?),
+            false => GroupBy::Terms(Vec::new()),
+        };
+        let having = self.accept("HAVING").then(|| self.term()).transpose()?;
+        let order_by = match self.accept_by("ORDER")? {
+            true if self.accept("ALL") => OrderBy::All(self.direction()?),
+            true => OrderBy::Terms(self.list(|clauses| Ok((clauses.term()?, clauses.direction()?)))?),
+            false => OrderBy::Terms(Vec::new()),
+        };
+        let (limit, offset) = match self.offset()? {
+            Some(offset) => (self.limit()?, Some(offset)),
+            None => (self.limit()?, self.offset()?),
+        };
+        Ok(ParsedSelect { map, alias, is_distinct, items, filter, group_by, having, order_by, limit, offset })
+    }
+
     fn item(&mut self) -> Result<Item> {
+        if let [Token::Word(qualifier), Token::Period, Token::Mul] = self.0.peek_tokens() {
+            (0..3).for_each(|_| self.0.advance_token());
+            return Ok(Item::Wildcard(Some(qualifier.value)));
+        }
         if self.0.consume_token(&Token::Mul) {
-            return Ok(Item::Wildcard);
+            return Ok(Item::Wildcard(None));
         }
         let term = self.term()?;
-        let has_alias = self.accept("AS")
-            || matches!(self.peek(), Token::Word(word) if word.keyword == Keyword::NoKeyword);
-        let name = match &*term.tree {
-            _ if has_alias => self.name("a name for the column")?,
-            Expr::Identifier(name) => name.value.clone(),
-            _ => term.text.to_string(),
+        let name = match (self.alias("a name for the column")?, &*term.tree) {
+            (Some(alias), _) => alias,
+            (None, Expr::Identifier(name)) => name.value.clone(),
+            (None, Expr::CompoundIdentifier(names)) => match names.as_slice() {
+                [.., model, binding] if model.value == "__model" => format!("__model.{}", binding.value),
+                names => names.last().map(|name| name.value.clone()).unwrap_or_default(),
+            },
+            (None, _) => term.text.to_string(),
         };
         Ok(Item::Named(name, term))
     }
 
     fn map(&mut self) -> Result<String> {
-        self.expect("FROM")?;
         let name = self.name("the name of a map")?;
         match self.peek() {
-            Token::Comma => Err(unsupported("joins", self.0.peek_token_ref())),
             Token::Minus => Err(self
                 .expected("a clause")
                 .hint("put a name with a hyphen in double quotes: FROM \"my-map\"")),
             _ => Ok(name),
         }
+    }
+
+    /// `[AS] name`.
+    fn alias(&mut self, expected: &str) -> Result<Option<String>> {
+        let is_free = |token: &Token| {
+            matches!(token, Token::Word(_)) && !RESERVED.split(' ').any(|keyword| is_word(token, keyword))
+        };
+        (self.accept("AS") || is_free(self.peek())).then(|| self.name(expected)).transpose()
     }
 
     fn direction(&mut self) -> Result<Direction> {
@@ -121,9 +211,26 @@ impl Clauses<'_> {
         Ok(Direction { is_descending, nulls_first })
     }
 
-    fn limit(&mut self) -> Result<u64> {
-        let rows = if let Token::Number(digits, _) = self.peek() { digits.parse().ok() } else { None };
-        rows.inspect(|_| self.0.advance_token()).ok_or_else(|| self.expected("a number of rows"))
+    /// `LIMIT n`, `LIMIT ALL` or `FETCH FIRST n ROWS ONLY`.
+    fn limit(&mut self) -> Result<Option<Term>> {
+        if self.accept("FETCH") {
+            let _ = self.accept("FIRST") || self.accept("NEXT");
+            let is_one = self.accept("ROW") || self.accept("ROWS");
+            let one =
+                || Term { tree: Expr::value(Value::Number("1".into(), false)).into(), text: "1".into() };
+            let rows = if is_one { one() } else { self.rows()? };
+            return self.expect("ONLY").map(|()| Some(rows));
+        }
+        (self.accept("LIMIT") && !self.accept("ALL")).then(|| self.term()).transpose()
+    }
+
+    fn offset(&mut self) -> Result<Option<Term>> {
+        self.accept("OFFSET").then(|| self.rows()).transpose()
+    }
+
+    /// `n [ROW | ROWS]`.
+    fn rows(&mut self) -> Result<Term> {
+        self.term().inspect(|_| _ = self.accept("ROWS") || self.accept("ROW"))
     }
 
     fn term(&mut self) -> Result<Term> {
@@ -158,13 +265,9 @@ impl Clauses<'_> {
         Ok(list)
     }
 
-    /// The elements after `clause BY`; none if the clause is absent.
-    fn list_by<T>(&mut self, clause: &str, element: fn(&mut Self) -> Result<T>) -> Result<Vec<T>> {
-        if !self.accept(clause) {
-            return Ok(Vec::new());
-        }
-        self.expect("BY")?;
-        self.list(element)
+    /// Takes `clause BY`, if that is next.
+    fn accept_by(&mut self, clause: &str) -> Result<bool> {
+        if self.accept(clause) { self.expect("BY").map(|()| true) } else { Ok(false) }
     }
 
     fn peek(&self) -> &Token {
@@ -192,11 +295,22 @@ impl Clauses<'_> {
         Error::invalid(format!("expected {what}, found {found}")).hint(GRAMMAR)
     }
 
+    /// The tokens of the statement, without spaces.
+    fn tokens(&self) -> impl Iterator<Item = &TokenWithSpan> {
+        let tokens =
+            (0..).map(|at| self.0.token_at(at)).filter(|next| !matches!(next.token, Token::Whitespace(_)));
+        tokens.take_while(|next| !matches!(next.token, Token::EOF | Token::SemiColon))
+    }
+
+    fn refuse_windows(&self) -> Result<()> {
+        let mut pairs = self.tokens().zip(self.tokens().skip(1));
+        let over = pairs.find(|(first, next)| first.token == Token::RParen && is_word(&next.token, "OVER"));
+        over.map_or(Ok(()), |(_, over)| Err(unsupported("window functions", over)))
+    }
+
     /// The refusal of a join or a second `SELECT`, which says more than the syntax error that they cause.
     fn second_source(&self) -> Option<Error> {
-        let tokens = (0..).map(|at| self.0.token_at(at));
-        let tokens = tokens.take_while(|next| !matches!(next.token, Token::EOF | Token::SemiColon));
-        let all = |keyword| tokens.clone().filter(move |next| is_word(&next.token, keyword));
+        let all = |keyword| self.tokens().filter(move |next| is_word(&next.token, keyword));
         let join = all("JOIN").next().map(|at| unsupported("joins", at));
         join.or_else(|| all("SELECT").nth(1).map(|at| unsupported("subqueries and unions", at)))
     }

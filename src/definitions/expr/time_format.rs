@@ -2,6 +2,8 @@
 
 use jiff::fmt::strtime::BrokenDownTime;
 
+use embergrid_base::types::check_expression_length;
+
 use super::{
     calendar::{self, EPOCH},
     eval::Fault,
@@ -32,6 +34,7 @@ impl TimeFormat {
 
     /// Translates a format, or says why it cannot.
     pub(super) fn new(format: &str) -> Result<Self, String> {
+        check_expression_length(format).map_err(|_| "it is longer than an expression may be")?;
         let mut alternatives = OFFSETS.map(|_| String::new()).to_vec();
         let (mut chars, mut specifiers) = (format.chars(), String::new());
         while let Some(char) = chars.next() {

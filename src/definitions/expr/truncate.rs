@@ -1,8 +1,14 @@
-//! `DATE_TRUNC`: rounds a timestamp down to a unit of the calendar, in UTC.
+//! Units of the calendar: `DATE_TRUNC` rounds a timestamp down to one, and `DATE_DIFF` counts them.
 
-use jiff::{civil::Date, tz::Offset};
+use jiff::{
+    civil::Date,
+    tz::{Offset, TimeZone},
+};
 
-use super::calendar::{CYCLE_MS, DAY_MS};
+use super::{
+    calendar::{CYCLE_MS, DAY_MS, at_time_zone, civil, in_range},
+    eval::Fault,
+};
 use embergrid_base::types::Timestamp;
 
 /// A unit of the calendar.
@@ -18,7 +24,8 @@ pub(super) enum Unit {
 
 impl Unit {
     pub(super) fn named(name: &str) -> Option<Unit> {
-        Some(match name.to_ascii_lowercase().as_str() {
+        let name = name.to_ascii_lowercase();
+        Some(match name.strip_suffix('s').unwrap_or(&name) {
             "second" => Unit::Millis(1_000),
             "minute" => Unit::Millis(60_000),
             "hour" => Unit::Millis(3_600_000),
@@ -31,7 +38,7 @@ impl Unit {
         })
     }
 
-    /// The start of the unit that contains `at`; `None` on overflow.
+    /// The start of the unit that contains `at`, in UTC; `None` on overflow.
     pub(super) fn truncate(self, at: Timestamp) -> Option<Timestamp> {
         let elapsed = match self {
             Unit::Millis(length) => at.0.rem_euclid(length.into()),
@@ -45,6 +52,30 @@ impl Unit {
             }
         };
         at.0.checked_sub(elapsed).map(Timestamp)
+    }
+
+    /// The instant at which the unit that contains `at` began in a zone. A unit below a day keeps the offset of `at`, so that an
+    /// hour that clocks repeat stays two hours.
+    pub(super) fn truncate_in(self, zone: &TimeZone, at: Timestamp) -> Result<Timestamp, Fault> {
+        let reading = at_time_zone(at, zone, false)?;
+        let start = self.truncate(reading).ok_or(Fault::Overflow)?;
+        match self {
+            Unit::Millis(length) if i64::from(length) < DAY_MS => {
+                in_range(Timestamp(at.0 - (reading.0 - start.0)))
+            }
+            _ => at_time_zone(start, zone, true),
+        }
+    }
+
+    /// The number of units that begin after `start` and up to `end`. As in DuckDB, weeks are counted as seven days.
+    pub(super) fn difference(self, start: Timestamp, end: Timestamp) -> Result<i64, Fault> {
+        let number = |at: Timestamp| match self {
+            Unit::Millis(length) => Ok(at.0.div_euclid(length.into())),
+            Unit::Week => Ok(at.0.div_euclid(DAY_MS)),
+            Unit::Months(months) => civil(at)
+                .map(|at| (12 * i64::from(at.year()) + i64::from(at.month()) - 1) / i64::from(months)),
+        };
+        Ok((number(end)? - number(start)?) / if self == Unit::Week { 7 } else { 1 })
     }
 }
 

@@ -159,6 +159,7 @@ fn assignable(column: &Column, value: Type, at: &str) -> Result<()> {
     if fits {
         return Ok(());
     }
+    let value = if let Type::Vector(len) = value { Kind::Vector(len).to_string() } else { value.to_string() };
     Err(Error::invalid(format!("the column `{}` is {}, not {value}{at}", column.name, column.kind)))
 }
 

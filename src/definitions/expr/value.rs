@@ -4,7 +4,7 @@ use std::{borrow::Cow, fmt};
 
 use embergrid_base::{
     row::{Kind, Scalar, VectorRef},
-    types::{KeyKind, KeyRef, Timestamp},
+    types::{KeyKind, KeyRef, Timestamp, to_hex},
 };
 
 /// The result of an expression, borrowed from the row, the key or the expression where possible.
@@ -24,8 +24,8 @@ pub enum Value<'a> {
     Bytes(Cow<'a, [u8]>),
     /// Milliseconds since the Unix epoch.
     Timestamp(Timestamp),
-    /// A vector, which can only be tested for null or passed on.
-    Vector(VectorRef<'a>),
+    /// A vector: the little-endian bytes of its elements.
+    Vector(Cow<'a, [u8]>),
 }
 
 impl<'a> Value<'a> {
@@ -40,7 +40,7 @@ impl<'a> Value<'a> {
             Value::Str(text) => Scalar::Str(text),
             Value::Bytes(bytes) => Scalar::Bytes(bytes),
             Value::Timestamp(at) => Scalar::Timestamp(*at),
-            Value::Vector(vector) => Scalar::Vector(*vector),
+            Value::Vector(vector) => Scalar::Vector(VectorRef::from_le_bytes(vector)),
         }
     }
 
@@ -63,6 +63,11 @@ impl<'a> Value<'a> {
         }
     }
 
+    /// The length of a text, of bytes or of a vector, in bytes.
+    pub(super) fn heap_bytes(&self) -> usize {
+        if let Value::Vector(bytes) = self { bytes.len() } else { self.as_bytes().map_or(0, <[u8]>::len) }
+    }
+
     /// The key as a value; text where its kind is not declared.
     pub(super) fn key(key: KeyRef<'a>, declared: bool) -> Self {
         match key {
@@ -70,16 +75,13 @@ impl<'a> Value<'a> {
             KeyRef::I64(number) => Value::Str(number.to_string().into()),
             KeyRef::Str(text) => Value::Str(text.into()),
             KeyRef::Bytes(bytes) if declared => Value::Bytes(bytes.into()),
-            KeyRef::Bytes(bytes) => {
-                let digits = bytes.iter().flat_map(|byte| [byte >> 4, byte & 15]);
-                Value::Str(digits.filter_map(|digit| char::from_digit(digit.into(), 16)).collect())
-            }
+            KeyRef::Bytes(bytes) => Value::Str(to_hex(bytes).into()),
         }
     }
 
-    /// The same without what it borrows; `None` for a vector, which no expression makes.
-    pub(super) fn into_owned(self) -> Option<Value<'static>> {
-        Some(match self {
+    /// The same without what it borrows.
+    pub fn into_owned(self) -> Value<'static> {
+        match self {
             Value::Null => Value::Null,
             Value::Bool(value) => Value::Bool(value),
             Value::Int(value) => Value::Int(value),
@@ -87,8 +89,8 @@ impl<'a> Value<'a> {
             Value::Str(text) => Value::Str(text.into_owned().into()),
             Value::Bytes(bytes) => Value::Bytes(bytes.into_owned().into()),
             Value::Timestamp(at) => Value::Timestamp(at),
-            Value::Vector(_) => return None,
-        })
+            Value::Vector(vector) => Value::Vector(vector.into_owned().into()),
+        }
     }
 
     /// The same, borrowed.
@@ -101,7 +103,7 @@ impl<'a> Value<'a> {
             Value::Int(value) => Value::Int(*value),
             Value::Float(value) => Value::Float(*value),
             Value::Timestamp(at) => Value::Timestamp(*at),
-            Value::Vector(vector) => Value::Vector(*vector),
+            Value::Vector(vector) => Value::Vector(Cow::Borrowed(vector)),
         }
     }
 }
@@ -118,7 +120,7 @@ impl<'a> From<Scalar<'a>> for Value<'a> {
             Scalar::Str(text) => Value::Str(text.into()),
             Scalar::Bytes(bytes) => Value::Bytes(bytes.into()),
             Scalar::Timestamp(at) => Value::Timestamp(at),
-            Scalar::Vector(vector) => Value::Vector(vector),
+            Scalar::Vector(vector) => Value::Vector(vector.as_le_bytes().into()),
         }
     }
 }
@@ -169,6 +171,16 @@ impl Type {
             Kind::Bytes => Type::Bytes,
             Kind::Timestamp => Type::Timestamp,
             Kind::Vector(len) => Type::Vector(len),
+        }
+    }
+
+    /// The type of a number's literal that is no integer of 64 bits: a decimal, unless it has an exponent.
+    pub(super) fn of_literal(digits: &str) -> Type {
+        let scale = digits.split_once('.').map_or(0, |(_, fraction)| fraction.len());
+        if digits.contains(['e', 'E']) {
+            Type::Float
+        } else {
+            scale.try_into().map_or(Type::Float, Type::Decimal)
         }
     }
 

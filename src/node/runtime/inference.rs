@@ -1,4 +1,4 @@
-//! Inference on request: a deployed model runs on inputs that are not stored.
+//! Inference on request: a deployed model runs for a caller, and its scores are not stored.
 //!
 //! Requests run on blocking threads, as many at a time as the score pool has. They stay off that pool: a run cannot be
 //! preempted, and a long one there would make scored writes miss their deadlines.
@@ -21,6 +21,9 @@ use embergrid_control::task_error;
 use embergrid_core::{
     binding::{Compiled, ScoreValue, Scores},
     catalog::ModelVersion,
+    filter::read_scanned,
+    query::Predictor,
+    store::Record,
 };
 use embergrid_engine::{Data, Tensor};
 
@@ -188,6 +191,33 @@ impl Grid {
                 .collect()
         };
         self.run_measured(version, count, bytes, run).await
+    }
+
+    /// The number of rows for which a version takes about `time_us`, within the limits of one run; at least one.
+    pub fn rows_per_run(&self, version: &ModelVersion, time_us: u64) -> usize {
+        self.loaded_model(version)
+            .map_or(1, |loaded| ROWS.rows(version, &loaded).min(loaded.rows_within(time_us)))
+    }
+
+    /// Scores rows for a query, in one run. Returns a result for each, and the time of the run in microseconds.
+    ///
+    /// Errors: unavailable while the model is being loaded; overloaded while the queue is full.
+    pub async fn predict_stored(
+        &self,
+        predictor: &Predictor,
+        records: Arc<[Record]>,
+    ) -> Result<(Vec<Result<Scores>>, u64)> {
+        let (shared, count) = (self.inner.shared.clone(), records.len());
+        let (plan, schema) = (predictor.compiled.clone(), predictor.schema.clone());
+        let bytes = records.iter().map(Record::size).sum();
+        let run = move || {
+            let start_us = shared.clock.mono_us();
+            let rows =
+                records.iter().map(|row| Ok((read_scanned(&schema, row)?, KeyRef::from_packed(row.key())?)));
+            let scores = score_rows(&shared.models, &plan, rows)?;
+            Ok((scores, shared.clock.mono_us() - start_us))
+        };
+        self.run_measured(&predictor.version, count, bytes, run).await
     }
 
     /// Computes the score that a processor has asked for.

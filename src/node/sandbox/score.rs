@@ -11,7 +11,7 @@ use embergrid_base::{
 };
 use embergrid_core::{
     binding::{Compiled, OutputPlan},
-    catalog::{Location, ModelVersion, Quantity},
+    catalog::{ModelVersion, Quantity},
 };
 
 /// One output of a model for one row of features.
@@ -70,16 +70,10 @@ impl ScoreRequest {
             schema.column(name).map_or(Ok(()), |at| msgpack::set_column(&mut row, at, value))?;
         }
         let (row, mut plan) = (row.finish()?, Compiled::unbound(&schema, model)?);
-        let Location { output, element, is_complement } = Quantity::select(&self.output, model)
+        let location = Quantity::select(&self.output, model)
             .and_then(|quantity| quantity.locate(model))
             .map_err(|error| Error { class: Class::NotFound, ..error })?;
-        plan.outputs = vec![OutputPlan {
-            column: 0,
-            kind: model.outputs[output].kind.column_kind(),
-            output,
-            element,
-            is_complement,
-        }];
+        plan.outputs = vec![OutputPlan::at(0, location, model)];
         Ok((plan, schema, row))
     }
 }

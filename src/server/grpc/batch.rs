@@ -15,8 +15,8 @@ use embergrid_core::{
     partition::{MapView, Outcome},
 };
 use embergrid_service::{
-    Batch, BatchBuilder, Caller, Done, Element, ElementResult, IdempotencyKey, Service, offload::offload,
-    rows,
+    Batch, BatchBuilder, Caller, Done, Element, ElementResult, IdempotencyKey, Service, bind_encoded,
+    offload::offload, rows,
 };
 
 /// The most elements of one request.
@@ -106,11 +106,13 @@ pub(super) async fn execute(
     idempotency_key: Option<IdempotencyKey>,
     request: v1::ExecuteAllRequest,
 ) -> Result<v1::WriteAllReply> {
-    let v1::ExecuteAllRequest { map, keys, update } = request;
+    let v1::ExecuteAllRequest { map, keys, update, parameters } = request;
     let map = open_map(service, caller, "Grid/ExecuteAll", Action::Update, &map)?;
+    let update = bind_encoded(&update, parameters)?;
     map.map.parse_update(&update, service.grid().cluster_time())?;
     let builder = service.batch(caller, map, idempotency_key, None);
-    let batch = on_keys(builder, keys, Verb::Execute(v1::ExecuteOp { update })).await?;
+    let verb = Verb::Execute(v1::ExecuteOp { update, parameters: Vec::new() });
+    let batch = on_keys(builder, keys, verb).await?;
     let updated = |map: &MapView, outcome: &Outcome| {
         let row = outcome.record.as_ref().map(|record| rows::view(map, record)).transpose()?;
         Ok(v1::WriteResult { row, ..written(map, outcome)? })

@@ -127,6 +127,14 @@ mod tests {
     }
 
     #[test]
+    fn each_parameter_counts_and_so_does_each_value_of_its_list() {
+        let list = v1::parameter::Kind::List(v1::ValueList { values: vec![v1::Value::default(); 1_000] });
+        let parameters = vec![v1::Parameter { name: "ids".into(), kind: Some(list) }];
+        let query = v1::QueryRequest { parameters, ..Default::default() };
+        assert_eq!(footprint("/embergrid.v1.Grid/Query", &query), 1_001 * MESSAGE_BYTES);
+    }
+
+    #[test]
     fn a_field_that_overruns_its_message_is_an_error() {
         // A schema of two bytes, whose column claims the four that follow.
         let overrun = [0x12, 2, 0x12, 4, 0x12, 0, 0x12, 0];

@@ -24,7 +24,7 @@ use embergrid_core::{
     store::Record,
 };
 use embergrid_service::{
-    Caller, IdempotencyKey, Reserver, Service, Session, WriteOptions,
+    Caller, IdempotencyKey, Reserver, Service, Session, WriteOptions, bind_encoded,
     rows::{self, named_scores, unscored},
 };
 
@@ -150,7 +150,7 @@ impl Adapter {
         request: Request<v1::SubscribeRequest>,
     ) -> Reply<BoxStream<v1::SubscribeReply>> {
         let (caller, request) = accept_read(request)?;
-        self.reply(&caller, subscription::open(&self.service, &caller, &request))
+        self.reply(&caller, subscription::open(&self.service, &caller, request))
     }
 
     async fn predict(&self, request: Request<v1::PredictRequest>) -> Reply<v1::PredictReply> {
@@ -274,7 +274,8 @@ async fn execute(
     let map = open_map(service, caller, "Grid/Execute", Action::Update, &request.map)?;
     let key = rows::key(request.key)?;
     let options = WriteOptions { deadline_ms: request.deadline_ms, idempotency_key };
-    let outcome = service.execute(caller, &map, &key, request.update, options).await?;
+    let update = bind_encoded(&request.update, request.parameters)?;
+    let outcome = service.execute(caller, &map, &key, update, options).await?;
     let (uncounted, ignored) = (outcome.uncounted().to_vec(), outcome.ignored().to_vec());
     let record = outcome.record.ok_or_else(|| Error::internal("the update returned no row"))?;
     Ok(v1::ExecuteReply { row: Some(rows::view(&service.latest(&map), &record)?), uncounted, ignored })

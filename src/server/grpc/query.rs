@@ -11,13 +11,14 @@ use tokio::time::{Sleep, sleep};
 use tonic::{codegen::BoxStream, metadata::MetadataMap};
 
 use super::{grid::open_map, streaming};
-use embergrid_base::{
-    row::Column,
-    types::{Error, Result},
-};
+use embergrid_base::types::{Error, Result};
 use embergrid_client::wire::v1;
 use embergrid_core::catalog::Action;
-use embergrid_service::{Caller, Query, RowForm, Service, SqlResult, stream};
+use embergrid_service::{
+    Caller, Query, RowForm, Service, SqlResult, bind_encoded,
+    sql_messages::{self, first_reply},
+    stream,
+};
 
 /// Starts a query. It ends when its stream is dropped, or at the client's deadline.
 pub(super) async fn open(
@@ -34,7 +35,7 @@ pub(super) async fn open(
         (false, true) => RowForm::Packed,
         (false, false) => RowForm::Columns,
     };
-    let query = Query { map, condition: request.r#where, limit, form };
+    let query = Query { map, condition: bind_encoded(&request.r#where, request.parameters)?, limit, form };
     let pages = if request.for_removal {
         service.query_for_removal(caller, query).await?
     } else {
@@ -50,16 +51,15 @@ pub(super) async fn sql(
     request: v1::SqlRequest,
     timeout: Option<Duration>,
 ) -> Result<BoxStream<v1::SqlReply>> {
-    let reply = |columns: &[Column], values| v1::SqlReply {
-        columns: columns.iter().map(Into::into).collect(),
-        values,
-    };
-    if request.only_columns {
-        return Ok(iter([Ok(reply(&service.sql_columns(caller, &request.statement)?, Bytes::new()))]).boxed());
+    let (only_columns, query) = (request.only_columns, sql_messages::query(request)?);
+    if only_columns {
+        let columns = service.sql_columns(caller, query).await?;
+        return Ok(iter([Ok(first_reply(&columns, Vec::new(), Bytes::new()))]).boxed());
     }
     let deadline = timeout.map(sleep);
-    let SqlResult { columns, first, rest } = service.sql(caller, &request.statement).await?;
-    let replies = iter([Ok(reply(&columns, first))]).chain(rest.map_ok(move |values| reply(&[], values)));
+    let SqlResult { columns, models, first, rest } = service.sql(caller, query).await?;
+    let rest = rest.map_ok(|values| v1::SqlReply { values, ..Default::default() });
+    let replies = iter([Ok(first_reply(&columns, models, first))]).chain(rest);
     Ok(until_deadline(replies.boxed(), deadline))
 }
 

@@ -12,7 +12,7 @@ use embergrid_core::{
 };
 use embergrid_node::runtime::{Notice, Subscription};
 use embergrid_service::{
-    Caller, Service, Subscribe,
+    Caller, Service, Subscribe, bind_encoded,
     rows::{self, stored},
 };
 
@@ -20,11 +20,13 @@ use embergrid_service::{
 pub(super) fn open(
     service: &Service,
     caller: &Caller,
-    request: &v1::SubscribeRequest,
+    request: v1::SubscribeRequest,
 ) -> Result<BoxStream<v1::SubscribeReply>> {
+    let map = open_map(service, caller, "Grid/Subscribe", Action::Read, &request.map)?;
+    let condition = bind_encoded(&request.r#where, request.parameters)?;
     let subscribe = Subscribe {
-        map: open_map(service, caller, "Grid/Subscribe", Action::Read, &request.map)?,
-        condition: Some(request.r#where.as_str()).filter(|text| !text.trim().is_empty()),
+        map,
+        condition: Some(condition.as_str()).filter(|text| !text.trim().is_empty()),
         kinds: rows::event_kinds(&request.kinds)?,
         from: request.token.as_deref(),
         snapshot: request.snapshot,

@@ -147,8 +147,8 @@ fn parameter(schema: &Value, text: &str) -> Value {
         // Python writes `True`.
         Some("boolean") => text.to_ascii_lowercase().parse().ok().map(Value::Bool),
         Some("integer" | "number") => text.parse().ok().map(Value::Number),
+        Some("object") | None => text.parse().ok(),
         Some(_) => None,
-        None => text.parse().ok(),
     };
     parsed.unwrap_or_else(|| text.into())
 }

@@ -23,11 +23,11 @@ use super::{
 };
 use embergrid_base::{
     load::{Fault, LoadMode, LoadOptions, LoadPlan, LoadReport},
-    row::Patcher,
+    row::{Parameters, Patcher},
     types::{Error, Key, Result},
 };
 use embergrid_client::wire::v1::{self, PutMode, op::Verb};
-use embergrid_core::partition::MapView;
+use embergrid_core::{expr, partition::MapView};
 use embergrid_service::{
     ANSWER_BYTES, Batch, Done, Element, ElementResult, no_row,
     offload::offload,
@@ -110,20 +110,24 @@ pub(super) async fn remove(call: Call) -> Result<Response> {
 
 #[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
-#[schemars(extend("examples" = [{"update": "SET n = n + 1", "keys": [17, 18]}]))]
+#[schemars(extend("examples" = [{"update": "SET n = n + :step", "parameters": {"step": 1}, "keys": [17, 18]}]))]
 pub(super) struct BatchExecute {
     update: String,
+    /// The values of the placeholders `:name` in `update`.
+    #[serde(default)]
+    parameters: Parameters,
     #[schemars(with = "decode::Keys")]
     keys: Box<RawValue>,
 }
 
 pub(super) async fn execute(call: Call) -> Result<Response> {
-    let BatchExecute { update, keys } = call.json().await?;
+    let BatchExecute { update, parameters, keys } = call.json().await?;
+    let update = expr::bind(&update, &parameters)?.into_owned();
     let map = &call.map()?.map;
     map.parse_update(&update, call.service.grid().cluster_time())?;
     let encode: Encode =
         |page, map, key, done| page.push(&keyed(key, Stored::of_update(map, &done.written()?)?));
-    on_keys(call, &keys, Verb::Execute(v1::ExecuteOp { update }), encode).await
+    on_keys(call, &keys, Verb::Execute(v1::ExecuteOp { update, parameters: Vec::new() }), encode).await
 }
 
 /// Executes the same write on each key of a JSON array.

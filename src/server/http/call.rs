@@ -1,6 +1,6 @@
 //! A request as its handler gets it: the caller has the grant, and the parameters are those of the route.
 
-use std::{fmt::Display, str::FromStr, sync::Arc};
+use std::{borrow::Cow, fmt::Display, str::FromStr, sync::Arc};
 
 use axum::{
     body::Body,
@@ -16,12 +16,15 @@ use serde_json::Value;
 use super::{
     Service,
     body::{self, BodyLimit},
-    parameter::{IF_MAP_LAYOUT, Typed, WHERE},
+    parameter::{IF_MAP_LAYOUT, PARAMETERS, Typed, WHERE},
     route::{Need, Route, SchemaFn},
 };
 use crate::idempotency;
-use embergrid_base::types::{Error, Result, shown_name, unversioned};
-use embergrid_core::{catalog::Action, partition::MapView};
+use embergrid_base::{
+    row::Parameters,
+    types::{Error, Result, shown_name, unversioned},
+};
+use embergrid_core::{catalog::Action, expr, partition::MapView};
 use embergrid_node::budget::Reservation;
 use embergrid_service::bounded_json::{Object, Short};
 use embergrid_service::{Caller, IdempotencyKey};
@@ -151,9 +154,11 @@ impl Call {
         Ok(self.parse(parameter)? == Some(true))
     }
 
-    /// The SQL condition `where`, unless it is blank.
-    pub(super) fn condition(&self) -> Option<&str> {
-        self.text(WHERE).filter(|text| !text.trim().is_empty())
+    /// The SQL condition `where` with its `parameters` bound, unless it is blank.
+    pub(super) fn condition(&self) -> Result<Option<Cow<'_, str>>> {
+        let parameters = self.query(PARAMETERS.name).map(parse_parameters).transpose()?.unwrap_or_default();
+        let text = self.text(WHERE).filter(|text| !text.trim().is_empty());
+        text.map(|text| expr::bind(text, &parameters)).transpose()
     }
 
     /// Takes the body as it arrives.
@@ -183,6 +188,13 @@ impl Call {
         // The token may have been revoked meanwhile.
         self.check(self.need).map(|()| body)
     }
+}
+
+fn parse_parameters(json: &str) -> Result<Parameters> {
+    serde_json::from_str(json).map(|Short(Object(parameters))| parameters).map_err(|error| {
+        Error::invalid(format!("failed to parse `{}`: {error}", PARAMETERS.name))
+            .hint(r#"write a JSON object such as {"min": 100}, encoded for a URL"#)
+    })
 }
 
 fn invalid_value(name: &str, text: &str, error: &dyn Display) -> Error {

@@ -170,7 +170,14 @@ fn parameter(location: &str, name: &str, description: &str, mut schema: Value, i
     if name == "kind" {
         schema["enum"] = kinds().iter().map(|kind| kind.name()).collect();
     }
-    json!({ "name": name, "in": location, "required": is_required, "description": description, "schema": schema })
+    let mut parameter =
+        json!({ "name": name, "in": location, "required": is_required, "description": description });
+    // With a plain `schema`, an object would be spread over one query parameter for each member.
+    match schema["type"].as_str() {
+        Some("object") => parameter["content"][JSON]["schema"] = schema,
+        _ => parameter["schema"] = schema,
+    }
+    parameter
 }
 
 /// An absent body stands for `{}`.
@@ -233,6 +240,9 @@ mod tests {
             canary["required"] == true && canary["content"][JSON]["schema"]["required"] == json!(["percent"])
         );
         assert_eq!(paths["/v1/bindings/{binding}/promote"]["post"]["requestBody"]["required"], false);
+        let count = paths["/v1/maps/{map}/count"]["get"]["parameters"].as_array().unwrap();
+        let values = count.iter().find(|one| one["name"] == "parameters").unwrap();
+        assert_eq!(values["content"][JSON]["schema"]["type"], "object");
         assert_eq!(paths["/v1/apply"]["post"]["parameters"][0]["in"], "query");
         assert_eq!(paths["/v1/resources"]["get"]["parameters"][0]["schema"]["enum"][0], kinds()[0].name());
         let deleted = paths["/v1/resources/{kind}/{name}"]["delete"]["responses"].as_object().unwrap();

@@ -1,11 +1,14 @@
 //! The parameters of all routes but the administrative calls. Their descriptions are written for users.
 
-use std::{marker::PhantomData, num::NonZeroU64, ops::Deref};
+use std::{collections::BTreeMap, marker::PhantomData, num::NonZeroU64, ops::Deref};
 
 use schemars::{JsonSchema, SchemaGenerator};
 
 use super::{route::SchemaFn, rows::Presence};
-use embergrid_base::types::{TimeUnit, Timestamp};
+use embergrid_base::{
+    row::{self, Parameters},
+    types::{TimeUnit, Timestamp},
+};
 use embergrid_service::IdempotencyKey;
 
 /// A query parameter or a header.
@@ -74,8 +77,10 @@ query! {
     ENTITY "entity": String;
     /// Where the windows end, as RFC 3339; now by default.
     AT "at": Timestamp as String;
-    /// A SQL condition such as `amount > 100`. Without it, every row.
+    /// A SQL condition such as `amount > :min`. Without it, every row.
     WHERE "where": String;
+    /// The values of the placeholders `:name` in `where`, as a JSON object such as `{"min": 100}`.
+    PARAMETERS "parameters": Parameters as BTreeMap<String, row::Parameter>;
     /// The most rows.
     LIMIT "limit": u64;
     /// Counts only the rows that have no score of this binding. Takes no `where`.

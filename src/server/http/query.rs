@@ -21,7 +21,7 @@ use embergrid_service::{
 
 pub(super) async fn rows(call: Call) -> Result<Response> {
     let (map, limit) = (call.map()?, call.parse(parameter::LIMIT)?.unwrap_or(u64::MAX));
-    let condition = call.condition().unwrap_or_default().to_owned();
+    let condition = call.condition()?.unwrap_or_default().into_owned();
     let Call { service, caller, .. } = call;
     let replies =
         service.query(&caller, Query { map: map.clone(), condition, limit, form: RowForm::Packed })?;
@@ -48,7 +48,7 @@ pub(super) struct Count {
 
 pub(super) async fn count(call: Call) -> Result<Response> {
     let map = &call.map()?.map;
-    let count = match (call.text(parameter::WITHOUT_SCORE), call.condition()) {
+    let count = match (call.text(parameter::WITHOUT_SCORE), call.condition()?.as_deref()) {
         (None, condition) => call.service.count(&call.caller, map, condition).await?,
         (Some(binding), None) => call.service.count_unscored(&call.caller, map, binding).await?,
         (Some(_), Some(_)) => return Err(Error::invalid("expected `where` or `without_score`, got both")),

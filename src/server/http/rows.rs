@@ -11,9 +11,13 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::{call::Call, decode, encode::respond, parameter, route::Need};
-use embergrid_base::types::{Class, Error, Key, Result, RowVersion};
+use embergrid_base::{
+    row::Parameters,
+    types::{Class, Error, Key, Result, RowVersion},
+};
 use embergrid_client::wire::v1::{self, PutMode};
 use embergrid_core::{
+    expr,
     partition::{MapView, Outcome},
     store::Record,
 };
@@ -66,14 +70,18 @@ pub(super) async fn remove(call: Call) -> Result<Response> {
 
 #[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
-#[schemars(extend("examples" = [{"update": "SET n = n + 1"}]))]
+#[schemars(extend("examples" = [{"update": "SET n = n + :step", "parameters": {"step": 1}}]))]
 pub(super) struct Execute {
     update: String,
+    /// The values of the placeholders `:name` in `update`.
+    #[serde(default)]
+    parameters: Parameters,
 }
 
 pub(super) async fn execute(call: Call) -> Result<Response> {
     let (map, key) = locate(&call)?;
-    let Execute { update } = call.json().await?;
+    let Execute { update, parameters } = call.json().await?;
+    let update = expr::bind(&update, &parameters)?.into_owned();
     let outcome = call.service.execute(&call.caller, &map, &key, update, write_options(&call)?).await?;
     respond(&keyed(&key, Stored::of_update(&call.service.latest(&map), &outcome)?))
 }

@@ -9,7 +9,7 @@ use serde::Serialize;
 use super::{
     call::Call,
     encode,
-    parameter::{COLUMNS, SIZE, WHERE, WINDOW_MS},
+    parameter::{COLUMNS, PARAMETERS, SIZE, WHERE, WINDOW_MS},
     route::{Need, Route},
 };
 use embergrid_base::types::{Error, Key, Result};
@@ -27,7 +27,7 @@ pub(super) fn routes() -> Vec<Route> {
     vec![
         Route::new("GET sample", "/v1/maps/{map}/sample", Need::Read, sample)
             .says("A sample of the rows that were written last.")
-            .query(&[&WHERE, &WINDOW_MS, &SIZE, &COLUMNS])
+            .query(&[&WHERE, &PARAMETERS, &WINDOW_MS, &SIZE, &COLUMNS])
             .gives::<SampleReply>(200),
     ]
 }
@@ -55,8 +55,9 @@ struct SampledRow<'a> {
 async fn sample(call: Call) -> Result<Response> {
     let map = call.map()?;
     let columns = call.text(COLUMNS).map(|names| known_columns(&map, names)).transpose()?;
+    let condition = call.condition()?;
     let options = SampleOptions {
-        condition: call.condition(),
+        condition: condition.as_deref(),
         window: Duration::from_millis(call.parse(WINDOW_MS)?.unwrap_or(DEFAULT_WINDOW_MS)),
         limit: call.parse(SIZE)?.unwrap_or(DEFAULT_LIMIT),
     };

@@ -1,30 +1,65 @@
 //! `SELECT` over HTTP: the columns once, then each row as an array.
 
+use std::collections::BTreeMap;
+
 use axum::response::Response;
 use futures_util::StreamExt;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+use serde_json::Value;
 
 use super::{
     call::Call,
+    decode,
     encode::{Page, stream_array},
 };
 use embergrid_base::{
-    row::{Scalar, tuple},
-    types::Result,
+    row::{Parameters, Scalar, tuple},
+    types::{Result, shown_name},
 };
-use embergrid_service::SqlResult;
+use embergrid_core::catalog::Action;
+use embergrid_service::{RowLookup, SqlQuery, SqlResult, bounded_json::Object};
 
 #[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
-#[schemars(extend("examples" = [{"statement": "SELECT count(*) FROM payments"}]))]
+#[schemars(extend("examples" = [{"statement": "SELECT count(*) FROM payments WHERE amount > :min", "parameters": {"min": 100}}]))]
 pub(super) struct Sql {
     statement: String,
+    /// The values of the statement's placeholders `:name`.
+    #[serde(default)]
+    parameters: Parameters,
+    /// Rows that are read first. Each column of the row `NAME` becomes the parameter `NAME_COLUMN`.
+    #[serde(default)]
+    lookups: BTreeMap<String, Object<Lookup>>,
+}
+
+#[derive(Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+struct Lookup {
+    map: String,
+    /// A key, or an object of `__key` and `__affinity`.
+    key: Value,
+}
+
+impl Lookup {
+    /// Reads the key by its map's type. The grant is checked first, so that a caller without it does not learn whether the map exists.
+    fn resolve(self, call: &Call, name: String) -> Result<RowLookup> {
+        let key = call
+            .caller
+            .check("Grid/Sql", Action::Read(&self.map))
+            .and_then(|()| call.service.map(&self.map))
+            .and_then(|view| decode::key(&view.map, self.key.to_string().as_bytes()))
+            .map_err(|error| error.within(format_args!("lookup `{}`", shown_name(&name))))?;
+        Ok(RowLookup { name, map: self.map, key })
+    }
 }
 
 #[derive(Serialize, JsonSchema)]
 pub(super) struct ResultSet<'a> {
     columns: Vec<ResultColumn<'a>>,
+    /// The models that `predict` has used, each as `name@version`. Absent if there are none.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    models: Vec<String>,
     /// Each has a value for each column.
     rows: Vec<&'a [Scalar<'a>]>,
 }
@@ -36,13 +71,22 @@ struct ResultColumn<'a> {
 }
 
 pub(super) async fn run(call: Call) -> Result<Response> {
-    let Sql { statement } = call.json().await?;
-    let SqlResult { columns, first, rest } = call.service.sql(&call.caller, &statement).await?;
+    let Sql { statement, parameters, lookups } = call.json().await?;
+    parameters.check()?;
+    let memory = call.service.request_memory(&call.caller);
+    memory.take(parameters.bytes())?;
+    let lookups = lookups.into_iter().map(|(name, Object(lookup))| lookup.resolve(&call, name));
+    let query = SqlQuery { statement, parameters, lookups: lookups.collect::<Result<_>>()? };
+    let SqlResult { columns, models, first, rest } = call.service.sql(&call.caller, query).await?;
     let width = columns.len();
     let columns =
         columns.iter().map(|column| ResultColumn { name: &column.name, r#type: column.kind.to_string() });
     let rest = rest.map(move |batch| page(&batch?, width)).boxed();
-    stream_array(&ResultSet { columns: columns.collect(), rows: Vec::new() }, &page(&first, width)?, rest)
+    stream_array(
+        &ResultSet { columns: columns.collect(), models, rows: Vec::new() },
+        &page(&first, width)?,
+        rest,
+    )
 }
 
 fn page(batch: &[u8], width: usize) -> Result<Page> {

@@ -133,11 +133,11 @@ fn many_rows() -> Vec<Route> {
             .gives_each::<batch::Deleted>(),
         Route::new("GET rows", "/v1/maps/{map}/rows", Read, query::rows)
             .says("The rows that satisfy a SQL condition, in no order.")
-            .query(&[&WHERE, &LIMIT])
+            .query(&[&WHERE, &PARAMETERS, &LIMIT])
             .gives::<Rows<Keyed<Stored>>>(200),
         Route::new("GET count", "/v1/maps/{map}/count", Read, query::count)
             .says("The number of rows that satisfy a SQL condition, or have no score of a binding.")
-            .query(&[&WHERE, &WITHOUT_SCORE])
+            .query(&[&WHERE, &PARAMETERS, &WITHOUT_SCORE])
             .gives::<query::Count>(200),
         Route::new("POST sql", "/v1/sql", Select, sql::run)
             .says("The result of a `SELECT` over one map.")
@@ -145,7 +145,7 @@ fn many_rows() -> Vec<Route> {
             .gives::<sql::ResultSet>(200),
         Route::new("GET events", "/v1/maps/{map}/events", Read, events::subscribe)
             .says("Server-sent events: the rows that satisfy a SQL condition, then every change.")
-            .query(&[&WHERE, &KINDS, &SNAPSHOT, &FROM])
+            .query(&[&WHERE, &PARAMETERS, &KINDS, &SNAPSHOT, &FROM])
             .gives_as::<events::Events>(200, "text/event-stream"),
     ]
 }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use futures_util::future::join_all;
 use serde_json::Value;
 
-use crate::{Caller, Context, Handle, Service, audit::detail, job_tally, size};
+use crate::{Caller, Context, Handle, Service, audit::detail, job_tally, parameters::bind_field, size};
 use embergrid_api::{
     admin::{
         CancelJob, GetJob, ListJobs, MapIdentity, PauseJob, ResumeJob, StartBackfill, StartScoring,
@@ -26,8 +26,9 @@ const HIDDEN_REASON: &str = "the reason takes the grant `read` on the map";
 
 impl Handle<StartScoring> for Service {
     async fn handle(&self, cx: &mut Context, request: StartScoring) -> Result<Job> {
-        let StartScoring { map, binding, condition, include_decided } = request;
+        let StartScoring { map, binding, condition, parameters, include_decided } = request;
         cx.act.set_subject(shown_name(&binding));
+        let condition = bind_field(condition.as_deref(), &parameters)?;
         let now = self.grid.time_of_day();
         cx.act.add_details(detail::job_request(&cx.catalog, &map, None, condition.as_deref(), now));
         cx.act.add_details(include_decided.then(|| "includes decided rows".to_owned()));
@@ -54,7 +55,8 @@ impl Handle<StartUpdate> for Service {
     async fn handle(&self, cx: &mut Context, request: StartUpdate) -> Result<Job> {
         cx.act.set_subject(format!("update of {}", shown_name(&request.map)));
         let update = row_update(&cx.caller, &request)?;
-        let StartUpdate { map, condition, all, decide_again, request_id, expected, .. } = request;
+        let condition = bind_field(request.condition.as_deref(), &request.parameters)?;
+        let StartUpdate { map, all, decide_again, request_id, expected, .. } = request;
         if all == condition.is_some() {
             return Err(Error::invalid(
                 r#"an update job takes either `"where": "CONDITION"` or `"all": true`"#,
@@ -180,7 +182,8 @@ impl Service {
 }
 
 fn row_update(caller: &Caller, request: &StartUpdate) -> Result<RowUpdate> {
-    match (request.update.clone(), request.processor.clone(), &request.argument) {
+    let update = bind_field(request.update.as_deref(), &request.parameters)?;
+    match (update, request.processor.clone(), &request.argument) {
         (Some(update), None, None) => Ok(RowUpdate::Set(update)),
         (None, Some(processor), argument) => {
             let text = argument.as_ref().map_or("", |json| json.get());

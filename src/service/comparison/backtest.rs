@@ -2,7 +2,7 @@
 
 use std::{sync::Arc, time::Duration};
 
-use crate::{Context, Handle, Service, audit::detail};
+use crate::{Context, Handle, Service, audit::detail, parameters::bind_field};
 use embergrid_api::{
     admin::{self, BacktestReport},
     report::{comparison::Comparison, job::Job},
@@ -16,6 +16,7 @@ use embergrid_core::{
 
 impl Handle<admin::Backtest> for Service {
     async fn handle(&self, cx: &mut Context, request: admin::Backtest) -> Result<Job> {
+        let request = bound(request)?;
         let (catalog, now) = (cx.catalog.clone(), self.grid.cluster_time().known()?);
         let stable = catalog.binding(&request.binding)?;
         let other_model = match CandidateSource::from_parts(request.model.as_deref(), request.file.clone())? {
@@ -44,6 +45,15 @@ impl Handle<admin::Backtest> for Service {
         )
         .await
     }
+}
+
+/// The request as the job records it: with literals in place of its parameters.
+fn bound(mut request: admin::Backtest) -> Result<admin::Backtest> {
+    let parameters = std::mem::take(&mut request.parameters);
+    let bind = |field, text| bind_field(text, &parameters).map_err(|error| error.within(field));
+    let (condition, label) =
+        (bind("where", request.condition.as_deref())?, bind("label", request.label.as_deref())?);
+    Ok(admin::Backtest { condition, label, ..request })
 }
 
 impl Handle<BacktestReport> for Service {

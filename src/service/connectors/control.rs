@@ -6,8 +6,8 @@ use crate::{Context, Handle, Service};
 use embergrid_api::{
     admin::{Get, GetConnector, ListConnectors, PauseConnector, ResetConnector, Resources, ResumeConnector},
     resource::{
-        Applied, Resource, Source, Spec, Target, connector::ConnectorAction, sink::SinkSpec,
-        source::SourceSpec,
+        Applied, Resource, Source, Spec, Target, connection::ConnectionSpec, connector::ConnectorAction,
+        sink::SinkSpec, source::SourceSpec,
     },
 };
 use embergrid_base::types::{ConnectorId, Result, shown_name};
@@ -17,9 +17,6 @@ use embergrid_core::catalog::{
 
 /// The longest wait for connectors to find their first position.
 const POSITION_TIMEOUT: Duration = Duration::from_secs(15);
-/// The warning for a connector that has not found it.
-pub(super) const NO_POSITION: &str = "it has not found its first position yet, for which PostgreSQL awaits the open transactions in `pg_stat_activity`; \
-     `latest` may miss what is written until then";
 
 impl Handle<ListConnectors> for Service {
     async fn handle(&self, cx: &mut Context, _: ListConnectors) -> Result<Resources> {
@@ -108,7 +105,8 @@ impl Service {
         let catalog = self.grid.catalog();
         for Applied { resource, changes, .. } in report.iter_mut().filter(|one| is_connector(&one.resource)) {
             if is_seeking(&catalog, &resource.name) {
-                changes.push(format!("{NO_POSITION}: see `embergrid connector show {}`", resource.name));
+                let warning = no_position(&catalog, &resource.name);
+                changes.push(format!("{warning}: see `embergrid connector show {}`", resource.name));
             } else if let Ok(RunState::Failed(error)) =
                 catalog.connector(&resource.name).map(|one| &one.state)
             {
@@ -137,6 +135,19 @@ pub(super) fn is_seeking(catalog: &Catalog, name: &str) -> bool {
     let source = catalog.sources().get(name).is_some_and(|source| source.seek.is_some());
     let sink = catalog.sinks().get(name).is_some_and(|sink| sink.start == SinkStart::Latest);
     (source || sink) && catalog.connector(name).is_ok_and(|connector| connector.state == RunState::Running)
+}
+
+/// The warning for a connector that [is seeking](is_seeking).
+pub(super) fn no_position(catalog: &Catalog, name: &str) -> String {
+    let connection =
+        catalog.sources().get(name).and_then(|source| catalog.connection(&source.spec.connection).ok());
+    let cause = match connection.map(|connection| &**connection) {
+        Some(ConnectionSpec::Postgres(_)) => {
+            ", for which PostgreSQL awaits the open transactions in `pg_stat_activity`"
+        }
+        _ => "",
+    };
+    format!("it has not found its first position yet{cause}; `latest` may miss what is written until then")
 }
 
 fn kind_of(catalog: &Catalog, name: &str) -> Result<&'static str> {

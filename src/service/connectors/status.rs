@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{
     ConnectorHost, TaskReport,
-    control::{NO_POSITION, is_connector, is_seeking},
+    control::{is_connector, is_seeking, no_position},
 };
 use crate::{Caller, Service, size::size};
 use embergrid_api::resource::{
@@ -250,7 +250,7 @@ fn add_placement(status: &mut ConnectorStatus, catalog: &Catalog, name: &str) {
         let warning = format!("it waits for the sink `{}` to find its first position", sink.connector.name);
         status.warn(Warning::new(WarningKind::NoPosition, warning));
     } else if is_seeking(catalog, name) {
-        status.warn(Warning::new(WarningKind::NoPosition, NO_POSITION));
+        status.warn(Warning::new(WarningKind::NoPosition, no_position(catalog, name)));
     }
 }
 

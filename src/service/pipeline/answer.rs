@@ -53,6 +53,11 @@ impl EncodedReplies {
         EncodedReplies { needs_rows, ..Self::default() }
     }
 
+    /// Adds a reply that does not come from the pipeline.
+    pub(crate) fn push_reply(&mut self, reply: &v1::Reply) {
+        self.ready.push(reply);
+    }
+
     /// Removes and returns the oldest replies, up to about `bytes` in total.
     pub(crate) fn take(&mut self, bytes: usize) -> Packed<2> {
         self.ready.take(bytes)

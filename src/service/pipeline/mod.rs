@@ -173,6 +173,17 @@ impl<S: AnswerSink> Batch<'_, S> {
             && self.pipeline.view.maps.get(&operation.map).is_some_and(|map| passes(map, queue))
     }
 
+    /// Binds the parameters of a session's update, if the client may make it. Returns false if it has refused the operation.
+    #[inline(never)]
+    pub(super) fn bind(&mut self, operation: &mut Operation<'_>) -> bool {
+        let Pipeline { grid, permissions, view, local, answers, .. } = &mut *self.pipeline;
+        let allowed =
+            if permissions.are_limited() { permissions.restrict(grid, view, operation) } else { Ok(()) };
+        let Err(error) = allowed.and_then(|()| operation.bind()) else { return true };
+        local.refuse(operation.tag, (operation.map, operation.kind()), error, answers);
+        false
+    }
+
     /// Adds an operation of a session under its idempotency key and occurrence.
     #[cold]
     #[inline(never)]

@@ -5,7 +5,7 @@ use std::sync::{Arc, Weak};
 use prost::{DecodeError, Message};
 
 use super::window_keys;
-use crate::idempotency::KeyedWrite;
+use crate::{bind_encoded, idempotency::KeyedWrite};
 use embergrid_api::resource::processor::{MAX_VALUE_BYTES, check_argument};
 use embergrid_base::{
     row::{self, MAX_ROW_BYTES, Patch, RowRef},
@@ -15,7 +15,7 @@ use embergrid_base::{
     },
 };
 use embergrid_client::wire::{
-    Element, OpRef, check_cluster,
+    Element, MAX_EXECUTE_BYTES, OpRef, check_cluster,
     v1::{self, op::Verb},
 };
 use embergrid_core::{
@@ -75,16 +75,27 @@ impl<'a> Operation<'a> {
             Ok(key) => key,
             Err(error) => return refused(error.into()),
         };
-        let Some(verb) = op.verb else {
-            let error =
-                Error::invalid("the operation has no verb").hint("is the client newer than the node?");
-            return refused(error);
-        };
+        let Some(verb) = op.verb else { return refused(no_verb(op.is_too_long)) };
         let (number, map, deadline_ms) = (op.number, MapId(op.map), op.deadline_ms);
         let (has_final_key, encoded) = (true, Some(element));
         let operation =
             Operation { tag, number, keyed: None, map, key, has_final_key, deadline_ms, verb, encoded };
         Ok(Decoded { tag, idempotency_key, operation: Ok(operation) })
+    }
+
+    /// Whether it is an update whose parameters are not bound yet.
+    pub(crate) fn has_parameters(&self) -> bool {
+        matches!(&self.verb, Verb::Execute(execute) if !execute.parameters.is_empty())
+    }
+
+    /// Writes the parameters of an update into its text.
+    pub(super) fn bind(&mut self) -> Result<()> {
+        if let Verb::Execute(execute) = &mut self.verb {
+            execute.update = bind_encoded(&execute.update, std::mem::take(&mut execute.parameters))?;
+            // The operation has changed, so forwarding must encode it again.
+            self.encoded = None;
+        }
+        Ok(())
     }
 
     /// Completes the key of a put with the affinity in its row.
@@ -113,9 +124,9 @@ impl<'a> Operation<'a> {
         self.key.packed().len() + payload
     }
 
-    /// The text that has to be parsed before the operation is executed, in bytes.
+    /// The text and the parameters that have to be parsed before the operation is executed, in bytes.
     pub(crate) fn text_bytes(&self) -> usize {
-        if let Verb::Execute(execute) = &self.verb { execute.update.len() } else { 0 }
+        if let Verb::Execute(execute) = &self.verb { execute.encoded_len() } else { 0 }
     }
 
     /// The kind under which metrics count the operation.
@@ -129,6 +140,18 @@ impl<'a> Operation<'a> {
             Verb::Execute(_) | Verb::Patch(_) | Verb::Invoke(_) => Kind::Execute,
         }
     }
+}
+
+/// The error for an operation whose verb was not decoded.
+#[cold]
+fn no_verb(is_too_long: bool) -> Error {
+    if is_too_long {
+        return Error::invalid(format!(
+            "an update and its parameters have more than {MAX_EXECUTE_BYTES} bytes"
+        ))
+        .hint("write long values with a put, or with `update_all`");
+    }
+    Error::invalid("the operation has no verb").hint("is the client newer than the node?")
 }
 
 /// The environment that the operations of one batch share.

@@ -6,10 +6,11 @@ use serde::{Deserialize, Serialize};
 
 use super::{
     distributed::DistributedScan,
-    scanner::{CompiledScan, PageSize, Scanner},
+    scanner::{CompiledScan, LocalNode, PageSize, Scanner},
     task::within_time_limit,
 };
 use crate::{Caller, Service, audit::detail, size::size};
+use embergrid_api::report::query::QueryKind;
 use embergrid_base::types::{BindingId, Class, Error, MapId, Result, Timestamp, shown_name};
 use embergrid_core::{
     catalog::{Action, Map},
@@ -53,7 +54,7 @@ impl Service {
             now: self.grid.cluster_time(),
             without_score: None,
         };
-        let compiled = CompiledScan::<Count>::compile(&self.grid, map, spec)?;
+        let compiled = CompiledScan::<Count>::compile(self.node(), map, spec)?;
         let scanning = async {
             let mut scan = DistributedScan::new(self, caller, compiled)?;
             while scan.next(u64::MAX).await?.is_some() {}
@@ -77,7 +78,7 @@ impl Service {
             now: self.grid.cluster_time(),
             without_score,
         };
-        let compiled = CompiledScan::<Count>::compile(&self.grid, map.id, spec)?;
+        let compiled = CompiledScan::<Count>::compile(self.node(), map.id, spec)?;
         if condition.is_some() {
             caller.note_scan("Grid/Size", &map.name, || detail::rows(condition));
         }
@@ -112,10 +113,11 @@ pub(super) struct Count {
 
 impl Scanner for Count {
     const NAME: &'static str = "server.count";
+    const KIND: QueryKind = QueryKind::Count;
     type Spec = CountSpec;
     type Page = u64;
 
-    fn compile(map: &Arc<MapView>, spec: &CountSpec) -> Result<Self> {
+    fn compile(_: LocalNode<'_>, map: &Arc<MapView>, spec: &CountSpec) -> Result<Self> {
         let filter = RowFilter::compile_at(&map.map, spec.condition.as_deref(), spec.now)?;
         Ok(Count { filter, without_score: spec.without_score })
     }

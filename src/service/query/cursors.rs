@@ -13,6 +13,8 @@ const MAX_CURSORS: usize = 1_024;
 const MIN_CURSORS: usize = 8;
 /// Short, because a cursor keeps rows alive that have been replaced.
 const KEEP_FOR: Duration = Duration::from_secs(2);
+/// The most rows of a cursor that is dropped on the caller's thread.
+const INLINE_ROWS: usize = 1_000;
 
 /// Random, so that it means nothing to another node, or after a restart.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -26,7 +28,7 @@ impl Cursors {
     /// Adds a cursor, and drops the oldest ones that do not fit into `max_bytes`.
     pub(super) fn keep(&self, cursor: ScanCursor, max_bytes: usize) -> CursorId {
         let (id, cursors) = (CursorId(fastrand::u64(..)), self.clone());
-        let _evicted: Vec<_> = {
+        let evicted: Vec<_> = {
             let (mut kept, mut bytes) = (self.0.lock(), 0);
             kept.push_back((id, cursor));
             let fits = |(_, cursor): &&(CursorId, ScanCursor)| {
@@ -37,10 +39,11 @@ impl Cursors {
             let excess = kept.len().saturating_sub(fitting);
             kept.drain(..excess).collect()
         };
+        evicted.into_iter().for_each(|(_, cursor)| discard(cursor));
         tokio::spawn(async move {
             sleep(KEEP_FOR).await;
             if let Some(expired) = cursors.take(id) {
-                spawn_blocking(move || drop(expired));
+                discard(expired);
             }
         });
         id
@@ -51,6 +54,13 @@ impl Cursors {
         let mut kept = self.0.lock();
         let at = kept.iter().position(|(other, _)| *other == id)?;
         kept.remove(at).map(|(_, cursor)| cursor)
+    }
+}
+
+/// Drops a cursor: on a blocking thread if it has many rows, each of which is a cache miss.
+pub(super) fn discard(cursor: ScanCursor) {
+    if cursor.remaining() > INLINE_ROWS {
+        spawn_blocking(move || drop(cursor));
     }
 }
 

@@ -3,20 +3,22 @@
 //! The position in a partition advances only with a page that has arrived, and is valid at every replica. So after any failure the
 //! scan continues at the partition's present primary, and no row is repeated or omitted (protocol rule 84).
 
-use std::{collections::BTreeMap, sync::Arc, time::Duration};
+use std::{collections::BTreeMap, future::ready, sync::Arc, time::Duration};
 
+use futures_util::FutureExt;
 use tokio::task::JoinSet;
 
 use super::{
     Scans, allowance,
     open::OpenQuery,
     page::{self, PageRequest, Progress, Resume, Split, Stop},
-    scanner::{CompiledScan, PageSize, Scanner},
+    running::{Running, Subject},
+    scanner::{CompiledScan, LocalNode, PageSize, Scanner},
 };
 use crate::{Caller, Service, gather::RETRY_FOR, peers::CALL_TIMEOUT};
 use embergrid_base::types::{Error, NodeId, PartitionId, Result};
 use embergrid_control::task_error;
-use embergrid_core::{expr::compiled_bytes, query::Access};
+use embergrid_core::query::Access;
 use embergrid_node::{
     budget::{Owner, Reservation},
     runtime::{FanOut, Grid},
@@ -65,13 +67,21 @@ impl<S: Scanner> DistributedScan<S> {
     /// Fails if one of the partitions is lost, or the node has no memory for another query.
     pub(super) fn new(service: &Service, caller: &Caller, scan: CompiledScan<S>) -> Result<Self> {
         let (grid, scans) = (service.grid.clone(), service.scans.clone());
-        let mut fan_out = FanOut::new(scan.access.partitions(grid.partition_count()), RETRY_FOR);
+        let partitions = scan.access.partitions(grid.partition_count());
+        let subject = Subject {
+            user: caller.user().cloned(),
+            map: grid.newest_view().maps.get(&scan.map).map(|view| view.map.name.clone()).unwrap_or_default(),
+            kind: S::KIND,
+            text: S::text(&scan.spec).to_owned(),
+            partitions: partitions.len() as u32,
+        };
+        let mut fan_out = FanOut::new(partitions, RETRY_FOR);
         let mut scan = DistributedScan {
             memory: grid.budget().reservation(Owner::Queries, caller.tenant()),
             scan_bytes: 0,
             is_streaming: false,
             queued: fan_out.assign(&grid.primaries(), grid.mono_us())?,
-            open: scans.open.begin(allowance(&grid)),
+            open: scans.open.begin(subject, allowance(&grid), service.limits.slow_query_ms),
             scan: Arc::new(scan),
             positions: BTreeMap::new(),
             busy: BTreeMap::new(),
@@ -84,7 +94,7 @@ impl<S: Scanner> DistributedScan<S> {
     }
 
     fn reserve_pages(&mut self, bytes: usize) -> Result<()> {
-        let plan = BASE_BYTES + compiled_bytes(S::text(&self.scan.spec));
+        let plan = BASE_BYTES + self.scan.scanner.plan_bytes(&self.scan.spec);
         self.scan_bytes = self.scan_bytes.max(plan + bytes);
         self.memory.grow_to(self.scan_bytes)
     }
@@ -94,20 +104,55 @@ impl<S: Scanner> DistributedScan<S> {
         self.memory.grow_to(self.scan_bytes + bytes).map_err(|error| error.within("groups and sorting"))
     }
 
+    /// What it scans for.
+    pub(super) fn compiled(&self) -> &CompiledScan<S> {
+        &self.scan
+    }
+
     /// The size of a page for the client, in bytes.
     pub(super) fn page_bytes(&self) -> usize {
         self.open.page_bytes()
     }
 
+    /// The query's entry in the registry of this node.
+    pub(super) fn running(&self) -> Arc<Running> {
+        self.open.running.clone()
+    }
+
     /// Returns the next page, or `None` at the end or if no rows are wanted. A page may be empty, or have more rows than are wanted.
     pub(super) async fn next(&mut self, rows_wanted: u64) -> Result<Option<S::Page>> {
+        self.open.stopwatch.resume(self.open.running.age());
+        let page = self.running().unless_cancelled(self.next_page(rows_wanted)).await?;
+        if self.is_streaming || page.is_none() {
+            // Rows now wait for the client.
+            self.open.stopwatch.pause(self.open.running.age());
+        }
+        Ok(page)
+    }
+
+    /// Adds the time of work after the last page to that of the query.
+    pub(super) fn note_work(&mut self, work: Duration) {
+        self.open.stopwatch.add(work);
+    }
+
+    async fn next_page(&mut self, rows_wanted: u64) -> Result<Option<S::Page>> {
         if rows_wanted == 0 {
             return Ok(None);
         }
         loop {
-            self.start_reads(rows_wanted)?;
+            // Reads without a task do not yield by themselves.
+            tokio::task::coop::consume_budget().await;
+            if !self.scan.is_current(&self.grid) {
+                let node = LocalNode { grid: &self.grid, scans: &self.scans };
+                self.scan = Arc::new(
+                    CompiledScan::compile_offloaded(node, self.scan.map, self.scan.spec.clone()).await?,
+                );
+            }
+            let done = self.start_reads(rows_wanted)?;
             let due_us = self.fan_out.next_due_us();
             let read = tokio::select! {
+                biased;
+                Some(read) = ready(done) => read,
                 Some(read) = self.reads.join_next() => read.map_err(|error| task_error("failed to read a page", &error))?,
                 () = self.grid.sleep_until(due_us.unwrap_or_default()), if due_us.is_some() => continue,
                 else => return Ok(None),
@@ -153,11 +198,9 @@ impl<S: Scanner> DistributedScan<S> {
         self.queued.entry(node).or_default().extend(partitions);
     }
 
-    /// Divides the waiting partitions of each node among the reads that may still start there.
-    fn start_reads(&mut self, rows: u64) -> Result<()> {
-        if !self.scan.is_current(&self.grid) {
-            self.scan = Arc::new(CompiledScan::compile(&self.grid, self.scan.map, self.scan.spec.clone())?);
-        }
+    /// Divides the waiting partitions of each node among the reads that may still start there. Returns a read that is
+    /// done at once: a lookup at this node needs no task.
+    fn start_reads(&mut self, rows: u64) -> Result<Option<Read<S::Page>>> {
         for (node, partitions) in self.fan_out.assign(&self.grid.primaries(), self.grid.mono_us())? {
             // Retries come first, as their time is limited.
             self.queued.entry(node).or_default().splice(..0, partitions);
@@ -174,12 +217,22 @@ impl<S: Scanner> DistributedScan<S> {
         let is_blocking = self.scan.scanner.is_blocking();
         let bytes =
             if is_blocking { self.open.blocking_page_bytes(pages) } else { self.page_bytes() / pages };
+        // This node comes last, so that the others work meanwhile.
+        starting.sort_by_key(|(node, _)| *node == self.grid.me());
+        let is_lookup = !matches!(self.scan.access, Access::Scan);
         for (node, partitions) in starting {
             *self.busy.entry(node).or_default() += 1;
             let reading = self.read(node, &partitions, PageSize { rows, bytes });
-            self.reads.spawn(async move { Read { node, partitions, answer: reading.await } });
+            let mut reading = Box::pin(async move { Read { node, partitions, answer: reading.await } });
+            if is_lookup
+                && node == self.grid.me()
+                && let Some(done) = reading.as_mut().now_or_never()
+            {
+                return Ok(Some(done));
+            }
+            self.reads.spawn(reading);
         }
-        Ok(())
+        Ok(None)
     }
 
     /// The most reads at one node. Rows that stream wait for their client, and a lookup is short, so they gain nothing from several.
@@ -238,6 +291,7 @@ impl<S: Scanner> DistributedScan<S> {
             }
             _ => return Err(Error::internal(format!("a page from node {node} is malformed"))),
         };
+        self.open.running.note_finished(finished);
         if !unfinished.is_empty() {
             self.queued.entry(node).or_default().extend(unfinished);
         }

@@ -1,65 +1,137 @@
-//! The task that merges the pages of a `SELECT`, and hands its rows to the client's stream.
+//! Merges the pages of a `SELECT`, and hands its rows to the client.
 
 use std::time::Duration;
 
-use bytes::Bytes;
-use futures_util::Stream;
+use bytes::{Bytes, BytesMut};
+use futures_util::{
+    StreamExt, TryStreamExt,
+    stream::{BoxStream, empty},
+};
 use tokio::{sync::mpsc, task::spawn_blocking, time::timeout};
 
-use super::{distributed::DistributedScan, task};
+use super::{
+    distributed::DistributedScan,
+    ranking::RankingLimit,
+    scanner::CompiledScan,
+    select::{SelectPage, SelectScanner},
+    task::{self, within_time_limit},
+};
 use crate::{
-    Caller, Limits,
+    Caller, Service,
     offload::{INLINE_BYTES, offload},
-    stream::fault,
+    stream::{self, fault},
 };
 use embergrid_base::types::{Error, Result};
 use embergrid_control::task_error;
-use embergrid_core::query::{Batch, Merger, Plan};
+use embergrid_core::{
+    partition::MapView,
+    query::{Batch, Merger},
+};
 
 /// The longest time for which groups and sorted rows wait for a client that does not read. Other queries need the memory.
 const MAX_STALL: Duration = Duration::from_secs(60);
 
-/// Starts the task. It works at most two batches ahead of the stream, and ends when the stream is dropped.
-pub(super) fn start(
-    mut scan: DistributedScan<Plan>,
-    plan: Plan,
-    limits: Limits,
-    caller: Caller,
-) -> impl Stream<Item = Result<Bytes>> {
-    task::spawn(limits, caller, |client| async move {
-        let mut merge = Merge { merger: Some(Merger::new(plan)) };
-        let outcome = client.serve(merge.run(&mut scan, &client.pages)).await;
-        if merge.merger.as_ref().is_some_and(|merger| merger.bytes() > INLINE_BYTES) {
-            // Freeing millions of groups takes long too. The error waits for it, so that the client's next query finds the memory.
-            spawn_blocking(move || drop(merge))
-                .await
-                .map_err(|error| task_error("failed to merge the pages", &error))?;
+/// Runs a scan until its first rows are known. Returns those, and the others.
+///
+/// A lookup runs in the caller's future, and is usually complete then. Any other scan, and the rest of a long lookup, gets a task
+/// that works at most two batches ahead of the stream, and ends when the stream is dropped.
+pub(super) async fn start(
+    service: &Service,
+    caller: &Caller,
+    map: &MapView,
+    scan: CompiledScan<SelectScanner>,
+) -> Result<(Bytes, BoxStream<'static, Result<Bytes>>)> {
+    let is_lookup = scan.access.is_lookup(&map.map);
+    let (mut merge, mut first) = (Merge::new(service, caller, scan)?, BytesMut::new());
+    if is_lookup {
+        let is_complete = tokio::select! {
+            biased;
+            filled = within_time_limit(service.limits, merge.fill(&mut first)) => filled?,
+            reason = caller.clone().ended() => return Err(reason),
+        };
+        if is_complete {
+            return Ok((first.freeze(), empty().boxed()));
         }
-        outcome
-    })
+    }
+    let batches = task::spawn(service.limits, caller.clone(), |client| async move {
+        let outcome = client.serve(merge.scan.running(), merge.run(&client.pages)).await;
+        merge.free().await.and(outcome)
+    });
+    let mut rest = stream::until(batches, caller.clone().ended()).fuse().boxed();
+    let first = if first.is_empty() { rest.try_next().await?.unwrap_or_default() } else { first.freeze() };
+    Ok((first, rest))
 }
 
 struct Merge {
+    scan: DistributedScan<SelectScanner>,
+    /// Whether the scan has ended.
+    is_scanned: bool,
     /// `None` while another thread has it.
     merger: Option<Merger>,
+    limit: Option<RankingLimit>,
 }
 
 impl Merge {
-    async fn run(&mut self, scan: &mut DistributedScan<Plan>, client: &mpsc::Sender<Bytes>) -> Result<()> {
-        while let Some(page) = scan.next(self.merger()?.rows_wanted()).await? {
-            // Rows that only pass through take no work.
-            let work = if page.rows() > 0 { 0 } else { page.bytes() };
-            send(client, self.step(scan, work, move |merger| merger.merge(page)).await?).await;
+    fn new(service: &Service, caller: &Caller, scan: CompiledScan<SelectScanner>) -> Result<Merge> {
+        let plan = scan.scanner.plan.clone();
+        Ok(Merge {
+            scan: DistributedScan::new(service, caller, scan)?,
+            is_scanned: false,
+            limit: RankingLimit::of(&plan, service, caller),
+            merger: Some(Merger::new(plan)),
+        })
+    }
+
+    /// Collects rows up to about one page, while little is merged. Returns whether they are the whole result.
+    async fn fill(&mut self, rows: &mut BytesMut) -> Result<bool> {
+        while rows.len() < self.scan.page_bytes() && self.merger()?.bytes() <= self.scan.page_bytes() {
+            let Some(batch) = self.next().await? else { return Ok(true) };
+            rows.extend_from_slice(&batch.into_values());
         }
-        while !self.merger()?.is_empty() {
-            let (work, max_bytes) = (self.merger()?.bytes(), scan.page_bytes());
-            let batch = self.step(scan, work, move |merger| merger.drain(max_bytes)).await?;
+        Ok(false)
+    }
+
+    async fn run(&mut self, client: &mpsc::Sender<Bytes>) -> Result<()> {
+        while let Some(batch) = self.next().await? {
+            if !self.is_scanned {
+                send(client, batch).await;
+                continue;
+            }
             timeout(MAX_STALL, send(client, batch)).await.map_err(|_| {
                 Error::deadline(format!("the client has read no rows of the result for {MAX_STALL:?}"))
                     .hint("groups and sorted rows hold memory of the node: read them without long pauses")
             })?;
         }
         Ok(())
+    }
+
+    /// Does the next piece of work. Returns its rows, which may be none, or `None` at the end.
+    async fn next(&mut self) -> Result<Option<Batch>> {
+        if !self.is_scanned {
+            let rows_wanted = self.merger()?.rows_wanted();
+            match self.scan.next(rows_wanted).await? {
+                Some(page) => return self.merge(page).await.map(Some),
+                None => self.is_scanned = true,
+            }
+        }
+        if self.merger()?.is_empty() {
+            return Ok(None);
+        }
+        let (work, max_bytes) = (self.merger()?.bytes(), self.scan.page_bytes());
+        let running = self.scan.running();
+        let start = running.age();
+        let batch = self.step(work, move |merger| merger.drain(max_bytes)).await;
+        self.scan.note_work(running.age() - start);
+        batch.map(Some)
+    }
+
+    async fn merge(&mut self, SelectPage { partial, work, .. }: SelectPage) -> Result<Batch> {
+        if let Some(limit) = &mut self.limit {
+            limit.admit(self.scan.compiled(), work).await?;
+        }
+        // Rows that only pass through take no work.
+        let bytes = if partial.rows() > 0 { 0 } else { partial.bytes() };
+        self.step(bytes, move |merger| merger.merge(partial)).await
     }
 
     fn merger(&self) -> Result<&Merger> {
@@ -69,14 +141,22 @@ impl Merge {
     /// Lets the merger work on about `bytes`, on another thread if they are many, and accounts for its memory.
     async fn step(
         &mut self,
-        scan: &mut DistributedScan<Plan>,
         bytes: usize,
         work: impl FnOnce(&mut Merger) -> Result<Batch> + Send + 'static,
     ) -> Result<Batch> {
         let mut merger = self.merger.take().ok_or_else(fault)?;
         let (batch, merger) = offload(bytes, move || Ok((work(&mut merger), merger))).await?;
-        scan.reserve_merged(self.merger.insert(merger).bytes())?;
+        self.scan.reserve_merged(self.merger.insert(merger).bytes())?;
         batch
+    }
+
+    /// Frees the merger, which takes long with millions of groups. An error waits for it, so that the client's next query finds
+    /// the memory.
+    async fn free(&mut self) -> Result<()> {
+        let Some(large) = self.merger.take_if(|merger| merger.bytes() > INLINE_BYTES) else { return Ok(()) };
+        spawn_blocking(move || drop(large))
+            .await
+            .map_err(|error| task_error("failed to merge the pages", &error))
     }
 }
 

@@ -3,6 +3,7 @@
 //! Each is a distributed scan. Each partition is read at its primary, page by page, and a `Scanner` turns the rows into the page there.
 //! The next pages are read when the last has been taken.
 
+mod control;
 mod count;
 mod cursors;
 mod distributed;
@@ -11,9 +12,16 @@ mod lookups;
 mod merge;
 mod open;
 mod page;
+mod pinned;
+mod prepare;
+mod ranking;
+mod running;
 mod scanner;
+mod select;
 mod selection;
+mod slow;
 mod sql;
+mod statement_cache;
 mod task;
 
 use std::sync::Arc;
@@ -22,20 +30,26 @@ use futures_util::stream::BoxStream;
 
 pub(crate) use self::keys::complete_key;
 pub(super) use self::lookups::Lookups;
-pub use self::{selection::RowForm, sql::SqlResult};
+pub use self::{
+    selection::RowForm,
+    sql::{RowLookup, SqlQuery, SqlResult},
+};
 
 use self::{
     count::Count,
     cursors::Cursors,
     distributed::DistributedScan,
     open::OpenQueries,
+    ranking::Candidates,
     scanner::CompiledScan,
+    select::SelectScanner,
     selection::{RowScan, Selection, SelectionSpec},
+    statement_cache::StatementCache,
 };
 use crate::{Caller, Service, audit::detail, stream};
 use embergrid_base::types::Result;
 use embergrid_client::wire::v1;
-use embergrid_core::{catalog::Action, partition::MapView, query::Plan};
+use embergrid_core::{catalog::Action, partition::MapView};
 use embergrid_net::Net;
 use embergrid_node::{budget::Owner, runtime::Grid};
 
@@ -44,6 +58,7 @@ use embergrid_node::{budget::Owner, runtime::Grid};
 pub(crate) struct Scans {
     open: OpenQueries,
     cursors: Cursors,
+    statements: StatementCache,
 }
 
 /// The size to aim at for all pages of a node, and for all its cursors. Both fit on a full node.
@@ -51,11 +66,13 @@ fn allowance(grid: &Grid) -> usize {
     grid.budget().floor(Owner::Queries) / 4
 }
 
-/// Reads pages for other nodes from now on.
+/// Reads pages for other nodes, and lists and cancels queries for them, from now on.
 pub(crate) fn serve(grid: &Grid, net: &Net, scans: &Scans) {
+    control::serve(net, &scans.open);
     page::serve::<Selection>(grid, net, scans);
     page::serve::<Count>(grid, net, scans);
-    page::serve::<Plan>(grid, net, scans);
+    page::serve::<SelectScanner>(grid, net, scans);
+    page::serve::<Candidates>(grid, net, scans);
 }
 
 /// The parameters of [`Service::query`].
@@ -104,7 +121,7 @@ impl Service {
         caller.note_scan(call, &query.map.map.name, || detail::rows(Some(&query.condition)));
         let pages = task::spawn(self.limits, caller.clone(), |client| async move {
             client
-                .serve(async {
+                .serve(scan.pages.running(), async {
                     while let Ok(slot) = client.pages.reserve().await
                         && let Some(page) = scan.next().await?
                     {
@@ -136,7 +153,7 @@ impl Service {
     fn scan(&self, caller: &Caller, Query { map, condition, limit, form }: Query) -> Result<RowScan> {
         caller.check("Grid/Query", Action::Read(&map.map.name))?;
         let spec = SelectionSpec { condition, now: self.grid.cluster_time(), form };
-        let compiled = CompiledScan::compile(&self.grid, map.map.id, spec)?;
+        let compiled = CompiledScan::compile(self.node(), map.map.id, spec)?;
         Ok(RowScan { pages: DistributedScan::new(self, caller, compiled)?, limit })
     }
 }

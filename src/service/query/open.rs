@@ -1,8 +1,12 @@
-//! The size of pages, which falls as more queries are open.
+//! The registry of open queries, and the size of pages, which falls as more are open.
 
-use std::sync::{
-    Arc,
-    atomic::{AtomicUsize, Ordering::Relaxed},
+use std::{collections::BTreeMap, sync::Arc};
+
+use parking_lot::Mutex;
+
+use super::{
+    running::{QueryId, Running, Subject},
+    slow::{Stopwatch, log_if_slow},
 };
 
 /// The approximate total size of all pages. Each query has pages in flight to a client that may never read them.
@@ -19,21 +23,33 @@ const MAX_PARALLEL_READS: usize = 4;
 
 /// The queries that clients have open at this node.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct OpenQueries(Arc<AtomicUsize>);
+pub(super) struct OpenQueries(Arc<Mutex<BTreeMap<QueryId, Arc<Running>>>>);
 
 impl OpenQueries {
-    /// Registers a new query. The pages of all take about `max_bytes` at most.
-    pub(crate) fn begin(&self, max_bytes: usize) -> OpenQuery {
-        self.0.fetch_add(1, Relaxed);
-        OpenQuery { count: self.0.clone(), total_bytes: max_bytes.min(MAX_BYTES) }
+    /// Registers a new query. The pages of all take about `max_bytes` at most. It is logged if it works for `slow_ms`.
+    pub(super) fn begin(&self, subject: Subject, max_bytes: usize, slow_ms: u32) -> OpenQuery {
+        let running = Arc::new(Running::new(subject));
+        self.0.lock().insert(running.id, running.clone());
+        let (stopwatch, total_bytes) = (Stopwatch::start(), max_bytes.min(MAX_BYTES));
+        OpenQuery { all: self.clone(), running, stopwatch, slow_ms, total_bytes }
+    }
+
+    pub(super) fn get(&self, id: QueryId) -> Option<Arc<Running>> {
+        self.0.lock().get(&id).cloned()
+    }
+
+    pub(super) fn list(&self) -> Vec<Arc<Running>> {
+        self.0.lock().values().cloned().collect()
     }
 }
 
-/// A guard that counts as one open query until it is dropped.
+/// A guard that keeps a query registered until it is dropped.
 #[derive(Debug)]
-pub(crate) struct OpenQuery {
-    /// Includes this query, so it is not zero.
-    count: Arc<AtomicUsize>,
+pub(super) struct OpenQuery {
+    all: OpenQueries,
+    pub(super) running: Arc<Running>,
+    pub(super) stopwatch: Stopwatch,
+    slow_ms: u32,
     total_bytes: usize,
 }
 
@@ -48,26 +64,44 @@ impl OpenQuery {
         (self.share() / pages).clamp(MIN_PAGE_BYTES, MAX_BLOCKING_PAGE_BYTES)
     }
 
+    /// The number of open queries, this one included.
+    fn count(&self) -> usize {
+        self.all.0.lock().len().max(1)
+    }
+
     fn share(&self) -> usize {
-        self.total_bytes / self.count.load(Relaxed)
+        self.total_bytes / self.count()
     }
 
     /// The number of pages that it may read at a node at a time. It falls to one as more queries are open: those use the other cores,
     /// and each read takes a page of memory and a stream to the node.
     pub(super) fn parallel_reads(&self) -> usize {
-        (2 * MAX_PARALLEL_READS / self.count.load(Relaxed)).clamp(1, MAX_PARALLEL_READS)
+        (2 * MAX_PARALLEL_READS / self.count()).clamp(1, MAX_PARALLEL_READS)
     }
 }
 
 impl Drop for OpenQuery {
     fn drop(&mut self) {
-        self.count.fetch_sub(1, Relaxed);
+        self.all.0.lock().remove(&self.running.id);
+        log_if_slow(&self.running, self.stopwatch.pause(self.running.age()), self.slow_ms);
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use embergrid_api::report::query::QueryKind;
+
+    fn begin(queries: &OpenQueries, max_bytes: usize) -> OpenQuery {
+        let subject = Subject {
+            user: None,
+            map: "m".into(),
+            kind: QueryKind::Rows,
+            text: String::new(),
+            partitions: 1,
+        };
+        queries.begin(subject, max_bytes, 0)
+    }
 
     #[test]
     fn queries_that_nobody_reads_do_not_fill_the_memory() {
@@ -75,23 +109,23 @@ mod tests {
         let mut bytes = 0;
         let unread: Vec<OpenQuery> = (0..8_000)
             .map(|_| {
-                let query = queries.begin(usize::MAX);
+                let query = begin(&queries, usize::MAX);
                 bytes += query.page_bytes();
                 query
             })
             .collect();
         assert!(bytes < 5 * MAX_BYTES, "{bytes}");
-        assert_eq!(queries.begin(usize::MAX).parallel_reads(), 1);
+        assert_eq!(begin(&queries, usize::MAX).parallel_reads(), 1);
         drop(unread);
-        assert_eq!(queries.begin(usize::MAX).parallel_reads(), MAX_PARALLEL_READS);
-        assert_eq!(queries.begin(usize::MAX).page_bytes(), MAX_PAGE_BYTES);
+        assert_eq!(begin(&queries, usize::MAX).parallel_reads(), MAX_PARALLEL_READS);
+        assert_eq!(begin(&queries, usize::MAX).page_bytes(), MAX_PAGE_BYTES);
     }
 
     #[test]
     fn the_pages_of_a_small_node_take_a_small_part_of_it() {
         let queries = OpenQueries::default();
         let allowance = 2 << 20;
-        let open = Vec::from_iter((0..30).map(|_| queries.begin(allowance)));
+        let open = Vec::from_iter((0..30).map(|_| begin(&queries, allowance)));
         assert!(open.iter().map(|query| 3 * query.blocking_page_bytes(3)).sum::<usize>() <= 2 << 20);
         assert!(open.iter().map(OpenQuery::page_bytes).sum::<usize>() <= 2 << 20);
     }

@@ -10,8 +10,8 @@ use tokio::sync::Semaphore;
 
 use super::{
     Scans, allowance,
-    cursors::CursorId,
-    scanner::{CompiledScan, PageSize, Scanner},
+    cursors::{CursorId, discard},
+    scanner::{CompiledScan, LocalNode, PageSize, Scanner},
 };
 use crate::offload::{offload_with, permit_per_core};
 use embergrid_base::types::{CatalogVersion, Error, Key, MapId, PartitionId, Result};
@@ -26,8 +26,8 @@ use embergrid_node::runtime::Grid;
 const PAGE_TURNS: usize = 10;
 /// The cost of opening a cursor, in steps: once, and for each row.
 const OPEN_STEPS: u64 = 100;
-/// The steps that a lookup takes on the caller's thread. A few rows are not worth a thread switch.
-const INLINE_STEPS: u64 = 100_000;
+/// The steps that a lookup takes on the caller's thread. Some hundred rows are not worth a thread switch.
+pub(super) const INLINE_STEPS: u64 = 250_000;
 
 /// Scans have their own permits, so that the decoding of long messages does not wait for them.
 static PERMITS: LazyLock<Semaphore> = LazyLock::new(permit_per_core);
@@ -92,7 +92,8 @@ pub(super) fn serve<S: Scanner>(grid: &Grid, net: &Net, scans: &Scans) {
         async move {
             let grid = grid?;
             grid.adopt(request.catalog).await?;
-            let scan = Arc::new(CompiledScan::<S>::compile(&grid, request.map, request.spec)?);
+            let node = LocalNode { grid: &grid, scans: &scans };
+            let scan = Arc::new(CompiledScan::<S>::compile_offloaded(node, request.map, request.spec).await?);
             read(grid, scans, scan, request.limit, request.splits).await
         }
     });
@@ -113,19 +114,29 @@ pub(super) async fn read<S: Scanner>(
     if is_lookup {
         reader.work(INLINE_STEPS, (INLINE_STEPS / OPEN_STEPS) as usize)?;
     }
-    if reader.is_done() {
-        return Ok(reader.finish());
+    if !reader.is_done() {
+        reader = in_turns(reader, |reader, steps| reader.work(steps, usize::MAX).map(|()| reader.is_done()))
+            .await?;
     }
+    let (grid, scan) = (reader.grid.clone(), reader.scan.clone());
+    let (page, progress) = reader.finish();
+    Ok((scan.scanner.finish(&grid, page).await?, progress))
+}
+
+/// Runs up to [`PAGE_TURNS`] turns of `work` on a blocking thread. `work` gets the steps of a turn, and returns whether it is done.
+pub(super) async fn in_turns<T: Send + 'static>(
+    mut state: T,
+    work: fn(&mut T, u64) -> Result<bool>,
+) -> Result<T> {
     offload_with(&PERMITS, move || {
         for _ in 0..PAGE_TURNS {
-            reader.work(TURN_STEPS, usize::MAX)?;
-            if reader.is_done() {
+            if work(&mut state, TURN_STEPS)? {
                 break;
             }
             // Scans may occupy all cores, and the threads that serve requests must not wait for a whole time slice.
             thread::yield_now();
         }
-        Ok(reader.finish())
+        Ok(state)
     })
     .await
 }
@@ -208,7 +219,13 @@ impl<S: Scanner> PageReader<S> {
 
     fn finish(self) -> (S::Page, Progress) {
         let wants_more = self.size.rows < self.limit.rows;
-        let keep = |cursor| wants_more.then(|| self.scans.cursors.keep(cursor, allowance(&self.grid)));
+        let keep = |cursor| match wants_more {
+            true => Some(self.scans.cursors.keep(cursor, allowance(&self.grid))),
+            false => {
+                discard(cursor);
+                None
+            }
+        };
         let full = self.open.map(|(after, cursor)| Stop::Full(Resume { after, cursor: keep(cursor) }));
         (self.page, Progress { finished: self.finished, next: self.failure.map(Stop::Failed).or(full) })
     }

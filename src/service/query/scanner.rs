@@ -1,14 +1,16 @@
 //! The work that a scan does on each row, and its compiled form.
 
-use std::sync::Arc;
+use std::{future::ready, sync::Arc};
 
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
-use crate::pipeline::no_map;
+use super::Scans;
+use crate::{Service, offload::offload, pipeline::no_map};
+use embergrid_api::report::query::QueryKind;
 use embergrid_base::types::{MapId, Result, SchemaId};
 use embergrid_core::{
     catalog::Map,
-    expr::{Predicate, StepBudget},
+    expr::{Predicate, StepBudget, compiled_bytes},
     partition::MapView,
     query::Access,
     store::Record,
@@ -19,12 +21,14 @@ use embergrid_node::runtime::Grid;
 pub(super) trait Scanner: Sized + Send + Sync + 'static {
     /// The name of the call between nodes: unique among all calls.
     const NAME: &'static str;
+    /// The kind under which its queries are listed.
+    const KIND: QueryKind;
 
     /// The description from which any node compiles the same scanner.
     type Spec: Clone + Serialize + DeserializeOwned + Send + Sync + 'static;
     type Page: Default + Serialize + DeserializeOwned + Send + 'static;
 
-    fn compile(map: &Arc<MapView>, spec: &Self::Spec) -> Result<Self>;
+    fn compile(node: LocalNode<'_>, map: &Arc<MapView>, spec: &Self::Spec) -> Result<Self>;
 
     /// The condition that [`add`](Self::add) applies.
     fn condition(&self) -> Option<&Predicate>;
@@ -35,11 +39,39 @@ pub(super) trait Scanner: Sized + Send + Sync + 'static {
     /// The SQL of the query.
     fn text(spec: &Self::Spec) -> &str;
 
+    /// The size of what [`compile`](Self::compile) reads beside the text, whose length is bounded.
+    fn compile_bytes(_: &Self::Spec) -> usize {
+        0
+    }
+
+    /// The memory of the scanner and its spec.
+    fn plan_bytes(&self, spec: &Self::Spec) -> usize {
+        compiled_bytes(Self::text(spec))
+    }
+
     /// The memory of a page.
     fn bytes(page: &Self::Page) -> usize;
 
     /// Offers a row to a page, and returns the page's new size.
     fn add(&self, page: &mut Self::Page, record: &Record, steps: &StepBudget) -> Result<PageSize>;
+
+    /// Completes a page that has been offered its last row.
+    fn finish(&self, _: &Grid, page: Self::Page) -> impl Future<Output = Result<Self::Page>> + Send {
+        ready(Ok(page))
+    }
+}
+
+/// The node at which a scanner is compiled.
+#[derive(Clone, Copy)]
+pub(super) struct LocalNode<'a> {
+    pub(super) grid: &'a Grid,
+    pub(super) scans: &'a Scans,
+}
+
+impl Service {
+    pub(super) fn node(&self) -> LocalNode<'_> {
+        LocalNode { grid: &self.grid, scans: &self.scans }
+    }
 }
 
 /// The size of a page, or the size at which it is full.
@@ -61,9 +93,19 @@ pub(super) struct CompiledScan<S: Scanner> {
 
 impl<S: Scanner> CompiledScan<S> {
     /// Compiles for the newest schema that a row of this node may have.
-    pub(super) fn compile(grid: &Grid, id: MapId, spec: S::Spec) -> Result<Self> {
+    pub(super) fn compile(node: LocalNode<'_>, id: MapId, spec: S::Spec) -> Result<Self> {
+        let grid = node.grid;
         let map = grid.newest_view().maps.get(&id).cloned().ok_or_else(|| no_map(grid, id))?;
-        Ok(CompiledScan::new(grid, &map.map, S::compile(&map, &spec)?, spec))
+        Ok(CompiledScan::new(grid, &map.map, S::compile(node, &map, &spec)?, spec))
+    }
+
+    /// Like [`compile`](Self::compile), on a blocking thread if the spec is large.
+    pub(super) async fn compile_offloaded(node: LocalNode<'_>, id: MapId, spec: S::Spec) -> Result<Self> {
+        let (grid, scans) = (node.grid.clone(), node.scans.clone());
+        offload(S::compile_bytes(&spec), move || {
+            Self::compile(LocalNode { grid: &grid, scans: &scans }, id, spec)
+        })
+        .await
     }
 
     /// Takes a scanner that was compiled for `map` from `spec`.

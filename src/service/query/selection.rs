@@ -7,9 +7,10 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
 
 use super::{
     distributed::DistributedScan,
-    scanner::{PageSize, Scanner},
+    scanner::{LocalNode, PageSize, Scanner},
 };
 use crate::{pipeline::stored, rows};
+use embergrid_api::report::query::QueryKind;
 use embergrid_base::types::{Key, Result, Timestamp};
 use embergrid_client::wire::v1::{self, keyed_row};
 use embergrid_core::{
@@ -73,10 +74,11 @@ pub(super) struct Selection {
 
 impl Scanner for Selection {
     const NAME: &'static str = "server.query";
+    const KIND: QueryKind = QueryKind::Rows;
     type Spec = SelectionSpec;
     type Page = RowPage;
 
-    fn compile(map: &Arc<MapView>, spec: &SelectionSpec) -> Result<Self> {
+    fn compile(_: LocalNode<'_>, map: &Arc<MapView>, spec: &SelectionSpec) -> Result<Self> {
         let text = Some(spec.condition.as_str()).filter(|text| !text.trim().is_empty());
         Ok(Selection {
             filter: RowFilter::compile_at(&map.map, text, spec.now)?,

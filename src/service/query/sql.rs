@@ -1,137 +1,185 @@
-//! `SELECT`: checks a statement and starts its scan.
+//! Statements: checks one, and answers it or starts its scan.
 
 use std::sync::Arc;
 
 use bytes::Bytes;
 use futures_util::{
-    StreamExt, TryStreamExt,
+    StreamExt,
     stream::{BoxStream, empty},
 };
-use serde::{Deserialize, Serialize};
 
-use super::{
-    distributed::DistributedScan,
-    merge,
-    scanner::{CompiledScan, PageSize, Scanner, schema_id},
-};
-use crate::{Caller, Service, stream};
+use super::{merge, prepare::PreparedSelect};
+use crate::{Caller, Service};
 use embergrid_base::{
-    row::Column,
-    types::{Result, SchemaId, Timestamp},
+    row::{Column, Parameters},
+    types::{Key, Result},
 };
 use embergrid_core::{
     catalog::Action,
-    expr::{Predicate, Statement, StepBudget, mask_literals},
+    expr::{Statement, mask_literals},
     partition::MapView,
-    query::{Batch, Partial, Plan, explain},
-    store::Record,
+    query::{Batch, Merger, describe, explain, show_tables},
 };
+
+/// The name of the call in the audit log.
+pub(super) const CALL: &str = "Grid/Sql";
+
+/// A statement with its values.
+#[derive(Clone, Debug, Default)]
+pub struct SqlQuery {
+    /// The text.
+    pub statement: String,
+    /// The values of its placeholders.
+    pub parameters: Parameters,
+    /// The rows whose columns are further parameters.
+    pub lookups: Vec<RowLookup>,
+}
+
+/// A row that gives a statement the parameters `NAME_COLUMN`.
+#[derive(Clone, Debug)]
+pub struct RowLookup {
+    /// The prefix of the parameters.
+    pub name: String,
+    /// The map.
+    pub map: String,
+    /// The row's key.
+    pub key: Key,
+}
 
 /// The result of [`Service::sql`]. A batch is whole rows, as [tuples](embergrid_base::row::tuple).
 pub struct SqlResult {
     /// The columns: at least one.
     pub columns: Vec<Column>,
+    /// The versions that `predict` has used, each as `name@version`.
+    pub models: Vec<String>,
     /// The first batch; empty only if there are no rows.
     pub first: Bytes,
     /// The other batches, none of them empty. Dropping the stream cancels the query.
     pub rest: BoxStream<'static, Result<Bytes>>,
 }
 
-/// The work that a checked statement needs.
+/// A checked statement.
 enum Prepared {
-    Explained(Batch),
-    /// With the name of its map.
-    Scan(String, CompiledScan<Plan>),
+    /// The rows are known.
+    Done {
+        columns: Vec<Column>,
+        rows: Batch,
+        models: Vec<String>,
+    },
+    Select(Box<PreparedSelect>),
+}
+
+impl Prepared {
+    fn done((columns, rows): (Vec<Column>, Batch), models: Vec<String>) -> Self {
+        Prepared::Done { columns, rows, models }
+    }
+
+    fn columns(&self) -> Vec<Column> {
+        match self {
+            Prepared::Done { columns, .. } => columns.clone(),
+            Prepared::Select(select) => {
+                select.plan().select().outputs.iter().map(|(column, _)| column.clone()).collect()
+            }
+        }
+    }
 }
 
 impl Service {
-    /// Runs a `SELECT` or an `EXPLAIN` until its first rows are known. It needs `read` on the map. The result is no snapshot, but
-    /// each row that exists throughout counts once.
+    /// Runs a statement until its first rows are known. A `SELECT` needs `read` on its map and those of its lookups, and `predict`
+    /// on its models. The result is no snapshot, but each row that exists throughout counts once.
     ///
     /// # Errors
-    /// `invalid` if the statement does not compile, an expression fails on a row, or the query needs too much memory; `overloaded`
-    /// if other queries hold that memory; `unavailable` if a partition is lost; `deadline` at the time limit. The stream may end
-    /// with these too, and when the caller's token is revoked or the node shuts down.
-    pub async fn sql(&self, caller: &Caller, statement: &str) -> Result<SqlResult> {
-        let (columns, scan) = match self.prepare_sql(caller, statement)? {
-            (columns, Prepared::Scan(map, scan)) => {
-                caller.note_scan("Grid/Sql", &map, || mask_literals(statement));
-                (columns, scan)
-            }
-            (columns, Prepared::Explained(steps)) => {
-                return Ok(SqlResult { columns, first: steps.into_values(), rest: empty().boxed() });
-            }
-        };
-        let plan = scan.scanner.clone();
-        let scan = DistributedScan::new(self, caller, scan)?;
-        let batches = merge::start(scan, plan, self.limits, caller.clone());
-        let mut rest = stream::until(batches, caller.clone().ended()).fuse().boxed();
-        Ok(SqlResult { columns, first: rest.try_next().await?.unwrap_or_default(), rest })
+    /// `invalid` if the statement does not compile, an expression or a model fails on a row, or the query needs too much memory
+    /// or time of models; `not_found` without the map, a model, or the row of a lookup; `overloaded` if other queries hold the
+    /// memory; `unavailable` if a partition is lost; `deadline` at the time limit. The stream may end with these too, and when the
+    /// caller's token is revoked or the node shuts down.
+    pub async fn sql(&self, caller: &Caller, query: SqlQuery) -> Result<SqlResult> {
+        self.run_sql(caller, self.prepare_sql(caller, query).await?).await
     }
 
-    /// The columns that [`sql`](Self::sql) would return. It makes the same checks, and reads no rows.
-    pub fn sql_columns(&self, caller: &Caller, statement: &str) -> Result<Vec<Column>> {
-        self.prepare_sql(caller, statement).map(|(columns, _)| columns)
-    }
-
-    fn prepare_sql(&self, caller: &Caller, text: &str) -> Result<(Vec<Column>, Prepared)> {
-        let statement = Statement::parse(text)?;
-        caller.check("Grid/Sql", Action::Read(&statement.map))?;
-        let map = &self.map(&statement.map)?.map;
-        let spec = SqlSpec {
-            statement: text.to_owned(),
-            now: self.grid.cluster_time(),
-            began_under: schema_id(map),
-        };
-        let plan = Plan::compile(&statement, map, spec.now, spec.began_under)?;
-        let scan = CompiledScan::new(&self.grid, map, plan, spec);
-        let select = scan.scanner.select();
-        if statement.is_explain {
-            let (columns, steps) = explain(select, &scan.access, map, self.grid.partition_count());
-            return Ok((columns, Prepared::Explained(steps)));
+    /// Like [`sql`](Self::sql), but `None` unless the statement reads its rows by their keys or by an index, or reads none. Then
+    /// it has scanned nothing.
+    pub async fn sql_if_short(&self, caller: &Caller, query: SqlQuery) -> Result<Option<SqlResult>> {
+        // Known before the lookups and the models have run.
+        if matches!(&*self.scans.statements.parse(&query.statement)?, Statement::Select(select) if select.is_full_scan())
+        {
+            return Ok(None);
         }
-        Ok((
-            select.outputs.iter().map(|(column, _)| column.clone()).collect(),
-            Prepared::Scan(map.name.clone(), scan),
-        ))
-    }
-}
-
-/// The arguments of [`Plan::compile`].
-#[derive(Clone, Debug, Serialize, Deserialize)]
-pub(super) struct SqlSpec {
-    statement: String,
-    now: Timestamp,
-    began_under: Option<SchemaId>,
-}
-
-impl Scanner for Plan {
-    const NAME: &'static str = "server.sql";
-    type Spec = SqlSpec;
-    type Page = Partial;
-
-    fn compile(map: &Arc<MapView>, spec: &SqlSpec) -> Result<Self> {
-        Plan::compile(&Statement::parse(&spec.statement)?, &map.map, spec.now, spec.began_under)
+        let prepared = self.prepare_sql(caller, query).await?;
+        if let Prepared::Select(select) = &prepared
+            && let PreparedSelect::Scan(map, scan) = &**select
+            && !scan.access.is_lookup(&map.map)
+        {
+            return Ok(None);
+        }
+        self.run_sql(caller, prepared).await.map(Some)
     }
 
-    fn condition(&self) -> Option<&Predicate> {
-        self.select().filter.as_ref()
+    /// The columns that [`sql`](Self::sql) would return. It makes the same checks, and reads only the rows of the lookups.
+    pub async fn sql_columns(&self, caller: &Caller, query: SqlQuery) -> Result<Vec<Column>> {
+        self.prepare_sql(caller, query).await.map(|prepared| prepared.columns())
     }
 
-    fn is_blocking(&self) -> bool {
-        Plan::is_blocking(self)
+    async fn run_sql(&self, caller: &Caller, prepared: Prepared) -> Result<SqlResult> {
+        let columns = prepared.columns();
+        let whole = |rows: Batch| (rows.into_values(), empty().boxed());
+        let (models, (first, rest)) = match prepared {
+            Prepared::Done { rows, models, .. } => (models, whole(rows)),
+            Prepared::Select(select) => (
+                select.models(),
+                match *select {
+                    PreparedSelect::Constant(plan, _) => whole(Merger::without_map(plan)?),
+                    PreparedSelect::Scan(map, scan) => {
+                        caller.note_scan(CALL, &map.map.name, || mask_literals(&scan.spec.statement));
+                        merge::start(self, caller, &map, scan).await?
+                    }
+                },
+            ),
+        };
+        Ok(SqlResult { columns, models, first, rest })
     }
 
-    fn text(spec: &SqlSpec) -> &str {
-        &spec.statement
+    async fn prepare_sql(&self, caller: &Caller, query: SqlQuery) -> Result<Prepared> {
+        caller.check(CALL, Action::Connect)?;
+        let statement = self.scans.statements.parse(&query.statement)?;
+        let parsed = match &*statement {
+            Statement::Select(parsed) | Statement::Explain(parsed) => parsed.clone(),
+            Statement::Describe(name) => {
+                return Ok(Prepared::done(
+                    describe(&self.open(caller, name, Action::Describe)?.map),
+                    Vec::new(),
+                ));
+            }
+            Statement::ShowTables => return Ok(Prepared::done(self.readable_maps(caller), Vec::new())),
+        };
+        let map = parsed.map.as_deref().map(|name| self.open(caller, name, Action::Read)).transpose()?;
+        let select = self.prepare_select(caller, parsed, map, query).await?;
+        Ok(match *statement {
+            Statement::Explain(_) => Prepared::done(
+                explain(select.plan(), select.map(), self.grid.partition_count()),
+                select.models(),
+            ),
+            _ => Prepared::Select(select.into()),
+        })
     }
 
-    fn bytes(page: &Partial) -> usize {
-        page.bytes()
+    fn open<'n>(
+        &self,
+        caller: &Caller,
+        name: &'n str,
+        action: fn(&'n str) -> Action<'n>,
+    ) -> Result<Arc<MapView>> {
+        caller.check(CALL, action(name)).and_then(|()| self.map(name))
     }
 
-    fn add(&self, page: &mut Partial, record: &Record, steps: &StepBudget) -> Result<PageSize> {
-        Plan::add(self, page, record, steps)?;
-        Ok(PageSize { rows: page.rows(), bytes: page.bytes() })
+    fn readable_maps(&self, caller: &Caller) -> (Vec<Column>, Batch) {
+        let catalog = self.grid.catalog();
+        show_tables(
+            catalog
+                .maps()
+                .map(|map| map.name.as_str())
+                .filter(|name| caller.may(Action::Read(name)))
+                .collect(),
+        )
     }
 }

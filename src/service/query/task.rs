@@ -1,11 +1,12 @@
 //! The task of a query, and its time limit. A stream that its client does not read is never polled, so only a task can free
 //! the query's memory in time.
 
-use std::time::Duration;
+use std::{sync::Arc, time::Duration};
 
 use futures_util::{Stream, stream::try_unfold};
 use tokio::{sync::mpsc, time::timeout};
 
+use super::running::Running;
 use crate::{Caller, Limits};
 use embergrid_base::types::{Error, Result};
 use embergrid_control::task_error;
@@ -18,16 +19,20 @@ pub(super) struct QueryClient<T> {
 }
 
 impl<T> QueryClient<T> {
-    /// Runs `work` until it ends, the client hangs up or loses its access, or the time is over. It returns only when the last page has been taken,
-    /// so that the query's reservation covers that too.
-    pub(super) async fn serve(&self, work: impl Future<Output = Result<()>>) -> Result<()> {
+    /// Runs `work` until it ends, the client hangs up or loses its access, the query is cancelled, or the time is over. It returns
+    /// only when the last page has been taken, so that the query's reservation covers that too.
+    pub(super) async fn serve(
+        &self,
+        query: Arc<Running>,
+        work: impl Future<Output = Result<()>>,
+    ) -> Result<()> {
         let delivered = async {
             work.await?;
             drop(self.pages.reserve().await);
             Ok(())
         };
         tokio::select! {
-            outcome = within_time_limit(self.limits, delivered) => outcome,
+            outcome = within_time_limit(self.limits, query.unless_cancelled(delivered)) => outcome,
             () = self.pages.closed() => Ok(()),
             reason = self.caller.clone().ended() => Err(reason),
         }

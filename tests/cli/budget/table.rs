@@ -3,9 +3,9 @@
 //! A call whose answer or whose work can be far larger than its request belongs into [`amplifying`].
 
 use embergrid_api::admin::{AdminCall, Apply, CALLS, DeployProcessor};
-use embergrid_base::types::Key;
+use embergrid_base::{row::Parameters, types::Key};
 use embergrid_client::wire::{
-    ClientFrame,
+    ClientFrame, encode_parameters,
     inference::{ModelInferRequest, model_infer_request::InferInputTensor},
     v1::{self, deploy_request::Part},
 };
@@ -73,12 +73,23 @@ fn amplifying(notes: u32) -> Vec<(&'static str, Payload)> {
             (Key::from(row).packed().to_vec().into(), Some(v1::op::Verb::Get(Default::default())));
         reads.ops.push(&v1::Op { tag: row as u32, map: notes, key, verb, ..Default::default() });
     }
+    let mut statements = ClientFrame::default();
+    for tag in 0..16 {
+        let statement = "SELECT substr(text, 1, 200000) AS a FROM notes WHERE id = 1".to_owned();
+        statements.statements.push(&v1::StatementOp {
+            tag,
+            request: Some(v1::SqlRequest { statement, ..Default::default() }),
+        });
+    }
+    let session = |frame: ClientFrame| {
+        Payload::Unfinished(vec![hello.encode_to_vec().into(), frame.encode_to_vec().into()])
+    };
     let empty = || Payload::Text(String::new());
     vec![
         // A sort takes its memory before it answers.
         (
             "Grid/Sql",
-            message(v1::SqlRequest { statement: statement() + " ORDER BY id", only_columns: false }),
+            message(v1::SqlRequest { statement: statement() + " ORDER BY id", ..Default::default() }),
         ),
         ("get_sample", empty()),
         ("get_row", empty()),
@@ -89,19 +100,30 @@ fn amplifying(notes: u32) -> Vec<(&'static str, Payload)> {
         ("put_ttl", text(json!({ "ttl_ms": 3_600_000 }))),
         ("post_execute", text(json!({ "update": update() }))),
         ("post_batch_execute", text(json!({ "update": update(), "keys": all }))),
-        (
-            "Grid/Session",
-            Payload::Unfinished(vec![hello.encode_to_vec().into(), reads.encode_to_vec().into()]),
-        ),
+        ("Grid/Session", session(reads)),
+        ("Grid/Session", session(statements)),
         ("Grid/Get", message(v1::GetRequest { map: map(), key: Some(key(1)) })),
         ("Grid/GetAll", message(v1::GetAllRequest { map: map(), keys: keys() })),
         (
             "Grid/Execute",
-            message(v1::ExecuteRequest { map: map(), key: Some(key(1)), update: update(), deadline_ms: 0 }),
+            message(v1::ExecuteRequest {
+                map: map(),
+                key: Some(key(1)),
+                update: update(),
+                ..Default::default()
+            }),
         ),
-        ("Grid/ExecuteAll", message(v1::ExecuteAllRequest { map: map(), keys: keys(), update: update() })),
+        (
+            "Grid/ExecuteAll",
+            message(v1::ExecuteAllRequest {
+                map: map(),
+                keys: keys(),
+                update: update(),
+                ..Default::default()
+            }),
+        ),
         ("Grid/Query", message(v1::QueryRequest { map: map(), ..Default::default() })),
-        ("Grid/Sql", message(v1::SqlRequest { statement: statement(), only_columns: false })),
+        ("Grid/Sql", message(v1::SqlRequest { statement: statement(), ..Default::default() })),
         (
             "Grid/Subscribe",
             message(v1::SubscribeRequest { map: map(), snapshot: true, ..Default::default() }),
@@ -118,7 +140,30 @@ fn proportional() -> Vec<(&'static str, Payload)> {
     let tensor = json!({ "inputs": [{ "name": "X", "datatype": "FP32", "shape": [30, 64], "data": vec![0; 30 * 64] }], "id": padding() });
     let value = || Some(v1::Row { form: Some(v1::row::Form::Packed(padding().into())) });
     let rows = vec![v1::PutAllRow { key: Some(key(2)), row: value() }];
+    // Each element of a list takes many times its bytes. The SQL does not use the list, since a bound text is short.
+    let (update, list) = (|| "SET n = n + 1".to_owned(), vec![0; 30_000]);
+    let parameters = || encode_parameters(&Parameters::from_iter([("unused", list.clone())])).unwrap();
     vec![
+        ("post_execute", text(json!({ "update": update(), "parameters": { "unused": list } }))),
+        (
+            "Grid/Execute",
+            message(v1::ExecuteRequest {
+                map: map(),
+                key: Some(key(1)),
+                update: update(),
+                parameters: parameters(),
+                deadline_ms: 0,
+            }),
+        ),
+        (
+            "Grid/Query",
+            message(v1::QueryRequest {
+                map: map(),
+                r#where: "false".into(),
+                parameters: parameters(),
+                ..Default::default()
+            }),
+        ),
         ("put_row", text(row.clone())),
         ("post_row", text(row.clone())),
         ("post_dry_run", text(row)),
@@ -192,7 +237,14 @@ fn models_and_definitions() -> Vec<(&'static str, Payload)> {
             data: std::fs::read("models/digits/1/model.onnx").unwrap().into(),
         }),
     ];
+    let (statement, ids) = ("SELECT n FROM notes WHERE n IN (:ids)", Vec::from_iter(0..20_000));
+    let parameters = encode_parameters(&[("ids", ids.clone())].into_iter().collect()).unwrap();
     vec![
+        ("post_sql", text(json!({ "statement": statement, "parameters": { "ids": ids } }))),
+        (
+            "Grid/Sql",
+            message(v1::SqlRequest { statement: statement.into(), parameters, ..Default::default() }),
+        ),
         ("post_predict", text(json!(vec![pixels; 100]))),
         (
             "GRPCInferenceService/ModelInfer",

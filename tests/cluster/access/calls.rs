@@ -73,6 +73,8 @@ fn samples() -> Vec<(&'static str, Value, &'static str)> {
         ("PauseJob", job(), "definer"),
         ("ResumeJob", job(), "definer"),
         ("CancelJob", job(), "definer"),
+        ("ListQueries", none(), "users"),
+        ("CancelQuery", json!({ "query": "00000000000000ff" }), "users"),
         ("Status", none(), "monitor operator"),
         ("GetRates", none(), "monitor operator"),
         ("DrainNode", json!({ "node": "nobody" }), "operator"),

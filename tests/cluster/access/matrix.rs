@@ -40,7 +40,12 @@ fn table() -> Vec<(&'static str, Vec<u8>, &'static str)> {
 
     let head = v1::DeployHead { name: model(), ..Default::default() };
     let sql = |verb, only_columns| {
-        v1::SqlRequest { statement: format!("{verb} count(*) FROM {MAP}"), only_columns }.encode_to_vec()
+        v1::SqlRequest {
+            statement: format!("{verb} count(*) FROM {MAP}"),
+            only_columns,
+            ..Default::default()
+        }
+        .encode_to_vec()
     };
     vec![
         ("Grid/Session", hello.encode_to_vec(), "users"),

@@ -6,7 +6,10 @@ mod expressions;
 mod grants;
 mod idempotency;
 mod matrix;
+mod parameters;
 mod processors;
+mod queries;
+mod statements;
 mod tokens;
 
 use std::{fs, path::PathBuf};

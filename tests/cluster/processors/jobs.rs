@@ -4,6 +4,7 @@ use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
 use embergrid_base::types::{MapId, PartitionId};
 use embergrid_client::{
+    Sql,
     admin::{CancelJob, ResumeJob},
     report::job::{Job, JobState},
 };
@@ -62,7 +63,7 @@ async fn add_beside_clients_and_through_a_failover(rows: i64) {
     let running = async {
         let jobs = [
             map.invoke_where(None, &Invocation::new("counter", &1_000).unwrap()).await.unwrap().job,
-            map.execute_where(Some("n >= 0"), "SET n = n + 1").await.unwrap().job,
+            map.execute_where(Sql::new("n >= 0"), "SET n = n + 1").await.unwrap().job,
         ];
         let has_begun = |grid: &Grid| {
             let has_position = |at| {
@@ -97,7 +98,7 @@ async fn a_job_changes_only_matching_rows_and_counts_those_that_it_cannot() {
     let client = node.client().await;
     let map = counters(&client, 6).await;
     assert_fails(map.execute_where(None, "SET m = 1").await, "`m`");
-    assert_fails(map.execute_where(Some("m = 1"), "SET n = 1").await, "`m`");
+    assert_fails(map.execute_where(Sql::new("m = 1"), "SET n = 1").await, "`m`");
     assert_fails(
         map.invoke_where(None, &Invocation::new("nobody", &1).unwrap()).await,
         "there is no processor",
@@ -106,14 +107,18 @@ async fn a_job_changes_only_matching_rows_and_counts_those_that_it_cannot() {
 
     let job = map.invoke_where(None, &Invocation::new("counter", "one").unwrap()).await.unwrap();
     assert_eq!(counts(&over(&client, job.job).await), (JobState::Failed, 0, 6));
-    assert_fails(map.execute_where(Some("9 / (n - 3) <> 0"), "SET n = 1").await, "no row was updated: row 3");
-    let job = map.execute_where(Some("n >= 2"), "SET n = CASE WHEN n <> 4 THEN n + 10 END").await.unwrap();
+    assert_fails(
+        map.execute_where(Sql::new("9 / (n - 3) <> 0"), "SET n = 1").await,
+        "no row was updated: row 3",
+    );
+    let job =
+        map.execute_where(Sql::new("n >= 2"), "SET n = CASE WHEN n <> 4 THEN n + 10 END").await.unwrap();
     let job = over(&client, job.job).await;
     assert_eq!(counts(&job), (JobState::Done, 3, 1));
     assert!(job.refusal.as_deref().unwrap().starts_with("row 4: SET n"), "{job:?}");
     assert_eq!(added(&map).await, [0, 0, 10, 10, 0, 10]);
     map.execute_on_key(2, "SET n = id + 1").await.unwrap();
-    over(&client, map.execute_where(Some("id > 2"), "SET n = id + 2").await.unwrap().job).await;
+    over(&client, map.execute_where(Sql::new("id > 2"), "SET n = id + 2").await.unwrap().job).await;
     assert_eq!(added(&map).await, [0, 0, 1, 2, 2, 2]);
 }
 
@@ -171,10 +176,10 @@ async fn a_job_that_stops_within_a_partition_counts_its_rows() {
     let rows = [("a", 1), ("b", 1), ("c", 9)].map(|(key, cents)| (("bank", key), json!({ "cents": cents })));
     map.put_all(rows).await.unwrap();
     let fee = Invocation::new("balance-check", &json!({ "cents": 5 })).unwrap();
-    let job = over(&client, map.invoke_where(Some("abs(cents) > 0"), &fee).await.unwrap().job).await;
+    let job = over(&client, map.invoke_where(Sql::new("abs(cents) > 0"), &fee).await.unwrap().job).await;
     assert_eq!(counts(&job), (JobState::Paused, 2, 0));
     assert_eq!(counts(&client.jobs().await.unwrap()[0]), (JobState::Paused, 2, 0));
-    assert_fails(map.invoke_where(Some(" ABS(\"cents\")>0"), &fee).await, "already");
+    assert_fails(map.invoke_where(Sql::new(" ABS(\"cents\")>0"), &fee).await, "already");
     assert_eq!(counts(&client.call(CancelJob { job: job.job }).await.unwrap()), (JobState::Cancelled, 2, 0));
 }
 
@@ -186,7 +191,7 @@ async fn a_job_fails_at_a_later_row_on_which_its_condition_fails() {
     let map = client.map("accounts").await.unwrap();
     map.put_all([("a", json!({ "cents": 9 }))]).await.unwrap();
     let fee = Invocation::new("balance-check", &json!({ "cents": 5 })).unwrap();
-    let job = over(&client, map.invoke_where(Some("9 / cents > 0"), &fee).await.unwrap().job).await;
+    let job = over(&client, map.invoke_where(Sql::new("9 / cents > 0"), &fee).await.unwrap().job).await;
     assert_eq!(counts(&job), (JobState::Paused, 0, 0), "its model is missing");
     map.put_all([("a", json!({ "cents": 0 }))]).await.unwrap();
     client.call(ResumeJob { job: job.job }).await.unwrap();

@@ -92,8 +92,13 @@ record Driver(JsonNode request) {
             case "remove" -> remove(map, key);
             case "remove_all" -> each(keys, () -> map.deleteAll(keys), Boolean.class, removed -> removed);
             case "update_all" -> each(keys, () -> map.updateAll(rows), Put.class, Objects::nonNull);
-            case "execute" -> stored(map.executeOnKey(key, text("update")));
-            case "execute_all" -> each(keys, () -> map.executeOnKeys(keys, text("update")), Row.class, Driver::stored);
+            case "execute" -> stored(map.executeOnKey(key, sql("update")));
+            case "execute_all" -> each(keys, () -> map.executeOnKeys(keys, sql("update")), Row.class, Driver::stored);
+            case "query" -> {
+                try (var found = map.query(sql("where"))) {
+                    yield found.count();
+                }
+            }
             case "size" -> map.count("");
             case "subscribe" -> keep(map.subscribe(subscribeOptions()));
             default -> throw new IllegalArgumentException("unknown call " + text("call"));
@@ -118,8 +123,17 @@ record Driver(JsonNode request) {
 
     private SubscribeOptions subscribeOptions() {
         SubscribeOptions options = SubscribeOptions.defaults();
+        options = request.has("where") ? options.where(sql("where")) : options;
         options = request.has("resume") ? options.from(text("resume")) : options;
         return request.has("max_outage_ms") ? options.maxOutage(millis("max_outage_ms")) : options;
+    }
+
+    private Sql sql(String name) {
+        Sql sql = Sql.of(text(name));
+        for (var parameter : request.path("parameters").properties()) {
+            sql = sql.bind(parameter.getKey(), decode(parameter.getValue()));
+        }
+        return sql;
     }
 
     private static Object next(Subscription events) {
@@ -174,6 +188,8 @@ record Driver(JsonNode request) {
             return JSON.convertValue(value.get("octets"), byte[].class);
         } else if (value.has("millis")) {
             return Instant.ofEpochMilli(value.get("millis").asLong());
+        } else if (value.has("interval_ms")) {
+            return Duration.ofMillis(value.get("interval_ms").asLong());
         } else if (value.isObject()) {
             Map<String, Object> columns = new HashMap<>();
             value.forEachEntry((name, column) -> columns.put(name, decode(column)));

@@ -101,6 +101,8 @@ async def dispatch(target, call, arguments):
             return stored(await result)
         case "get_all" | "execute_all":
             return await each(result, stored)
+        case "query":
+            return len(await result)
         case "remove":
             return bool(await result)
         case "next":

@@ -4,8 +4,8 @@ use std::{collections::BTreeMap, path::PathBuf, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use embergrid_client::{
-    AccessToken, Client, Condition, IntoKey, Key, Map, Options, PutOptions, Result, Row, RowVersion, Scalar,
-    Subscribe, Subscription, Timestamp, Tls, TokenSource, Updated,
+    AccessToken, Client, Condition, IntoKey, Key, Map, Options, Parameter, PutOptions, Result, Row,
+    RowVersion, Scalar, Sql, Subscribe, Subscription, Timestamp, Tls, TokenSource, Updated,
 };
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize, Serializer};
@@ -31,6 +31,9 @@ enum Value {
     Time {
         millis: i64,
     },
+    Interval {
+        interval_ms: u64,
+    },
     Row(BTreeMap<String, Value>),
 }
 
@@ -46,6 +49,7 @@ impl Serialize for Value {
             Value::Float { bits } => f64::from_bits(bits.cast_unsigned()).serialize(to),
             Value::Bytes { octets } => octets.serialize(to),
             Value::Time { millis } => Timestamp(*millis).serialize(to),
+            Value::Interval { .. } => panic!("no column holds an interval"),
             Value::Row(columns) => columns.serialize(to),
         }
     }
@@ -64,6 +68,21 @@ impl IntoKey for &Value {
 impl Value {
     fn bytes(&self) -> Option<Bytes> {
         if let Value::Bytes { octets } = self { Some(octets.clone().into()) } else { None }
+    }
+
+    fn parameter(&self) -> Parameter {
+        match self {
+            Value::Null => Parameter::Null,
+            Value::Bool(flag) => (*flag).into(),
+            Value::Integer(integer) => integer.as_i64().expect("a parameter fits i64").into(),
+            Value::Text(text) => text.as_str().into(),
+            Value::Vector(elements) => Parameter::List(elements.iter().map(Value::parameter).collect()),
+            Value::Float { bits } => f64::from_bits(bits.cast_unsigned()).into(),
+            Value::Bytes { octets } => Parameter::Bytes(octets.clone()),
+            Value::Time { millis } => Timestamp(*millis).into(),
+            Value::Interval { interval_ms } => Duration::from_millis(*interval_ms).into(),
+            Value::Row(_) => panic!("a row is no parameter"),
+        }
     }
 }
 
@@ -86,6 +105,8 @@ struct Request {
     row: Value,
     rows: Vec<(Value, Value)>,
     update: String,
+    r#where: Option<String>,
+    parameters: BTreeMap<String, Value>,
     if_absent: bool,
     if_present: bool,
     if_version: Option<RowVersion>,
@@ -208,16 +229,26 @@ impl Request {
                 Updated::Absent => json!("not_found"),
                 Updated::Ambiguous => json!("conflict"),
             }),
-            "execute" => stored(map.execute_on_key(key, update).await?),
-            "execute_all" => each(map.execute_on_keys(keys, update).await?, stored),
+            "execute" => stored(map.execute_on_key(key, self.sql(update)).await?),
+            "execute_all" => each(map.execute_on_keys(keys, self.sql(update)).await?, stored),
+            "query" => {
+                let rows = map.query(self.sql(self.r#where.as_deref().unwrap_or_default()), None).await?;
+                json!(rows.all().await?.len())
+            }
             "size" => json!(map.size().await?),
             "subscribe" => {
                 let (from, max_outage) = (self.resume.clone(), self.max_outage_ms.map(Duration::from_millis));
-                let events = map.subscribe(Subscribe { from, max_outage, ..Subscribe::default() }).await?;
+                let predicate = self.r#where.as_deref().map(|text| self.sql(text));
+                let events =
+                    map.subscribe(Subscribe { predicate, from, max_outage, ..Subscribe::default() }).await?;
                 self.keep(Object::Subscription(client, Arc::new(events.into())))
             }
             call => panic!("unknown call {call}"),
         })
+    }
+
+    fn sql(&self, text: &str) -> Sql {
+        self.parameters.iter().fold(Sql::new(text), |sql, (name, value)| sql.bind(name, value.parameter()))
     }
 
     fn put_options(&self) -> PutOptions {

@@ -3,11 +3,12 @@
 use std::sync::LazyLock;
 
 use embergrid_base::{
-    row::{Builder, Column, Kind, RowRef, Scalar, Schema, VectorRef},
+    row::{Builder, Column, Kind, Parameter, Parameters, RowRef, Scalar, Schema, VectorRef},
     types::{KeyKind, KeyRef, SchemaId, Timestamp},
 };
 use embergrid_core::expr::{
-    Argument, Expr, Predicate, RecordExpr, Scope, Select, Source, Statement, StepBudget, Update,
+    Argument, Expr, Models, Predicate, RecordExpr, Scope, Select, SelectContext, Source, Statement,
+    StepBudget, Update, bind,
 };
 
 static SCHEMA: LazyLock<Schema> = LazyLock::new(|| {
@@ -59,15 +60,32 @@ fn over_records(text: &str) {
     }
 }
 
+/// Gives every name a model of two features, and a binding.
+struct AnyModel;
+
+impl Models for AnyModel {
+    fn signature(&self, _: &str, _: &str) -> embergrid_base::types::Result<(Vec<String>, Kind)> {
+        Ok((vec!["small".into(), "x".into()], Kind::F32))
+    }
+
+    fn require_binding(&self, _: &str) -> embergrid_base::types::Result<()> {
+        Ok(())
+    }
+}
+
 /// Reads the text as each kind of expression.
 pub fn read(text: &str) {
     let scope = Scope::feature(&SCHEMA, Some(KeyKind::Str));
     let expression = Expr::parse(text, &scope);
     let condition = Predicate::parse(text, &scope);
     let update = Update::parse(text, &scope.with_now(Some(Default::default())));
+    let parameters = Parameters::from_iter([("x", Parameter::from(text)), ("list", [1, 2].into())]);
+    let _ = bind(text, &parameters);
     for text in [text, &format!("SELECT {text} FROM m GROUP BY name")] {
-        let _ =
-            Statement::parse(text).map(|statement| Select::compile(&statement, &scope, Some(SCHEMA.id())));
+        if let Ok(Statement::Select(parsed)) = Statement::parse(text) {
+            let context = SelectContext { began_under: Some(SCHEMA.id()), models: &AnyModel, predicted: &[] };
+            let _ = Select::compile(&parsed, &scope.with_parameters(&parameters), &context);
+        }
     }
     over_records(text);
     let key = KeyRef::Str("{a}b");

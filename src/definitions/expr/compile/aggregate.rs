@@ -2,18 +2,27 @@
 
 use std::{cell::RefCell, sync::Arc};
 
-use sqlparser::ast::{DuplicateTreatment, FunctionArg, FunctionArgExpr, FunctionArgumentList};
+use sqlparser::ast::{
+    self, DuplicateTreatment, FunctionArg, FunctionArgExpr, FunctionArgumentClause, FunctionArgumentList,
+    OrderByExpr, OrderBySort,
+};
 
-use super::{Compiler, Typed, arithmetic::operation, operand::argument};
+use super::{
+    Compiler, Typed,
+    arithmetic::operation,
+    at,
+    operand::argument,
+    signature::{Call, Signature},
+};
 use crate::expr::{
-    Aggregate, AggregateFunction, Expr,
+    Aggregate, Direction, Expr,
+    aggregate::{Entry, Form},
+    function::Function,
+    math::Math,
     node::{Node, Operator},
     value::{Type, Value},
 };
 use embergrid_base::types::{Error, Result};
-
-pub(super) const NAMES: [&str; 7] =
-    ["approx_percentile", "approx_quantile", "avg", "count", "max", "min", "sum"];
 
 /// The distinct aggregates of a query.
 #[derive(Default)]
@@ -28,9 +37,7 @@ pub(super) struct Aggregates {
 impl Aggregates {
     fn slot_of(&self, new: Aggregate) -> usize {
         let mut found = self.found.borrow_mut();
-        let is_same =
-            |old: &Aggregate| old.function == new.function && old.argument.node() == new.argument.node();
-        let at = found.iter().position(is_same).unwrap_or(found.len());
+        let at = found.iter().position(|old| is_same(old, &new)).unwrap_or(found.len());
         if at == found.len() {
             found.push(new);
         }
@@ -38,10 +45,18 @@ impl Aggregates {
     }
 }
 
+fn is_same(a: &Aggregate, b: &Aggregate) -> bool {
+    let [a_order, b_order] =
+        [a, b].map(|of| of.order.iter().map(|(term, direction)| (term.node(), direction)));
+    (&a.function, a.is_distinct, a.argument.node()) == (&b.function, b.is_distinct, b.argument.node())
+        && a_order.eq(b_order)
+}
+
 impl Compiler<'_> {
     pub(super) fn aggregate(
         &self,
-        name: &str,
+        (name, entry): (&str, &Entry),
+        tree: &ast::Function,
         list: &FunctionArgumentList,
         position: &str,
         depth: usize,
@@ -51,65 +66,82 @@ impl Compiler<'_> {
             Error::invalid(format!("aggregate functions are not supported{position}"))
                 .hint("they belong in SELECT, HAVING or ORDER BY of a query, and not inside of each other")
         })?;
-        let is_distinct = list.duplicate_treatment == Some(DuplicateTreatment::Distinct);
-        let mut arguments = match list.args.as_slice() {
-            [FunctionArg::Unnamed(FunctionArgExpr::Wildcard)] if name == "count" && !is_distinct => {
-                vec![(Node::Constant(Value::Bool(true)), Type::Bool)]
-            }
-            all => all.iter().map(|one| self.expr(argument(one)?, depth)).collect::<Result<_>>()?,
+        let wrong = |expected: &str| {
+            Error::invalid(format!("{name} takes {expected}{position}"))
+                .hint(format!("{} gives {}", entry.usage, entry.gives))
         };
+        let order = match list.clauses.as_slice() {
+            [] => &[][..],
+            [FunctionArgumentClause::OrderBy(terms)] => terms,
+            _ => return Err(wrong("no such clause after its arguments")),
+        };
+        let call = Call {
+            arguments: self.aggregate_arguments(entry.form, list, depth)?,
+            is_distinct: list.duplicate_treatment == Some(DuplicateTreatment::Distinct),
+            order: self.sort_terms(order, depth)?,
+            within_group: self.sort_terms(&tree.within_group, depth)?,
+        };
+        let filter = tree.filter.as_ref().map(|filter| self.condition(filter, depth)).transpose()?;
         self.aggregates.set(Some(aggregates));
-        let checked = match list.clauses.is_empty() {
-            true => check(name, is_distinct, &arguments),
-            false => Err("no clause after its arguments"),
+
+        let Signature { function, argument, is_distinct, order, result } =
+            call.check(entry.form, self.scope.schema).map_err(wrong)?;
+        let schema = self.scope.schema.map(|schema| schema.id());
+        let expr = |typed| Expr::new(aggregates.text.borrow().clone(), typed, schema);
+        let order = order.into_iter().map(|(term, direction)| (expr(term), direction)).collect();
+        let aggregate =
+            Aggregate { function, argument: expr(filtered(argument, filter)), is_distinct, order };
+        Ok(result_of(entry.form, Node::Slot(aggregates.slot_of(aggregate)), result))
+    }
+
+    fn aggregate_arguments(
+        &self,
+        form: Form,
+        list: &FunctionArgumentList,
+        depth: usize,
+    ) -> Result<Vec<Typed>> {
+        match list.args.as_slice() {
+            [FunctionArg::Unnamed(FunctionArgExpr::Wildcard)]
+                if form == Form::Count && list.duplicate_treatment != Some(DuplicateTreatment::Distinct) =>
+            {
+                Ok(vec![(Node::Constant(Value::Bool(true)), Type::Bool)])
+            }
+            all => all.iter().map(|one| self.expr(argument(one)?, depth)).collect(),
+        }
+    }
+
+    fn sort_terms(&self, terms: &[OrderByExpr], depth: usize) -> Result<Vec<(Typed, Direction)>> {
+        let compiled = |OrderByExpr { expr, options, .. }: &OrderByExpr| {
+            let is_descending = match options.sort {
+                None | Some(OrderBySort::Asc) => false,
+                Some(OrderBySort::Desc) => true,
+                Some(OrderBySort::Using(_)) => {
+                    return Err(Error::invalid(format!("USING is not supported{}", at(expr)))
+                        .hint("write ASC or DESC"));
+                }
+            };
+            let direction = Direction { is_descending, nulls_first: options.nulls_first == Some(true) };
+            Ok((self.expr(expr, depth)?, direction))
         };
-        let (function, value_type) =
-            checked.map_err(|expected| Error::invalid(format!("{name} takes {expected}{position}")))?;
-        let (text, schema) = (aggregates.text.borrow().clone(), self.scope.schema.map(|schema| schema.id()));
-        let argument = Expr::new(text, arguments.swap_remove(0), schema);
-        let slot = Node::Slot(aggregates.slot_of(Aggregate { function, argument }));
-        Ok(match value_type {
-            // Decimals are summed as floats. An addition rounds the sum to their scale.
-            Type::Decimal(_) => operation(slot, Operator::Add, Node::Constant(Value::Int(0)), value_type),
-            _ => (slot, value_type),
-        })
+        terms.iter().map(compiled).collect()
     }
 }
 
-/// The function and the type of its result, or what the arguments should be. Every function takes at least one.
-fn check(
-    name: &str,
-    is_distinct: bool,
-    arguments: &[Typed],
-) -> std::result::Result<(AggregateFunction, Type), &'static str> {
-    match (name, arguments) {
-        ("count", [_]) if !is_distinct => Ok((AggregateFunction::Count, Type::Int)),
-        (_, [(_, Type::Vector(_))]) => Err("no vector"),
-        ("count", [_]) => Ok((AggregateFunction::CountDistinct, Type::Int)),
-        ("count", _) => Err("one value, or *"),
-        _ if is_distinct => Err("no DISTINCT"),
-        ("min", [(_, of)]) => Ok((AggregateFunction::Min, *of)),
-        ("max", [(_, of)]) => Ok((AggregateFunction::Max, *of)),
-        ("min" | "max", _) => Err("one value"),
-        ("sum", [(_, Type::Int | Type::Whole | Type::Days)]) => Ok((AggregateFunction::Sum, Type::Whole)),
-        ("sum", [(_, of @ (Type::Interval | Type::Decimal(_)))]) => Ok((AggregateFunction::Sum, *of)),
-        ("sum", [(_, Type::FloatInterval)]) => Ok((AggregateFunction::Sum, Type::FloatInterval)),
-        ("avg", [(_, of)]) if of.is_interval() => Ok((AggregateFunction::Avg, Type::FloatInterval)),
-        ("sum", [(_, of)]) if of.is_numeric() => Ok((AggregateFunction::Sum, Type::Float)),
-        ("avg", [(_, of)]) if of.is_numeric() => Ok((AggregateFunction::Avg, Type::Float)),
-        ("sum" | "avg", [(_, Type::Bool)]) => Err("a number, such as CAST(condition AS INT)"),
-        ("sum" | "avg", _) => Err("one number"),
-        (_, [(_, of), (Node::Constant(fraction), Type::Int | Type::Decimal(_) | Type::Float)])
-            if of.is_numeric()
-                && let Some(fraction @ 0.0..=1.0) = fraction.as_f64() =>
-        {
-            let result = match of {
-                Type::Single => Type::Single,
-                Type::Interval | Type::FloatInterval => Type::FloatInterval,
-                _ => Type::Float,
-            };
-            Ok((AggregateFunction::Quantile(fraction), result))
+/// `FILTER` makes the argument null, which every aggregate skips.
+fn filtered((argument, value_type): Typed, filter: Option<Node>) -> Typed {
+    let Some(filter) = filter else { return (argument, value_type) };
+    let otherwise = Node::Constant(Value::Null).boxed();
+    (Node::Case { branches: vec![(filter, argument)], otherwise }, value_type)
+}
+
+/// The value of a call, from that of its accumulator.
+fn result_of(form: Form, slot: Node, result: Type) -> Typed {
+    match (form, result) {
+        (Form::Spread { is_root: true, .. }, _) => Function::Math(Math::Sqrt, Type::Float).of([slot], result),
+        // Decimals are summed as floats. An addition rounds the sum to their scale.
+        (Form::Sum, Type::Decimal(_)) => {
+            operation(slot, Operator::Add, Node::Constant(Value::Int(0)), result)
         }
-        _ => Err("a number, and a constant from 0 to 1"),
+        _ => (slot, result),
     }
 }

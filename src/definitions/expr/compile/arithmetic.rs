@@ -16,6 +16,9 @@ use embergrid_base::types::{Error, Result};
 
 impl Compiler<'_> {
     pub(super) fn arithmetic(&self, op: Operator, left: &Expr, right: &Expr, depth: usize) -> Result<Typed> {
+        if let Some(shifted) = self.shifted(op, left, right, depth)? {
+            return Ok(shifted);
+        }
         let operands = fields::for_arithmetic(op, [self.expr(left, depth)?, self.expr(right, depth)?]);
         let (a, b) = (operands[0].1, operands[1].1);
         let has_time = a.is_time() || b.is_time();
@@ -43,11 +46,13 @@ fn of_times(op: Operator, [(left, a), (right, b)]: [Typed; 2]) -> Option<Typed> 
         (Type::Date, Subtract, Type::Date) => {
             operation(operation(left, op, right, Type::Interval).0, Divide, day, Type::Days)
         }
-        (_, Subtract, _) if a.is_time() && b.is_time() => operation(left, op, right, Type::Interval),
+        (_, Subtract, _) if a.fits(Type::Timestamp) && b.is_time() => {
+            operation(left, op, right, Type::Interval)
+        }
         (Type::Date, Add | Subtract, Type::Int | Type::Whole | Type::Days) => {
             operation(left, op, operation(right, Multiply, day, Type::Interval).0, Type::Date)
         }
-        (_, Add | Subtract, Type::Interval) => operation(left, op, right, a.with_time_of_day()),
+        (_, Add | Subtract, Type::Interval | Type::Null) => operation(left, op, right, a.with_time_of_day()),
         (_, Add | Subtract, Type::FloatInterval) => {
             operation(left, op, converted(right, b, Target::BIGINT), a.with_time_of_day())
         }

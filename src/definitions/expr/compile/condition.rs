@@ -13,9 +13,10 @@ use crate::expr::{
     like::Pattern,
     node::{Comparand, Comparison, Node},
     record::Demand,
+    set::ConstantSet,
     value::{Type, Value},
 };
-use embergrid_base::types::{Error, Result, TimeUnit};
+use embergrid_base::types::{Error, Result, TimeUnit, check_expression_length};
 
 impl Compiler<'_> {
     /// `a AND b AND c`, which sqlparser nests to the left, as one node.
@@ -40,6 +41,20 @@ impl Compiler<'_> {
         Ok((Node::IsNull { of: node.boxed(), negated }, Type::Bool))
     }
 
+    /// `IS [NOT] DISTINCT FROM`.
+    pub(super) fn is_distinct(
+        &self,
+        left: &Expr,
+        right: &Expr,
+        negated: bool,
+        depth: usize,
+    ) -> Result<Typed> {
+        let operands = [(self.expr(left, depth)?, left), (self.expr(right, depth)?, right)];
+        let [left, right] = with_typed_fields(operands)?;
+        let ((left, _), (right, _)) = comparable(left, right)?;
+        Ok(Function::IsDistinct { negated }.of([left, right], Type::Bool))
+    }
+
     pub(super) fn is(&self, of: &Expr, value: bool, negated: bool, depth: usize) -> Result<Typed> {
         Ok((Node::Is { of: self.condition(of, depth)?.boxed(), value, negated }, Type::Bool))
     }
@@ -52,7 +67,7 @@ impl Compiler<'_> {
         depth: usize,
     ) -> Result<Typed> {
         let is_null = |tree: &Expr| matches!(tree, Expr::Value(ValueWithSpan { value: Literal::Null, .. }));
-        if is_null(left) || is_null(right) {
+        if self.statement.is_none() && (is_null(left) || is_null(right)) {
             return Err(Error::invalid(format!("a comparison with NULL is never true{}", at(left)))
                 .hint("write `IS NULL` or `IS NOT NULL`"));
         }
@@ -66,8 +81,18 @@ impl Compiler<'_> {
     }
 
     pub(super) fn in_list(&self, of: &Expr, list: &[Expr], negated: bool, depth: usize) -> Result<Typed> {
-        let (node, list) = self.comparands(of, list.iter(), depth)?;
-        Ok((Node::In { of: node.boxed(), list, negated }, Type::Bool))
+        let (node, list) = match list {
+            [tree] if let Some(parameter) = self.placeholder(tree)? => {
+                let values = parameter.elements().iter().map(|value| Ok((self.element(value)?, tree)));
+                typed_comparands((self.expr(of, depth)?, of), values.collect::<Result<_>>()?)?
+            }
+            _ => self.comparands(of, list.iter(), depth)?,
+        };
+        Ok(match ConstantSet::of(list) {
+            Ok(set) => Function::In { set: set.into(), negated }.of([node], Type::Bool),
+            Err(list) if list.is_empty() => (Node::Constant(Value::Bool(negated)), Type::Bool),
+            Err(list) => (Node::In { of: node.boxed(), list, negated }, Type::Bool),
+        })
     }
 
     pub(super) fn between(&self, [of, low, high]: [&Expr; 3], negated: bool, depth: usize) -> Result<Typed> {
@@ -86,14 +111,7 @@ impl Compiler<'_> {
         depth: usize,
     ) -> Result<(Node, Vec<Comparand>)> {
         let compiled = |tree: &'t Expr| self.expr(tree, depth).map(|typed| (typed, tree));
-        let (operand, list) = (compiled(of)?, list.map(compiled).collect::<Result<Vec<_>>>()?);
-        let demand = among_compared([&operand].into_iter().chain(&list))?;
-        let operand = (demanded(operand.0, demand), of);
-        let list =
-            list.into_iter().map(|(value, tree)| comparand_of(&operand, (demanded(value, demand), tree)));
-        let list = list.collect::<Result<_>>()?;
-        let ((node, _), _) = operand;
-        Ok((node, list))
+        typed_comparands(compiled(of)?, list.map(compiled).collect::<Result<_>>()?)
     }
 
     pub(super) fn like(
@@ -108,19 +126,33 @@ impl Compiler<'_> {
         if !matches!(value_type, Type::Str | Type::Null) {
             return Err(Error::invalid(format!("LIKE takes text, not {value_type}{}", at(of))));
         }
-        let escape = match escape.map(literal_text) {
+        let escape = match escape.map(|tree| self.expr(tree, depth)).transpose()? {
             None => None,
-            Some(Some(text)) if text.chars().count() == 1 => text.chars().next(),
+            Some((Node::Constant(Value::Str(text)), _)) if text.chars().count() == 1 => text.chars().next(),
             Some(_) => return Err(Error::invalid(format!("ESCAPE takes one character{}", at(pattern)))),
         };
-        let Some(text) = literal_text(pattern) else {
-            return Err(Error::invalid(format!("the pattern of LIKE must be a literal{}", at(pattern))));
+        let (Node::Constant(Value::Str(text)), _) = self.expr(pattern, depth)? else {
+            return Err(Error::invalid(format!(
+                "the pattern of LIKE must be a literal or a parameter{}",
+                at(pattern)
+            )));
         };
-        let Some(pattern) = Pattern::new(text, escape, ignore_case) else {
+        check_expression_length(&text).map_err(|error| error.within("the pattern of LIKE"))?;
+        let Some(pattern) = Pattern::new(&text, escape, ignore_case) else {
             return Err(Error::invalid(format!("the pattern ends with its escape character{}", at(pattern))));
         };
         Ok(Function::Like { pattern: pattern.into(), negated }.of([node], Type::Bool))
     }
+}
+
+/// An operand, and the values that it is compared with.
+fn typed_comparands(operand: (Typed, &Expr), list: Vec<(Typed, &Expr)>) -> Result<(Node, Vec<Comparand>)> {
+    let demand = among_compared([&operand].into_iter().chain(&list))?;
+    let operand = (demanded(operand.0, demand), operand.1);
+    let list = list.into_iter().map(|(value, tree)| comparand_of(&operand, (demanded(value, demand), tree)));
+    let list = list.collect::<Result<_>>()?;
+    let ((node, _), _) = operand;
+    Ok((node, list))
 }
 
 /// Gives the fields among compared values the type of the others.
@@ -145,13 +177,6 @@ pub(super) fn comparand_of(
 fn integer_literal(tree: &Expr) -> Option<i64> {
     let Expr::Value(ValueWithSpan { value: Literal::Number(digits, _), .. }) = tree else { return None };
     digits.trim_end_matches('0').strip_suffix('.')?.parse().ok()
-}
-
-fn literal_text(tree: &Expr) -> Option<&str> {
-    match tree {
-        Expr::Value(ValueWithSpan { value: Literal::SingleQuotedString(text), .. }) => Some(text),
-        _ => None,
-    }
 }
 
 /// Checks that two values have an order, and brings a literal to the type of the other side.
@@ -179,7 +204,7 @@ fn check_order(left: Type, right: Type, left_tree: &Expr) -> Result<()> {
             error.hint("compare with TRUE or FALSE")
         }
         (Type::Str, other) | (other, Type::Str) if other.is_numeric() => {
-            error.hint("write numbers without quotes, and text in single quotes")
+            error.hint("write numbers without quotes, and text in single quotes; a parameter needs the type of the other side")
         }
         _ => error,
     })

@@ -2,23 +2,30 @@
 
 mod aggregate;
 mod arithmetic;
+mod attachment;
 mod condition;
+mod date;
 mod fields;
+mod interval;
+mod json;
 mod operand;
+mod parameter;
 mod select;
+mod signature;
 mod text;
 mod time;
+mod vector;
 
 use std::cell::Cell;
 
 use sqlparser::{
-    ast::{BinaryOperator, CastKind, Expr, Ident, UnaryOperator, Value as Literal, ValueWithSpan},
+    ast::{BinaryOperator, CastKind, DataType, Expr, Ident, UnaryOperator, Value as Literal, ValueWithSpan},
     tokenizer::Location,
 };
 
 pub(super) use self::select::select;
 
-use self::{aggregate::Aggregates, select::Aliases};
+use self::{aggregate::Aggregates, attachment::StatementState, select::Aliases};
 use super::{
     calendar::Field,
     cast::Target,
@@ -32,7 +39,7 @@ use super::{
     time_text::parse_time,
     value::{Type, Value},
 };
-use embergrid_base::types::{Error, KeyRef, Result, Timestamp, from_hex};
+use embergrid_base::types::{Error, KeyRef, Result, Timestamp, from_hex, shown_name};
 
 /// The maximum depth of a tree. A chain of `AND` or `OR` is one level; a chain of `+` has one level per term.
 const MAX_DEPTH: usize = 100;
@@ -42,6 +49,8 @@ const MAX_OPERATIONS: usize = MAX_TOKENS;
 /// The steps that constant folding may take for one operation, and for each byte of its operands.
 const FOLD_STEPS: usize = 1_000;
 const FOLD_BYTE_STEPS: usize = 8;
+/// The most bytes of operands that are folded. Only parameters are longer.
+const MAX_FOLD_BYTES: usize = 32 << 10;
 /// The bytes by which a folded text may exceed its operands: enough for a hash, a number or a time.
 const FOLD_GROWTH: usize = 40;
 
@@ -67,11 +76,15 @@ pub(super) fn unknown_column(tree: &Expr, scope: &Scope<'_>) -> Option<String> {
 
 struct Compiler<'a> {
     scope: &'a Scope<'a>,
+    /// `None` outside of a statement.
+    statement: Option<&'a StatementState<'a>>,
     /// The fields of a record, which take the place of the scope's names.
     paths: Option<&'a Paths>,
     operations_left: Cell<usize>,
     /// The memory of the regular expressions so far.
     regex_bytes: Cell<usize>,
+    /// The memory of the constants of parameters so far.
+    parameter_bytes: Cell<usize>,
     unknown_column: Cell<Option<String>>,
     /// Collects the aggregates of a query; `None` where they are refused.
     aggregates: Cell<Option<&'a Aggregates>>,
@@ -83,9 +96,11 @@ impl<'a> Compiler<'a> {
     fn new(scope: &'a Scope<'a>, operations: usize) -> Self {
         Compiler {
             scope,
+            statement: None,
             paths: None,
             operations_left: Cell::new(operations),
             regex_bytes: Cell::new(0),
+            parameter_bytes: Cell::new(0),
             unknown_column: Cell::new(None),
             aggregates: Cell::new(None),
             aliases: Cell::new(None),
@@ -108,12 +123,15 @@ impl<'a> Compiler<'a> {
         match tree {
             Expr::Nested(inner) => self.expr(inner, depth),
             Expr::Identifier(name) => self.alias(name, depth).unwrap_or_else(|| self.name(name)),
-            Expr::Value(literal) => constant(literal),
+            Expr::Value(literal) => match self.placeholder(tree)? {
+                Some(parameter) => self.parameter(parameter).map_err(|error| error.within(format_args!("`{literal}`"))),
+                None => constant(literal),
+            },
             Expr::TypedString(typed) => match Target::of(&typed.data_type) {
                 Some(Target::Time(to)) => timestamp_literal(&typed.value, to),
                 _ => Err(unsupported(tree)),
             },
-            Expr::Interval(interval) => time::interval(interval),
+            Expr::Interval(_) | Expr::Cast { data_type: DataType::Interval { .. }, .. } => self.interval(tree, depth),
             Expr::UnaryOp { op, expr } => self.unary(*op, expr, depth),
             Expr::BinaryOp { left, op, right } => match op {
                 BinaryOperator::And | BinaryOperator::Or => self.junction(tree, op, depth),
@@ -121,6 +139,8 @@ impl<'a> Compiler<'a> {
             },
             Expr::IsNull(of) => self.is_null(of, false, depth),
             Expr::IsNotNull(of) => self.is_null(of, true, depth),
+            Expr::IsDistinctFrom(left, right) => self.is_distinct(left, right, false, depth),
+            Expr::IsNotDistinctFrom(left, right) => self.is_distinct(left, right, true, depth),
             Expr::IsTrue(of) => self.is(of, true, false, depth),
             Expr::IsNotTrue(of) => self.is(of, true, true, depth),
             Expr::IsFalse(of) => self.is(of, false, false, depth),
@@ -157,9 +177,12 @@ impl<'a> Compiler<'a> {
                 let characters = trim_what.as_deref().into_iter().chain(trim_characters.iter().flatten());
                 self.trim(expr, trim_where.as_ref(), characters, depth)
             }
-            Expr::CompoundIdentifier(_) => {
-                Err(unsupported(tree).hint("name a column without its map; one with a dot needs double quotes"))
+            Expr::CompoundIdentifier(names) => self.qualified(names),
+            Expr::CompoundFieldAccess { root, access_chain } => self.subscript(root, access_chain, depth),
+            Expr::AnyOp { left, .. } | Expr::AllOp { left, .. } => {
+                Err(unsupported(left).hint("in place of ANY and ALL, write `x IN (:list)` or `x NOT IN (:list)`"))
             }
+            Expr::Array(array) => self.vector(&array.elem, depth),
             _ => Err(unsupported(tree)),
         }
     }
@@ -167,6 +190,9 @@ impl<'a> Compiler<'a> {
     fn name(&self, name: &Ident) -> Result<Typed> {
         if let Some(paths) = self.paths {
             return Ok(paths.resolve(name));
+        }
+        if let Some(resolved) = self.statement_name(name) {
+            return resolved;
         }
         let position = position(name.span.start);
         if name.value == "__key" || self.scope.key_name == Some(&name.value) {
@@ -205,7 +231,9 @@ impl<'a> Compiler<'a> {
             UnaryOperator::Not if matches!(value_type, Type::Bool | Type::Null) => {
                 Ok((Node::Not(node.boxed()), Type::Bool))
             }
-            UnaryOperator::Plus if value_type.is_numeric() => Ok((node, value_type)),
+            UnaryOperator::Plus if value_type.is_numeric() || value_type == Type::Null => {
+                Ok((node, value_type))
+            }
             UnaryOperator::Minus if value_type.is_numeric() || value_type == Type::Null => {
                 Ok(Function::Negate.of([node], value_type))
             }
@@ -232,7 +260,7 @@ fn constant(literal: &ValueWithSpan) -> Result<Typed> {
         Literal::Number(digits, _) => match digits.parse() {
             Ok(number) => (Value::Int(number), Type::Int),
             Err(_) => match digits.parse::<f64>() {
-                Ok(number) if number.is_finite() => (Value::Float(number), number_type(digits)),
+                Ok(number) if number.is_finite() => (Value::Float(number), Type::of_literal(digits)),
                 _ => {
                     return Err(Error::invalid(format!(
                         "`{digits}` is not a number in the supported range{position}"
@@ -250,16 +278,6 @@ fn constant(literal: &ValueWithSpan) -> Result<Typed> {
     Ok((Node::Constant(value), value_type))
 }
 
-/// A literal is a decimal, unless it has an exponent.
-fn number_type(digits: &str) -> Type {
-    let scale = digits.split_once('.').map_or(0, |(_, fraction)| fraction.len());
-    if digits.contains(['e', 'E']) {
-        Type::Float
-    } else {
-        scale.try_into().map_or(Type::Float, Type::Decimal)
-    }
-}
-
 fn timestamp_literal(literal: &ValueWithSpan, to: Type) -> Result<Typed> {
     match &literal.value {
         Literal::SingleQuotedString(text) => {
@@ -272,7 +290,7 @@ fn timestamp_literal(literal: &ValueWithSpan, to: Type) -> Result<Typed> {
 fn timestamp(text: &str, to: Type, location: Location) -> Result<Timestamp> {
     parse_time(text, to).map_err(|fault| match fault {
         Fault::Argument((what, hint)) => Error::invalid(format!("{what}{}", position(location))).hint(*hint),
-        _ => Error::invalid(format!("'{text}' is not a timestamp{}", position(location)))
+        _ => Error::invalid(format!("'{}' is not a timestamp{}", shown_name(text), position(location)))
             .hint("write '2024-01-31' or '2024-01-31 12:00:00' in UTC, or '2024-01-31T12:00:00+01:00'"),
     })
 }
@@ -283,19 +301,21 @@ fn folded(node: Node) -> Node {
     if !node.is_foldable() {
         return node;
     }
-    let length = |value: &Value<'_>| value.as_bytes().map_or(0, <[u8]>::len);
     let mut bytes = 0;
     node.each_operand(&mut |operand| {
         if let Node::Constant(value) = operand {
-            bytes += length(value);
+            bytes += value.heap_bytes().max(size_of::<f32>());
         }
     });
+    if bytes > MAX_FOLD_BYTES {
+        return node;
+    }
     let steps = StepBudget::new((FOLD_STEPS + FOLD_BYTE_STEPS * bytes) as u64);
     let nothing = Source::plain(&[], KeyRef::I64(0), &steps).strict();
     let value = eval(&node, &nothing)
         .ok()
-        .filter(|value| length(value) <= bytes + FOLD_GROWTH)
-        .and_then(Value::into_owned);
+        .filter(|value| value.heap_bytes() <= bytes + FOLD_GROWTH)
+        .map(Value::into_owned);
     value.map_or(node, Node::Constant)
 }
 
@@ -335,8 +355,13 @@ fn start(mut tree: &Expr) -> Location {
                 return name.map_or(Location::empty(), |name| name.span.start);
             }
             Expr::Interval(interval) => &interval.value,
+            Expr::Tuple(all) if let Some(first) = all.first() => first,
+            Expr::Array(array) if let Some(first) = array.elem.first() => first,
             Expr::Case { case_token, .. } => return case_token.0.span.start,
             Expr::BinaryOp { left: inner, .. }
+            | Expr::CompoundFieldAccess { root: inner, .. }
+            | Expr::AnyOp { left: inner, .. }
+            | Expr::AllOp { left: inner, .. }
             | Expr::Nested(inner)
             | Expr::UnaryOp { expr: inner, .. }
             | Expr::Cast { expr: inner, .. }
@@ -352,6 +377,8 @@ fn start(mut tree: &Expr) -> Location {
             | Expr::Between { expr: inner, .. }
             | Expr::Like { expr: inner, .. }
             | Expr::ILike { expr: inner, .. }
+            | Expr::IsDistinctFrom(inner, _)
+            | Expr::IsNotDistinctFrom(inner, _)
             | Expr::IsNull(inner)
             | Expr::IsNotNull(inner)
             | Expr::IsTrue(inner)

@@ -6,24 +6,31 @@ use sqlparser::ast::{
 };
 
 use super::{
-    Compiler, Typed, aggregate, at,
+    Compiler, Typed, at,
     condition::{comparand_of, with_typed_fields},
     fields::{among_compared, among_results, demanded},
-    start,
+    json, start,
     text::concatenation,
     time, timestamp, unsupported, widened,
 };
 use crate::expr::{
+    aggregate,
     cast::Target,
     eval::Fault,
     function::{self, Callee, Entry, Function},
+    json::Output,
     math::Math,
     node::{Comparison, Node, Operator},
     parse::IN_NETWORK,
+    record::Demand,
     text::Text,
     value::{Type, Value},
 };
 use embergrid_base::types::{Error, Result, nearest, shown_name};
+
+/// Usual functions of analysts that the grid lacks. The nearest name would only mislead.
+const LEFT_TO_DUCKDB: [&str; 9] =
+    ["array_agg", "corr", "covar_pop", "covar_samp", "cube", "histogram", "list", "mode", "rollup"];
 
 impl Compiler<'_> {
     pub(super) fn binary(
@@ -50,6 +57,10 @@ impl Compiler<'_> {
             | BinaryOperator::PGRegexNotMatch
             | BinaryOperator::PGRegexNotIMatch => return self.regex_operator(left, op, right, depth),
             BinaryOperator::Custom(op) if op == IN_NETWORK => return self.in_network(left, right, depth),
+            BinaryOperator::Arrow => return self.call("json_extract", &[left, right], &at(left), depth),
+            BinaryOperator::LongArrow => {
+                return self.call("json_extract_string", &[left, right], &at(left), depth);
+            }
             BinaryOperator::StringConcat => return self.concat(left, right, depth),
             _ => return Err(Error::invalid(format!("the operator {op} is not supported{}", at(left)))),
         };
@@ -85,10 +96,13 @@ impl Compiler<'_> {
     }
 
     pub(super) fn cast(&self, of: &Expr, data_type: &DataType, or_null: bool, depth: usize) -> Result<Typed> {
+        if matches!(data_type, DataType::JSON | DataType::JSONB) && !or_null {
+            return json::extraction(Output::Json, (self.operand(of, Demand::Text, depth)?, of), None);
+        }
         let (node, from) = self.expr(of, depth)?;
         let Some(to) = Target::of(data_type) else {
             return Err(Error::invalid(format!("there is no cast to {data_type}{}", at(of))).hint(
-                "the supported types are BOOLEAN, SMALLINT, INT, BIGINT, REAL, DOUBLE, VARCHAR, DATE, TIMESTAMP and TIMESTAMPTZ",
+                "the supported types are BOOLEAN, SMALLINT, INT, BIGINT, REAL, DOUBLE, NUMERIC, VARCHAR, DATE, TIMESTAMP and TIMESTAMPTZ",
             ));
         };
         if !to.takes(from) {
@@ -99,8 +113,14 @@ impl Compiler<'_> {
                 error
             });
         }
-        // An epoch number is an instant.
-        let value_type = if from.is_numeric() { to.value_type().base() } else { to.value_type() };
+        let value_type = match (from, to) {
+            // They are exact already.
+            (Type::Decimal(_), Target::NUMERIC) => return Ok((node, from)),
+            (_, Target::NUMERIC) if from.base() == Type::Int => return Ok((node, Type::Whole)),
+            // An epoch number is an instant.
+            (_, Target::Time(_)) if from.is_numeric() => Type::Timestamp,
+            _ => to.value_type(),
+        };
         Ok(Function::Cast { from, to, or_null }.of([node], value_type))
     }
 
@@ -121,21 +141,28 @@ impl Compiler<'_> {
     pub(super) fn function(&self, call: &Call, depth: usize) -> Result<Typed> {
         let tree_at = call.name.0.first().and_then(|part| part.as_ident());
         let position = tree_at.map(|name| super::position(name.span.start)).unwrap_or_default();
-        let plain = call.filter.is_none()
-            && call.over.is_none()
-            && call.within_group.is_empty()
-            && call.null_treatment.is_none()
-            && matches!(call.parameters, FunctionArguments::None);
-        let ([name], FunctionArguments::List(list), true) = (call.name.0.as_slice(), &call.args, plain)
+        let unsupported = || Error::invalid(format!("this kind of function is not supported{position}"));
+        let ([name], None, None, FunctionArguments::None) =
+            (call.name.0.as_slice(), &call.over, call.null_treatment, &call.parameters)
         else {
-            return Err(Error::invalid(format!("this kind of function is not supported{position}")));
+            return Err(unsupported());
         };
         let name = name.as_ident().map(|name| name.value.to_lowercase()).unwrap_or_default();
-        if aggregate::NAMES.contains(&name.as_str()) {
-            return self.aggregate(&name, list, &position, depth);
+        let list = match &call.args {
+            FunctionArguments::List(list) => list,
+            // Such as `current_date`.
+            FunctionArguments::None => return self.call(&name, &[], &position, depth),
+            FunctionArguments::Subquery(_) => return Err(unsupported()),
+        };
+        if let Some(entry) = aggregate::Entry::named(&name) {
+            return self.aggregate((&name, entry), call, list, &position, depth);
         }
-        if list.duplicate_treatment.is_some() || !list.clauses.is_empty() {
-            return Err(Error::invalid(format!("this kind of function is not supported{position}")));
+        let has_clauses = call.filter.is_some() || !call.within_group.is_empty() || !list.clauses.is_empty();
+        if has_clauses || list.duplicate_treatment.is_some() {
+            return Err(unsupported());
+        }
+        if let Some(ident) = tree_at.filter(|_| name == "predict") {
+            return self.predict(ident, &list.args, depth);
         }
         let arguments = list.args.iter().map(argument).collect::<Result<Vec<_>>>()?;
         self.call(&name, &arguments, &position, depth)
@@ -154,7 +181,7 @@ impl Compiler<'_> {
         }
         let entry =
             Entry::named(name).ok_or_else(|| unknown(name, position, self.aggregates.get().is_some()))?;
-        let typed = Vec::from_iter(
+        let mut typed = Vec::from_iter(
             typed
                 .into_iter()
                 .enumerate()
@@ -180,14 +207,21 @@ impl Compiler<'_> {
             (Callee::Coalesce | Callee::Concat | Callee::Extreme { .. }, _) => {
                 Err(wrong("one value at least"))
             }
-            (Callee::DateTrunc, _) => {
-                time::truncation(typed).ok_or_else(|| wrong("a unit in quotes and a timestamp"))
+            (Callee::Distance(distance), _) => {
+                super::vector::distance(distance, typed).map_err(|expected| wrong(&expected))
             }
+            (Callee::ToVector, _) => {
+                super::vector::from_bytes(typed).ok_or_else(|| wrong("constant bytes, 4 for each element"))
+            }
+            (Callee::Date(call), _) => self.date_call(call, typed, position, wrong),
+            (Callee::Json(output @ Output::Length), 1) => json::extraction(output, typed.remove(0), None),
+            (Callee::Json(output), 2) => json::extraction(output, typed.remove(0), typed.pop()),
+            (Callee::Json(_), _) => Err(wrong("a text and a path")),
             (Callee::Missing, _) => {
                 let [((of, _), _)] = <[_; 1]>::try_from(typed).map_err(|_| wrong("one value"))?;
                 Ok((Node::IsMissing(of.boxed()), Type::Bool))
             }
-            (Callee::Now, 0) => self.now(position),
+            (Callee::Now, 0) => self.now(if name == "now" { "now()" } else { name }, position),
             (Callee::Pi, 0) => Ok((Node::Constant(Value::Float(std::f64::consts::PI)), Type::Float)),
             (Callee::Now | Callee::Pi, _) => Err(wrong("no arguments")),
             (Callee::NullIf, _) => {
@@ -254,8 +288,7 @@ fn text_call(
 /// `TRY`; `None` unless it has one argument without aggregates, whose errors occur before it is evaluated.
 fn try_call(arguments: Vec<(Typed, &Expr)>, slots_are_fields: bool) -> Option<Typed> {
     let [((of, value_type), _)] = <[_; 1]>::try_from(arguments).ok()?;
-    let mut has_slot = false;
-    of.walk(&mut |node| has_slot |= matches!(node, Node::Slot(_)));
+    let has_slot = of.any(|node| matches!(node, Node::Slot(_)));
     (slots_are_fields || !has_slot).then(|| (Node::Try(of.boxed()), value_type))
 }
 
@@ -293,16 +326,20 @@ pub(super) fn argument(argument: &FunctionArg) -> Result<&Expr> {
 }
 
 fn unknown(name: &str, position: &str, with_aggregates: bool) -> Error {
-    let names = || function::names().chain(aggregate::NAMES.into_iter().filter(|_| with_aggregates));
+    let names = || function::names().chain(aggregate::names().filter(|_| with_aggregates));
     let error = Error::invalid(format!("there is no function `{}`{position}", shown_name(name)));
     match nearest(name, names()) {
-        // The nearest name is `count`, which would accept their argument and give another number.
-        _ if with_aggregates && matches!(name, "count_if" | "countif") => {
-            error.hint("write `count(CASE WHEN condition THEN 1 END)`")
-        }
         _ if with_aggregates && name.contains("distinct") => error.hint("write `count(DISTINCT x)`"),
         _ if name == "from_unixtime" => error.hint("write `to_timestamp(seconds)`"),
+        _ if name == "to_char" => error.hint("write `strftime(time, '%Y-%m-%d')`"),
         _ if name == "position" => error.hint("write `POSITION(part IN text)`"),
+        _ if name.ends_with("cosine_similarity") => error.hint("write `1 - cosine_distance(a, b)`"),
+        _ if name == "time_bucket" => {
+            error.hint("write `date_trunc('hour', time)`, or use `grid.duckdb()` in Python")
+        }
+        _ if with_aggregates && LEFT_TO_DUCKDB.contains(&name) => error.hint(
+            "DuckDB has it: in Python, `grid.duckdb()` gives a connection in which every map is a table",
+        ),
         Some(near) => error.hint(format!("did you mean `{near}`?")),
         None => error.hint(format!("functions are {}", names().collect::<Vec<_>>().join(", "))),
     }

@@ -1,7 +1,7 @@
-//! `EXTRACT`, `AT TIME ZONE` and `DATE_TRUNC`; and `NOW()` and intervals, which compile to constants.
+//! `EXTRACT`, `AT TIME ZONE`, conversions to times, and `NOW()`, which compiles to a constant.
 
-use jiff::{Span, SpanRelativeTo};
-use sqlparser::ast::{DateTimeField, Expr, Interval, Value as Literal};
+use jiff::tz::TimeZone;
+use sqlparser::ast::Expr;
 
 use super::{Compiler, Typed, arithmetic::operation, at, converted, fields::untyped};
 use crate::expr::{
@@ -11,22 +11,15 @@ use crate::expr::{
     node::{Node, Operator},
     record::Demand,
     time_format::TimeFormat,
-    truncate::Unit,
     value::{Type, Value},
 };
-use embergrid_base::types::{Error, Result, TimeUnit};
+use embergrid_base::types::{Error, Result, TimeUnit, shown_name};
 
 impl Compiler<'_> {
     pub(super) fn extract(&self, field: Field, of: &Expr, depth: usize) -> Result<Typed> {
-        match self.operand(of, Demand::Time, depth)? {
-            (node, from) if from.fits(Type::Timestamp) => {
-                Ok(Function::Extract(field).of([node], field.value_type()))
-            }
-            (node, from) if from.is_interval() && field == Field::Epoch => {
-                Ok(operation(node, Operator::Divide, Node::Constant(Value::Float(1_000.0)), Type::Float))
-            }
-            (_, other) => Err(Error::invalid(format!("EXTRACT takes a timestamp, not {other}{}", at(of)))),
-        }
+        let (node, from) = self.operand(of, Demand::Time, depth)?;
+        part(field, (node, from))
+            .ok_or_else(|| Error::invalid(format!("EXTRACT takes a timestamp, not {from}{}", at(of))))
     }
 
     pub(super) fn at_time_zone(&self, of: &Expr, zone: &Expr, depth: usize) -> Result<Typed> {
@@ -41,28 +34,22 @@ impl Compiler<'_> {
                 at(of)
             )));
         }
-        let unknown = |name: &str| {
-            Error::invalid(format!("there is no time zone `{}`", name.escape_debug()))
-                .hint(calendar::ZONE_HINT)
-        };
-        let known = match &name {
-            Node::Constant(Value::Str(name)) => Some(calendar::zone(name).ok_or_else(|| unknown(name))?),
-            _ => None,
-        };
+        let known = known_zone(&name)?;
         let is_local = from == Type::Local;
         Ok(Function::AtTimeZone { known, is_local }
             .of([node, name], if is_local { Type::Timestamp } else { Type::Local }))
     }
 
-    pub(super) fn now(&self, position: &str) -> Result<Typed> {
+    /// The present instant. `call` is its spelling, for errors.
+    pub(super) fn now(&self, call: &str, position: &str) -> Result<Typed> {
         if self.paths.is_some() {
             return Err(Error::invalid(format!(
-                "now(){position} would change the row when its record is read again"
+                "{call}{position} would change the row when its record is read again"
             ))
             .hint("take a field, or `@time`"));
         }
         let now = self.scope.now.ok_or_else(|| {
-            Error::invalid(format!("now(){position} would change the result while the row stays the same")).hint(
+            Error::invalid(format!("{call}{position} would change the result while the row stays the same")).hint(
                 "subscriptions, rolling features and bindings cannot use it: take a timestamp column or a fixed time",
             )
         })?;
@@ -70,14 +57,20 @@ impl Compiler<'_> {
     }
 }
 
-/// `DATE_TRUNC`; `None` unless the arguments are the name of a unit and a timestamp.
-pub(super) fn truncation(arguments: Vec<(Typed, &Expr)>) -> Option<Typed> {
-    match <[_; 2]>::try_from(arguments).ok()?.map(|(typed, _)| typed) {
-        [(Node::Constant(Value::Str(unit)), _), (of, from)] if from.fits(Type::Timestamp) => {
-            Some(Function::Truncate(Unit::named(&unit)?).of([of], from.with_time_of_day()))
-        }
-        _ => None,
+/// A part of a time; `None` for other values, except for the seconds of an interval.
+pub(super) fn part(field: Field, (node, from): Typed) -> Option<Typed> {
+    if from.is_interval() && field == Field::Epoch {
+        return Some(operation(node, Operator::Divide, Node::Constant(Value::Float(1_000.0)), Type::Float));
     }
+    from.fits(Type::Timestamp).then(|| Function::Extract(field).of([node], field.value_type()))
+}
+
+/// The zone of this name, if the name is a constant.
+pub(super) fn known_zone(name: &Node) -> Result<Option<TimeZone>> {
+    let Node::Constant(Value::Str(name)) = name else { return Ok(None) };
+    calendar::zone(name).map(Some).ok_or_else(|| {
+        Error::invalid(format!("there is no time zone `{}`", shown_name(name))).hint(calendar::ZONE_HINT)
+    })
 }
 
 /// `TO_TIMESTAMP`, `EPOCH_MS` and `MAKE_TIMESTAMP`, with the types of DuckDB; `None` for other arguments.
@@ -107,34 +100,4 @@ pub(super) fn strptime(
     })?;
     let result = format.value_type;
     Ok(Function::Strptime { format: format.into(), or_null }.of([of], result))
-}
-
-/// An interval is an integer of milliseconds, as the difference of two timestamps is.
-pub(super) fn interval(interval: &Interval) -> Result<Typed> {
-    let ms = text(interval).and_then(|text| milliseconds(&text)).ok_or_else(|| {
-        Error::invalid(format!("this interval is not supported{}", at(&interval.value))).hint(
-            "write INTERVAL '30 days' or INTERVAL '30' DAY, in whole units from milliseconds to weeks, with a sign before INTERVAL: months and years have no fixed length",
-        )
-    })?;
-    Ok((Node::Constant(Value::Int(ms)), Type::Interval))
-}
-
-/// The literal, followed by its unit if that stands outside of the quotes.
-fn text(interval: &Interval) -> Option<String> {
-    let (Expr::Value(literal), None) = (&*interval.value, &interval.last_field) else { return None };
-    let (Literal::SingleQuotedString(text) | Literal::Number(text, _)) = &literal.value else { return None };
-    // SQL drops the fraction of `'1.5' HOUR`, and applies a sign to the first part alone. jiff does neither.
-    let keeps_fraction = matches!(interval.leading_field, None | Some(DateTimeField::Second))
-        && interval.leading_precision.is_none();
-    let has_parts = text.trim_start_matches(|char: char| !char.is_alphabetic()).contains(char::is_numeric);
-    if text.contains('.') && !keeps_fraction || text.contains('-') && has_parts {
-        return None;
-    }
-    let unit = interval.leading_field.as_ref().map(ToString::to_string).unwrap_or_default();
-    Some(format!("{text} {unit}").trim().to_lowercase())
-}
-
-fn milliseconds(text: &str) -> Option<i64> {
-    let duration = text.parse::<Span>().ok()?.to_duration(SpanRelativeTo::days_are_24_hours()).ok()?;
-    i64::try_from(duration.as_millis()).ok().filter(|_| duration.subsec_nanos() % 1_000_000 == 0)
 }

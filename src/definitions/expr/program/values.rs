@@ -41,9 +41,11 @@ impl Assembler {
             Node::Key { declared: Some(kind) } => {
                 self.leaf(to, Class::of(Type::of_key(Some(*kind)).kind()), node)
             }
-            Node::Key { declared: None } | Node::Column(_) | Node::This | Node::Slot(_) => {
-                self.leaf(to, Class::Text, node)
-            }
+            Node::Key { declared: None }
+            | Node::Column(_)
+            | Node::This
+            | Node::Slot(_)
+            | Node::Attached(_) => self.leaf(to, Class::Text, node),
             Node::Not(of) => self.negated_if(true, to, |code, _| code.value(of)),
             Node::And(of) => self.junction(to, of, false),
             Node::Or(of) => self.junction(to, of, true),
@@ -131,7 +133,7 @@ impl Assembler {
         let arguments = Vec::from_iter(of.iter().map(|argument| self.value(argument)));
         let is_of_floats =
             class == Class::Float && arguments.iter().all(|argument| argument.class.is_numeric());
-        self.program.grows_texts |= matches!(function, Function::Text(Text::Replace));
+        self.program.grows_texts |= matches!(function, Function::Text(Text::Replace) | Function::Strftime(_));
         let operation = match (function, &arguments[..]) {
             (&Function::Math(math, _), &[x]) if is_of_floats => Operation::Math(math, self.float(x), None),
             (&Function::Math(math, _), &[x, y]) if is_of_floats && math != Math::Round => {

@@ -19,6 +19,13 @@ fn their_answers_are_given() {
         "EXTRACT(EPOCH FROM at AT TIME ZONE 'Asia/Tokyo') = 1709283598.25",
         "at AT TIME ZONE COALESCE(gone, 'Asia/Tokyo') = '2024-03-01 08:59:58.25'",
         "TIMESTAMP '2024-10-27 02:30:00' AT TIME ZONE 'Europe/Paris' = '2024-10-27 01:30:00'",
+        "round(19.985::FLOAT8::NUMERIC(10, 3), 2) = 19.99 AND round(1.005::FLOAT8::NUMERIC, 2)::TEXT = '1.01'",
+        "double::NUMERIC::INT = 3 AND single::NUMERIC = 0.1 AND small::NUMERIC / 2 = 3.5 AND '1.5'::DECIMAL = 1.5",
+        "small::DECIMAL(4, 2)::TEXT = '7.00' AND (-double)::DECIMAL(1) = -3 AND TRY_CAST(big AS DECIMAL(9, 2)) IS NULL",
+        "-small::FLOAT8 / 2 = -3.5 AND small / 2::FLOAT8 = 3.5 AND '7'::INT::TEXT || 'a' = '7a'",
+        "small IS DISTINCT FROM absent AND absent IS NOT DISTINCT FROM NULL AND NOT name IS DISTINCT FROM 'Ann'",
+        "+ NULL IS NULL AND - + CAST(NULL AS INTEGER) * - - 5 IS NULL AND (small = (NULL)) IS NULL",
+        "NOT small BETWEEN NULL AND 1 AND (NULL NOT IN (small)) IS NULL AND NOT - small IS NULL",
         "NOT (FALSE = FALSE IN (TRUE, FALSE)) AND flag = name LIKE 'A%'",
     ] {
         assert_eq!(value(text), "true", "{text}");

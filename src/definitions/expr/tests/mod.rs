@@ -2,8 +2,11 @@
 
 mod agreed;
 mod bounds;
+mod dates;
 mod hostile;
+mod json;
 mod missing;
+mod parameters;
 mod programs;
 mod records;
 mod reference;
@@ -12,6 +15,7 @@ mod texts;
 mod time;
 mod updates;
 mod values;
+mod vectors;
 
 use super::{Expr, Predicate, Scope, Source, StepBudget, Value};
 use embergrid_base::{

@@ -4,7 +4,7 @@ use std::fmt::Write as _;
 
 use expect_test::expect_file;
 
-use crate::expr::function::TABLE;
+use crate::expr::{aggregate, function::TABLE};
 
 #[test]
 fn reference_of_expressions() {
@@ -16,4 +16,15 @@ fn reference_of_expressions() {
         writeln!(page, "| `{}`{others} | {} |", entry.usage, entry.gives).unwrap();
     }
     expect_file!["../../../docs/reference/expressions.md"].assert_eq(&page);
+}
+
+#[test]
+fn reference_of_queries_lists_the_aggregates() {
+    let mut table = String::from("| aggregate | gives |\n|---|---|\n");
+    for entry in aggregate::TABLE {
+        let others: String = entry.names[1..].iter().map(|name| format!("; also `{name}`")).collect();
+        writeln!(table, "| `{}`{others} | {} |", entry.usage, entry.gives).unwrap();
+    }
+    let page = include_str!("../../../docs/reference/queries.md");
+    assert!(page.contains(&format!("{table}\n")), "queries.md should have this table:\n{table}");
 }

@@ -40,18 +40,18 @@ fn refusals_name_position_and_nearest_name() {
         ("flag = 1", "bool cannot be compared with integer at column 1 (compare with TRUE or FALSE)"),
         (
             "name = 5",
-            "text cannot be compared with integer at column 1 (write numbers without quotes, and text in single quotes)",
+            "text cannot be compared with integer at column 1 (write numbers without quotes, and text in single quotes; a parameter needs the type of the other side)",
         ),
         ("embedding = embedding", "vector cannot be compared with vector at column 1"),
         (
             "at > 'May'",
             "'May' is not a timestamp at column 6 (write '2024-01-31' or '2024-01-31 12:00:00' in UTC, or '2024-01-31T12:00:00+01:00')",
         ),
-        ("name LIKE gone", "the pattern of LIKE must be a literal at column 11"),
+        ("name LIKE gone", "the pattern of LIKE must be a literal or a parameter at column 11"),
         ("small LIKE 'x'", "LIKE takes text, not integer at column 1"),
         (
             "CAST(small AS TIME)",
-            "there is no cast to TIME at column 6 (the supported types are BOOLEAN, SMALLINT, INT, BIGINT, REAL, DOUBLE, VARCHAR, DATE, TIMESTAMP and TIMESTAMPTZ)",
+            "there is no cast to TIME at column 6 (the supported types are BOOLEAN, SMALLINT, INT, BIGINT, REAL, DOUBLE, NUMERIC, VARCHAR, DATE, TIMESTAMP and TIMESTAMPTZ)",
         ),
         ("CAST(embedding AS INT)", "vector cannot be cast to INT at column 6"),
         (

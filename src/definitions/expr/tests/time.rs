@@ -18,9 +18,9 @@ fn intervals_are_milliseconds() {
 }
 
 #[test]
-fn intervals_without_a_fixed_length_are_refused() {
+fn malformed_intervals_are_refused() {
     let too_long = "'99999999999999999999 days'";
-    for text in ["'1 month'", "'1' YEAR", "'5'", "''", "small DAY", "'1' DAY TO HOUR", "'1us'", too_long] {
+    for text in ["'1.5 months'", "'5'", "''", "small DAY", "'1' DAY TO HOUR", "'1us'", too_long] {
         let refusal = value(&format!("INTERVAL {text}"));
         assert!(refusal.starts_with("this interval is not supported at column 10"), "{text}: {refusal}");
     }

@@ -73,7 +73,10 @@ export const get = (route, signal, query) => request("GET", route, { signal, que
 export const post = (route, body, query) => request("POST", route, { body, query });
 
 /** Runs a `SELECT`, and returns `columns` and `rows` as arrays. */
-export const select = (statement, signal) => request("POST", "sql", { body: { statement }, signal });
+export const select = (statement, signal, parameters) => request("POST", "sql", { body: { statement, parameters }, signal });
+
+/** The parameter for a value as the API returns it. Times and bytes are tagged, or they would be texts. */
+export const parameter = (value, type) => (value != null && ["timestamp", "bytes"].includes(type) ? { [type]: value } : value);
 
 /** The rows of a result as objects. */
 export const records = ({ columns, rows }) => rows.map((row) => Object.fromEntries(columns.map(({ name }, at) => [name, row[at]])));

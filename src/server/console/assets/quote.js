@@ -10,7 +10,7 @@ const KEYWORDS = new RegExp(
 
 export const identifier = (name) => (/^[a-z_]\w*$/i.test(name) && !KEYWORDS.test(name) ? name : `"${name.replaceAll('"', '""')}"`);
 
-/** A SQL literal for a value as the API returns it. */
+/** A SQL literal for a value as the API returns it. It is for texts that people edit; the console's own requests use parameters. */
 export function literal(value, type) {
   if (type === "bytes") return `X'${Array.from(fromBase64(value), (byte) => byte.toString(16).padStart(2, "0")).join("")}'`;
   if (typeof value !== "string") return String(value);

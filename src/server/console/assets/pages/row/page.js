@@ -1,11 +1,11 @@
 // A row: what it was given, and why.
 
 import { useEffect, useState } from "preact/hooks";
-import { get, path, request } from "../../api.js";
+import { get, parameter, path, request } from "../../api.js";
 import { brief, exact } from "../../format.js";
-import { parseInteger } from "../../json.js";
+import { parseInteger, stringify } from "../../json.js";
 import { useDefinitions, usePoll } from "../../poll.js";
-import { cli, literal } from "../../quote.js";
+import { cli } from "../../quote.js";
 import { href, rowHref, setParams } from "../../route.js";
 import { findMap } from "../../schema.js";
 import { html } from "../../ui/html.js";
@@ -43,7 +43,8 @@ function FindAffinity(props) {
   const { map, keyText } = props;
   const [hasNone, setHasNone] = useState(false);
   async function load(signal) {
-    const { rows } = await get(path`maps/${map.name}/rows`, signal, { where: `__key = ${literal(typedKey(map, keyText), map.key.type)}`, limit: MAX_NAMESAKES });
+    const parameters = stringify({ key: parameter(typedKey(map, keyText), map.key.type) });
+    const { rows } = await get(path`maps/${map.name}/rows`, signal, { where: "__key = :key", parameters, limit: MAX_NAMESAKES });
     return rows.map(({ affinity }) => affinity);
   }
   const poll = usePoll(load, []);

@@ -1,7 +1,8 @@
 // The earlier events of a row's entity.
 
-import { records, select } from "../../api.js";
+import { parameter, records, select } from "../../api.js";
 import { brief, exact, plural, rounded, time } from "../../format.js";
+import { stringify } from "../../json.js";
 import { usePoll } from "../../poll.js";
 import { identifier, literal } from "../../quote.js";
 import { href, rowHref } from "../../route.js";
@@ -15,14 +16,14 @@ const LISTED_EVENTS = 8;
 const SPREAD = 0.4;
 
 export function Timeline({ map, stored: { key, row } }) {
-  const [entity, at] = [map.entity, map.time].map(({ name, type }) => ({ name: identifier(name), value: literal(row[name], type) }));
-  const ofEntity = (more) => `SELECT * FROM ${identifier(map.name)} WHERE ${entity.name} = ${entity.value}${more} ORDER BY ${at.name} DESC, __key DESC`;
-  const statement = `${ofEntity(` AND ${at.name} <= ${at.value}`)} LIMIT ${EVENTS}`;
-  const poll = usePoll(async (signal) => records(await select(statement, signal)), [statement]);
+  const [entity, at] = [map.entity, map.time].map(({ name, type }) => ({ name: identifier(name), value: parameter(row[name], type) }));
+  const newest = (condition, limit) => `SELECT * FROM ${identifier(map.name)} WHERE ${condition} ORDER BY ${at.name} DESC, __key DESC LIMIT ${limit}`;
+  const [statement, parameters] = [newest(`${entity.name} = :entity AND ${at.name} <= :at`, EVENTS), { entity: entity.value, at: at.value }];
+  const poll = usePoll(async (signal) => records(await select(statement, signal, parameters)), [statement, stringify(parameters)]);
   const [showsAll, toggle] = useShowAll();
   const isCurrent = (event) => exact(event[map.key.name]) === exact(key);
   const note = poll.data && `${poll.data.length === EVENTS ? "The last " : ""}${plural(poll.data.length, "stored event")} up to the time of this one, in UTC.`;
-  const all = href(["maps", map.name], { sql: `${ofEntity("")} LIMIT 500` });
+  const all = href(["maps", map.name], { sql: newest(`${entity.name} = ${literal(row[map.entity.name], map.entity.type)}`, 500) });
   return html`
     <${Card} title="Timeline of ${brief(row[map.entity.name])}" note=${note} tools=${html`<a href=${all}>Query later events too</a>`}>
       <${Loaded} poll=${poll}>${(events) => html`

@@ -1,0 +1,217 @@
+//! The aggregate table: the names and results of aggregate functions, and the form in which a query computes them.
+
+use super::{Direction, Expr};
+
+/// A call of an aggregate function.
+#[derive(Debug)]
+pub struct Aggregate {
+    /// The function.
+    pub function: AggregateFunction,
+    /// Its argument, with the text of the expression that contains the call. That of `count(*)` is `TRUE`. It is null for the
+    /// rows that `FILTER` excludes.
+    pub argument: Expr,
+    /// Whether equal values count once. The terms of `order` are then the argument itself.
+    pub is_distinct: bool,
+    /// The order of the values, for [`First`](AggregateFunction::First) and [`Join`](AggregateFunction::Join).
+    pub order: Vec<(Expr, Direction)>,
+}
+
+/// An aggregate function. All of them skip null and NaN.
+#[derive(Clone, Debug, PartialEq)]
+pub enum AggregateFunction {
+    /// The number of values.
+    Count,
+    /// The sum.
+    Sum,
+    /// The arithmetic mean.
+    Avg,
+    /// The least value.
+    Min,
+    /// The greatest value.
+    Max,
+    /// The variance.
+    Variance {
+        /// Whether the values are a sample, so that the divisor is one less than their number.
+        is_sample: bool,
+    },
+    /// The approximate quantile at this fraction, from 0 to 1.
+    ApproxQuantile(f64),
+    /// An exact quantile of numbers or times.
+    Percentile(Percentile),
+    /// The first value in an order of one term, among the rows in which that term is not null.
+    First,
+    /// The texts in order, with this separator between them.
+    Join(Box<str>),
+}
+
+/// The parameters of an exact quantile.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub struct Percentile {
+    /// From 0 to 1.
+    pub fraction: f64,
+    /// Whether it interpolates between the two nearest values.
+    pub is_continuous: bool,
+    /// Whether the fraction counts from the greatest value.
+    pub is_descending: bool,
+}
+
+/// The meaning of an aggregate's name. Several compile to the same [`AggregateFunction`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Form {
+    Count,
+    CountIf,
+    Sum,
+    Avg,
+    Extreme {
+        is_max: bool,
+    },
+    /// The extreme of conditions.
+    Junction {
+        is_or: bool,
+    },
+    Spread {
+        is_sample: bool,
+        is_root: bool,
+    },
+    Median,
+    /// Its argument follows `WITHIN GROUP`.
+    OrderedSet {
+        is_continuous: bool,
+    },
+    Quantile {
+        is_continuous: bool,
+    },
+    ApproxQuantile,
+    ArgExtreme {
+        is_max: bool,
+    },
+    StringAgg,
+}
+
+/// A row of the aggregate table.
+#[derive(Debug)]
+pub(super) struct Entry {
+    /// The usual name first.
+    pub(super) names: &'static [&'static str],
+    pub(super) form: Form,
+    /// A call, as documentation writes it.
+    pub(super) usage: &'static str,
+    /// A description of the result.
+    pub(super) gives: &'static str,
+}
+
+/// Every aggregate. A test compares the reference of queries with it.
+pub(super) const TABLE: &[Entry] = &[
+    entry(&["count"], Form::Count, "count(x)", "the number of values; of rows with `*`"),
+    entry(
+        &["count_if", "countif"],
+        Form::CountIf,
+        "count_if(condition)",
+        "the number of rows in which it is true",
+    ),
+    entry(&["sum"], Form::Sum, "sum(x)", "the sum; that of integers is exact, or an error beyond 64 bits"),
+    entry(&["avg"], Form::Avg, "avg(x)", "the mean"),
+    entry(&["min"], Form::Extreme { is_max: false }, "min(x)", "the least value"),
+    entry(&["max"], Form::Extreme { is_max: true }, "max(x)", "the greatest value"),
+    entry(&["any_value"], Form::Extreme { is_max: false }, "any_value(x)", "one of the values"),
+    entry(
+        &["arg_min", "min_by"],
+        Form::ArgExtreme { is_max: false },
+        "arg_min(x, y)",
+        "x of a row with the least y, among those that have both",
+    ),
+    entry(
+        &["arg_max", "max_by"],
+        Form::ArgExtreme { is_max: true },
+        "arg_max(x, y)",
+        "x of a row with the greatest y, among those that have both",
+    ),
+    entry(
+        &["bool_and", "every"],
+        Form::Junction { is_or: false },
+        "bool_and(condition)",
+        "whether it is always true",
+    ),
+    entry(&["bool_or"], Form::Junction { is_or: true }, "bool_or(condition)", "whether it is ever true"),
+    entry(
+        &["stddev", "stddev_samp"],
+        Form::Spread { is_sample: true, is_root: true },
+        "stddev(x)",
+        "the standard deviation of a sample; null for one value",
+    ),
+    entry(
+        &["stddev_pop"],
+        Form::Spread { is_sample: false, is_root: true },
+        "stddev_pop(x)",
+        "the standard deviation of a population",
+    ),
+    entry(
+        &["variance", "var_samp"],
+        Form::Spread { is_sample: true, is_root: false },
+        "variance(x)",
+        "the variance of a sample; null for one value",
+    ),
+    entry(
+        &["var_pop"],
+        Form::Spread { is_sample: false, is_root: false },
+        "var_pop(x)",
+        "the variance of a population",
+    ),
+    entry(&["median"], Form::Median, "median(x)", "the exact median of numbers or times, interpolated"),
+    entry(
+        &["percentile_cont"],
+        Form::OrderedSet { is_continuous: true },
+        "percentile_cont(0.99) WITHIN GROUP (ORDER BY x)",
+        "an exact quantile of numbers or times, interpolated",
+    ),
+    entry(
+        &["percentile_disc"],
+        Form::OrderedSet { is_continuous: false },
+        "percentile_disc(0.99) WITHIN GROUP (ORDER BY x)",
+        "the first of the numbers or times that reaches this share of them",
+    ),
+    entry(
+        &["quantile_cont"],
+        Form::Quantile { is_continuous: true },
+        "quantile_cont(x, 0.99)",
+        "the same as `percentile_cont`",
+    ),
+    entry(
+        &["quantile_disc", "quantile"],
+        Form::Quantile { is_continuous: false },
+        "quantile_disc(x, 0.99)",
+        "the same as `percentile_disc`",
+    ),
+    entry(
+        &["approx_quantile", "approx_percentile"],
+        Form::ApproxQuantile,
+        "approx_quantile(x, 0.99)",
+        "one of the numbers, as a float; exact below 2,048 numbers, within 1 % of the rank up to two billion",
+    ),
+    entry(
+        &["string_agg"],
+        Form::StringAgg,
+        "string_agg(x, ', ' [ORDER BY ..])",
+        "the values as one text of at most 1 MiB, with the separator between them",
+    ),
+];
+
+const fn entry(
+    names: &'static [&'static str],
+    form: Form,
+    usage: &'static str,
+    gives: &'static str,
+) -> Entry {
+    Entry { names, form, usage, gives }
+}
+
+/// Every name, for suggestions.
+pub(super) fn names() -> impl Iterator<Item = &'static str> {
+    TABLE.iter().flat_map(|entry| entry.names).copied()
+}
+
+impl Entry {
+    pub(super) fn named(name: &str) -> Option<&'static Entry> {
+        TABLE.iter().find(|entry| entry.names.contains(&name))
+    }
+}

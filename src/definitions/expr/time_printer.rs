@@ -1,0 +1,63 @@
+//! `STRFTIME`: DuckDB's formats, translated to those of jiff.
+
+use jiff::fmt::strtime;
+
+use super::{calendar, eval::Fault, scope::Source};
+use embergrid_base::types::{Timestamp, check_expression_length};
+
+const UNPRINTABLE: Fault =
+    Fault::Argument(&("a time has no text of this format", "write its year with `%Y`"));
+/// The steps for each byte of a format.
+const BYTE_STEPS: usize = 20;
+
+/// A checked format.
+#[derive(Debug, PartialEq)]
+pub(super) struct TimePrinter {
+    format: String,
+    /// Without a year, its texts repeat with the calendar.
+    pub(super) has_year: bool,
+}
+
+impl TimePrinter {
+    pub(super) const CODES: &'static str = "the usual codes are %Y (year), %m, %b or %B (month), %d (day), \
+        %a (weekday), %H or %I with %p (hour), %M (minute), %S (second) and %g (millisecond)";
+
+    /// Translates a format, or says why it cannot.
+    pub(super) fn new(text: &str) -> Result<Self, String> {
+        check_expression_length(text).map_err(|_| "it is longer than an expression may be")?;
+        let (mut chars, mut format, mut has_year) = (text.chars().peekable(), String::new(), false);
+        while let Some(char) = chars.next() {
+            if char != '%' {
+                format.push(char);
+                continue;
+            }
+            let is_padded = chars.next_if_eq(&'-').is_none();
+            let specifier = chars.next().ok_or("it ends with `%`")?;
+            has_year |= "YyGcx".contains(specifier);
+            translate(specifier, is_padded, &mut format)?;
+        }
+        Ok(TimePrinter { format, has_year })
+    }
+
+    /// The text of a time in UTC.
+    pub(super) fn print(&self, at: Timestamp, source: &Source<'_>) -> Result<String, Fault> {
+        source.spend(BYTE_STEPS * self.format.len())?;
+        strtime::format(&self.format, calendar::civil(at)?).map_err(|_| UNPRINTABLE)
+    }
+}
+
+fn translate(specifier: char, is_padded: bool, out: &mut String) -> Result<(), String> {
+    match (specifier, is_padded) {
+        ('d' | 'H' | 'I' | 'j' | 'm' | 'M' | 'S' | 'y', false) => out.extend(['%', '-', specifier]),
+        (_, false) => return Err(format!("`%-{specifier}` is not supported")),
+        _ if "aAbBdGHIjmMpSTuUVwWyY%".contains(specifier) => out.extend(['%', specifier]),
+        ('g', _) => out.push_str("%3f"),
+        ('f', _) => out.push_str("%6f"),
+        ('n', _) => out.push_str("%9f"),
+        ('c', _) => out.push_str("%F %T"),
+        ('x', _) => out.push_str("%F"),
+        ('X', _) => out.push_str("%T"),
+        _ => return Err(format!("`%{specifier}` is not supported")),
+    }
+    Ok(())
+}

@@ -1,0 +1,20 @@
+//! Binds the parameters of conditions and updates, at the node that a client asks.
+//!
+//! Everything behind that edge sees a text with literals: forwarding, jobs, idempotency and the audit log.
+
+use embergrid_base::{row::Parameters, types::Result};
+use embergrid_client::wire::{decode_parameters, v1};
+use embergrid_core::expr;
+
+/// Binds the parameters of a protobuf request.
+///
+/// # Errors
+/// `invalid` if they are malformed, a placeholder has none, or the result exceeds the limits of an expression.
+pub fn bind_encoded(text: &str, parameters: Vec<v1::Parameter>) -> Result<String> {
+    Ok(expr::bind(text, &decode_parameters(parameters)?)?.into_owned())
+}
+
+/// Binds the parameters of an optional field of an administrative call.
+pub(crate) fn bind_field(text: Option<&str>, parameters: &Parameters) -> Result<Option<String>> {
+    text.map(|text| Ok(expr::bind(text, parameters)?.into_owned())).transpose()
+}

@@ -1,0 +1,48 @@
+//! The model versions of a query, which are the same on all nodes and for all its pages.
+
+use std::sync::Arc;
+
+use serde::{Deserialize, Serialize};
+
+use embergrid_base::types::{CatalogVersion, Digest, Error, Result};
+use embergrid_core::catalog::{Catalog, ModelVersion};
+
+/// A model of a statement, as the node that was asked has resolved it.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(super) struct PinnedModel {
+    /// As the statement names it.
+    pub(super) reference: String,
+    /// `name@version`.
+    pub(super) version: String,
+    /// A model that is deleted and deployed again counts its versions from 1.
+    digest: Digest,
+    resolved_in: CatalogVersion,
+}
+
+impl PinnedModel {
+    pub(super) fn new(reference: &str, version: &ModelVersion, catalog: &Catalog) -> Self {
+        PinnedModel {
+            reference: reference.to_owned(),
+            version: format!("{}@{}", version.name, version.version),
+            digest: version.digest,
+            resolved_in: catalog.version,
+        }
+    }
+
+    /// Finds the version in a node's catalog.
+    ///
+    /// # Errors
+    /// `unavailable` if that catalog is too old to have it, and `conflict` if the version has been removed.
+    pub(super) fn find(&self, catalog: &Catalog) -> Result<Arc<ModelVersion>> {
+        match catalog.select_model(&self.version) {
+            Ok(found) if found.digest == self.digest => Ok(found.clone()),
+            _ if catalog.version < self.resolved_in => {
+                Err(Error::unavailable(format!("the model `{}` has not reached a node yet", self.version)))
+            }
+            _ => {
+                Err(Error::conflict(format!("the model `{}` was removed while the query ran", self.version))
+                    .hint("run the query again"))
+            }
+        }
+    }
+}

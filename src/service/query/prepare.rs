@@ -1,0 +1,205 @@
+//! Prepares a `SELECT` at the node that was asked: reads its lookups, resolves its models, and runs those that read no column.
+
+use std::{cell::RefCell, collections::BTreeSet, sync::Arc};
+
+use futures_util::{TryFutureExt, future::try_join_all};
+
+use super::{
+    pinned::PinnedModel,
+    scanner::{CompiledScan, Scanner, schema_id},
+    select::{SelectScanner, SelectSpec},
+    sql::{CALL, RowLookup, SqlQuery},
+};
+use crate::{Caller, Service, offload::offload};
+use embergrid_base::{
+    row::{Builder, Parameter, Parameters, RowRef, Scalar},
+    types::{Error, Key, KeyRef, Result, check_name, shown_name, unversioned},
+};
+use embergrid_core::{
+    catalog::{Action, Catalog, Map},
+    expr::{ParsedSelect, Staged},
+    partition::MapView,
+    query::{Arguments, Context, Plan, Predictor},
+    store::Record,
+};
+use embergrid_node::runtime::Grid;
+
+/// The most lookups of a statement.
+const MAX_LOOKUPS: usize = 16;
+
+/// A compiled `SELECT`.
+pub(super) enum PreparedSelect {
+    /// It has no `FROM`.
+    Constant(Plan, SelectSpec),
+    Scan(Arc<MapView>, CompiledScan<SelectScanner>),
+}
+
+/// A `SELECT` between the stages of its compilation. It owns all that it reads, so that another thread can compile it.
+struct Compilation {
+    grid: Grid,
+    caller: Caller,
+    /// One version for all stages, in which aliases do not move.
+    catalog: Arc<Catalog>,
+    parsed: Arc<ParsedSelect>,
+    map: Option<Arc<MapView>>,
+    spec: SelectSpec,
+}
+
+impl Compilation {
+    fn next_stage(mut self: Box<Self>) -> Result<Staged<PreparedSelect, (Predictor, Box<Self>)>> {
+        let models = RefCell::new(Vec::<PinnedModel>::new());
+        let model = |reference: &str| {
+            self.caller.check(CALL, Action::Predict(unversioned(reference)))?;
+            let (version, mut models) = (self.catalog.select_model(reference)?, models.borrow_mut());
+            if models.iter().all(|model| model.reference != reference) {
+                models.push(PinnedModel::new(reference, version, &self.catalog));
+            }
+            Ok(version.clone())
+        };
+        let map = self.map.as_deref();
+        let context = Context {
+            map: map.map(|map| &*map.map),
+            bindings: map.map_or(&[], |map| &map.bindings),
+            model: &model,
+        };
+        let plan = match Plan::compile(&self.parsed, &context, &self.spec.arguments)? {
+            Staged::Ready(plan) => plan,
+            Staged::Needs(site, predictor) => return Ok(Staged::Needs(site, (predictor, self))),
+        };
+        self.spec.models = models.take();
+        let Compilation { grid, map, spec, .. } = *self;
+        Ok(Staged::Ready(match map {
+            Some(map) => {
+                let scan = CompiledScan::new(&grid, &map.map, SelectScanner::new(&grid, plan, &spec), spec);
+                PreparedSelect::Scan(map, scan)
+            }
+            None => PreparedSelect::Constant(plan, spec),
+        }))
+    }
+}
+
+impl PreparedSelect {
+    pub(super) fn plan(&self) -> &Plan {
+        match self {
+            PreparedSelect::Constant(plan, _) => plan,
+            PreparedSelect::Scan(_, scan) => &scan.scanner.plan,
+        }
+    }
+
+    pub(super) fn map(&self) -> Option<&Map> {
+        if let PreparedSelect::Scan(map, _) = self { Some(&map.map) } else { None }
+    }
+
+    /// The versions of its models, each as `name@version`.
+    pub(super) fn models(&self) -> Vec<String> {
+        let (PreparedSelect::Constant(_, spec) | PreparedSelect::Scan(_, CompiledScan { spec, .. })) = self;
+        BTreeSet::from_iter(spec.models.iter().map(|model| model.version.clone())).into_iter().collect()
+    }
+}
+
+impl Service {
+    /// Compiles a `SELECT` over `map`, which the caller may read.
+    pub(super) async fn prepare_select(
+        &self,
+        caller: &Caller,
+        parsed: Arc<ParsedSelect>,
+        map: Option<Arc<MapView>>,
+        SqlQuery { statement, parameters, lookups }: SqlQuery,
+    ) -> Result<PreparedSelect> {
+        let arguments = Arguments {
+            parameters: self.with_lookups(caller, parameters, &lookups).await?,
+            now: self.grid.cluster_time(),
+            began_under: map.as_ref().and_then(|map| schema_id(&map.map)),
+            predicted: Vec::new(),
+        };
+        let (grid, spec) = (self.grid.clone(), SelectSpec { statement, arguments, models: Vec::new() });
+        let mut compilation = Box::new(Compilation {
+            catalog: grid.catalog(),
+            grid,
+            caller: caller.clone(),
+            parsed,
+            map,
+            spec,
+        });
+        loop {
+            match offload(SelectScanner::compile_bytes(&compilation.spec), move || compilation.next_stage())
+                .await?
+            {
+                Staged::Ready(prepared) => return Ok(prepared),
+                Staged::Needs(site, (predictor, rest)) => {
+                    compilation = rest;
+                    compilation.spec.arguments.predicted.push((site, self.predict_once(&predictor).await?));
+                }
+            }
+        }
+    }
+
+    async fn predict_once(&self, predictor: &Predictor) -> Result<Parameter> {
+        let no_columns = Record::of(Key::from(0).packed(), &Builder::new(&predictor.schema).finish()?);
+        let (mut scores, _) = self.grid.predict_stored(predictor, [no_columns].into()).await?;
+        let scores = scores.pop().ok_or_else(|| Error::internal("the model has returned no score"))??;
+        Ok(Predictor::value(&scores).scalar().into())
+    }
+
+    /// Adds the parameters `NAME_COLUMN` of each lookup.
+    async fn with_lookups(
+        &self,
+        caller: &Caller,
+        mut parameters: Parameters,
+        lookups: &[RowLookup],
+    ) -> Result<Parameters> {
+        parameters.check()?;
+        if lookups.is_empty() {
+            return Ok(parameters);
+        }
+        if lookups.len() > MAX_LOOKUPS {
+            return Err(Error::invalid(format!("a statement has at most {MAX_LOOKUPS} lookups")));
+        }
+        let reads = Vec::from_iter(lookups.iter().map(|lookup| {
+            self.look_up(caller, lookup)
+                .map_err(|error| error.within(format_args!("lookup `{}`", shown_name(&lookup.name))))
+        }));
+        for (name, value) in try_join_all(reads).await?.into_iter().flatten() {
+            if parameters.insert(name.as_str(), value).is_some() {
+                return Err(Error::invalid(format!(
+                    "a lookup gives the parameter `{}` again",
+                    shown_name(&name)
+                ))
+                .hint("rename the lookup, or the other parameter"));
+            }
+        }
+        parameters.check().map(|()| parameters).map_err(|error| error.hint("look up fewer or shorter rows"))
+    }
+
+    /// The columns of `SELECT *` of one row, each under the name of its parameter.
+    async fn look_up(
+        &self,
+        caller: &Caller,
+        RowLookup { name, map, key }: &RowLookup,
+    ) -> Result<Vec<(String, Parameter)>> {
+        check_name("lookup", name)?;
+        caller.check(CALL, Action::Read(map))?;
+        let map = self.map(map)?;
+        let record = self.get(caller, &map, key).await?;
+        let map = &self.latest(&map).map;
+        let parameter = |column: &str, value: Parameter| (format!("{name}_{column}"), value);
+        let key = match key.payload() {
+            KeyRef::I64(number) => Scalar::I64(number),
+            KeyRef::Str(text) => Scalar::Str(text),
+            KeyRef::Bytes(bytes) => Scalar::Bytes(bytes),
+        };
+        let mut values = Vec::from_iter(map.key_name.as_deref().map(|column| parameter(column, key.into())));
+        let Some(schema) = map.schema() else {
+            values.push(parameter("this", Parameter::Bytes(record.value().to_vec())));
+            return Ok(values);
+        };
+        let cells = schema.columns().iter().zip(RowRef::trusted(schema, record.value())?.values());
+        values.extend(cells.filter(|(column, _)| !column.is_internal()).map(|(column, value)| {
+            parameter(
+                &column.name,
+                if value.is_null() { Parameter::NullOf(column.kind) } else { value.into() },
+            )
+        }));
+        Ok(values)
+    }
+}

@@ -1,0 +1,205 @@
+//! The scan of a `SELECT`. With `predict`, a page collects its rows first, and scores them together before it leaves the node.
+
+use std::{
+    collections::VecDeque,
+    sync::{
+        Arc,
+        atomic::{AtomicUsize, Ordering::Relaxed},
+    },
+};
+
+use serde::{Deserialize, Serialize};
+
+use super::{
+    page::{INLINE_STEPS, in_turns},
+    pinned::PinnedModel,
+    scanner::{LocalNode, PageSize, Scanner},
+};
+use embergrid_api::report::query::QueryKind;
+use embergrid_base::types::{Error, Result};
+use embergrid_core::{
+    expr::{Predicate, Staged, Statement, StepBudget, compiled_bytes},
+    partition::MapView,
+    query::{Arguments, Candidate, Context, Partial, Plan},
+    store::Record,
+};
+use embergrid_node::runtime::Grid;
+
+/// The time for which the rows of one page should keep a model busy, in microseconds. A run cannot be preempted.
+const RUN_US: u64 = 20_000;
+/// The most memory of a page whose rows were scored together, and so cannot be left to the next. It must fit one message.
+const MAX_SCORED_PAGE_BYTES: usize = 4 << 20;
+
+/// The description from which every node compiles the same plan.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub(super) struct SelectSpec {
+    pub(super) statement: String,
+    pub(super) arguments: Arguments,
+    pub(super) models: Vec<PinnedModel>,
+}
+
+/// A plan at one node.
+pub(super) struct SelectScanner {
+    pub(super) plan: Arc<Plan>,
+    models: Vec<PinnedModel>,
+    /// The most rows that a page scores; none without predictors. It follows the cost of the models, once they are loaded.
+    max_candidates: Option<AtomicUsize>,
+}
+
+#[derive(Default, Serialize, Deserialize)]
+pub(super) struct SelectPage {
+    pub(super) partial: Partial,
+    pub(super) work: ModelWork,
+    /// The rows that wait for the models.
+    #[serde(skip)]
+    candidates: Vec<Record>,
+    #[serde(skip)]
+    candidate_bytes: usize,
+}
+
+/// The work of models for some rows.
+#[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
+pub(super) struct ModelWork {
+    pub(super) rows: u64,
+    pub(super) elapsed_us: u64,
+}
+
+impl SelectScanner {
+    pub(super) fn new(grid: &Grid, plan: Plan, spec: &SelectSpec) -> Self {
+        SelectScanner {
+            max_candidates: rows_per_page(grid, &plan).map(AtomicUsize::new),
+            plan: Arc::new(plan),
+            models: spec.models.clone(),
+        }
+    }
+}
+
+/// The rows that the predictors of a plan score in [`RUN_US`]; none if it has none.
+fn rows_per_page(grid: &Grid, plan: &Plan) -> Option<usize> {
+    let run_us = RUN_US / plan.predictors().count().max(1) as u64;
+    plan.predictors().map(|predictor| grid.rows_per_run(&predictor.version, run_us)).min()
+}
+
+impl Scanner for SelectScanner {
+    const NAME: &'static str = "server.sql";
+    const KIND: QueryKind = QueryKind::Select;
+    type Spec = SelectSpec;
+    type Page = SelectPage;
+
+    fn compile(node: LocalNode<'_>, map: &Arc<MapView>, spec: &SelectSpec) -> Result<Self> {
+        let unlike = || Error::internal("the statement compiles otherwise than at the node that was asked");
+        let model = |reference: &str| {
+            spec.models
+                .iter()
+                .find(|model| model.reference == reference)
+                .ok_or_else(unlike)?
+                .find(&node.grid.catalog())
+        };
+        let context = Context { map: Some(&map.map), bindings: &map.bindings, model: &model };
+        let statement = node.scans.statements.parse(&spec.statement)?;
+        let Statement::Select(parsed) = &*statement else { return Err(unlike()) };
+        match Plan::compile(parsed, &context, &spec.arguments)? {
+            Staged::Ready(plan) => Ok(SelectScanner::new(node.grid, plan, spec)),
+            Staged::Needs(..) => Err(unlike()),
+        }
+    }
+
+    fn condition(&self) -> Option<&Predicate> {
+        self.plan.select().filter.as_ref()
+    }
+
+    fn is_blocking(&self) -> bool {
+        self.plan.is_blocking()
+    }
+
+    fn text(spec: &SelectSpec) -> &str {
+        &spec.statement
+    }
+
+    fn compile_bytes(spec: &SelectSpec) -> usize {
+        spec.arguments.parameters.bytes()
+    }
+
+    fn plan_bytes(&self, spec: &SelectSpec) -> usize {
+        compiled_bytes(&spec.statement)
+            + spec.arguments.parameters.bytes()
+            + self.plan.select().parameter_bytes
+    }
+
+    fn bytes(page: &SelectPage) -> usize {
+        page.partial.bytes()
+    }
+
+    fn add(&self, page: &mut SelectPage, record: &Record, steps: &StepBudget) -> Result<PageSize> {
+        let Some(max_candidates) = &self.max_candidates else {
+            self.plan.add(&mut page.partial, record, steps)?;
+            return Ok(PageSize { rows: page.partial.rows(), bytes: page.partial.bytes() });
+        };
+        if self.plan.matches(record, steps)? {
+            self.plan.charge_features(record, steps)?;
+            page.candidate_bytes += record.size();
+            page.candidates.push(record.clone());
+        }
+        Ok(PageSize {
+            rows: if self.plan.is_blocking() { 0 } else { page.candidates.len() as u64 },
+            bytes: if page.candidates.len() < max_candidates.load(Relaxed) {
+                page.candidate_bytes
+            } else {
+                usize::MAX
+            },
+        })
+    }
+
+    async fn finish(&self, grid: &Grid, page: SelectPage) -> Result<SelectPage> {
+        if page.candidates.is_empty() {
+            return Ok(page);
+        }
+        let catalog = grid.catalog();
+        self.models.iter().try_for_each(|model| model.find(&catalog).map(drop))?;
+        let records: Arc<[Record]> = page.candidates.into();
+        let (mut scores, mut work) = (Vec::new(), ModelWork { rows: records.len() as u64, elapsed_us: 0 });
+        for predictor in self.plan.predictors() {
+            let (of_rows, elapsed_us) = grid.predict_stored(predictor, records.clone()).await?;
+            scores.push(of_rows);
+            work.elapsed_us += elapsed_us;
+        }
+        if let Some((limit, rows)) = self.max_candidates.as_ref().zip(rows_per_page(grid, &self.plan)) {
+            limit.store(rows, Relaxed);
+        }
+        let rest = Candidate::all(&records, scores)?;
+        let mut scored = ScoredRows { plan: self.plan.clone(), partial: page.partial, rest };
+        scored.work(INLINE_STEPS)?;
+        while !scored.rest.is_empty() {
+            scored = in_turns(scored, ScoredRows::work).await?;
+        }
+        Ok(SelectPage { partial: scored.partial, work, ..SelectPage::default() })
+    }
+}
+
+/// Scored rows on their way into a partial result.
+struct ScoredRows {
+    plan: Arc<Plan>,
+    partial: Partial,
+    rest: VecDeque<Candidate>,
+}
+
+impl ScoredRows {
+    /// Adds rows for about `steps`. Returns whether it has added all.
+    fn work(&mut self, steps: u64) -> Result<bool> {
+        let turn = StepBudget::new(steps);
+        while !turn.is_exhausted()
+            && let Some(candidate) = self.rest.pop_front()
+        {
+            let steps = StepBudget::for_row();
+            self.plan.add_candidate(&mut self.partial, &candidate, &steps)?;
+            turn.spend(steps.spent());
+            if self.partial.bytes() > MAX_SCORED_PAGE_BYTES {
+                return Err(Error::invalid(format!(
+                    "the results of rows that were scored together exceed {MAX_SCORED_PAGE_BYTES} bytes"
+                ))
+                .hint("select fewer long values beside predict"));
+            }
+        }
+        Ok(self.rest.is_empty())
+    }
+}

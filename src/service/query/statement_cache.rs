@@ -1,0 +1,74 @@
+//! A cache of parsed statements. With parameters, a service sends the same few texts over and over.
+
+use std::{collections::HashMap, sync::Arc};
+
+use parking_lot::Mutex;
+
+use embergrid_base::types::Result;
+use embergrid_core::expr::{Statement, compiled_bytes};
+
+/// The most memory of one generation, by [`compiled_bytes`].
+const GENERATION_BYTES: usize = 2 << 20;
+/// A longer text has its values in it, and is unlikely to come again.
+const MAX_TEXT_BYTES: usize = 4 << 10;
+
+/// The statements that a node has parsed lately.
+#[derive(Clone, Default)]
+pub(super) struct StatementCache(Arc<Mutex<Generations>>);
+
+/// Approximate LRU: when the young generation is full, the old one is dropped with all that was not used again.
+#[derive(Default)]
+struct Generations {
+    young: HashMap<String, Arc<Statement>>,
+    young_bytes: usize,
+    old: HashMap<String, Arc<Statement>>,
+}
+
+impl StatementCache {
+    /// Parses a statement, unless it is cached. Fails as [`Statement::parse`] does.
+    pub(super) fn parse(&self, text: &str) -> Result<Arc<Statement>> {
+        let old = {
+            let mut cache = self.0.lock();
+            if let Some(statement) = cache.young.get(text) {
+                return Ok(statement.clone());
+            }
+            cache.old.remove(text)
+        };
+        let statement = old.map_or_else(|| Statement::parse(text).map(Arc::new), Ok)?;
+        if text.len() <= MAX_TEXT_BYTES {
+            self.insert(text, statement.clone());
+        }
+        Ok(statement)
+    }
+
+    fn insert(&self, text: &str, statement: Arc<Statement>) {
+        let bytes = size_of::<Statement>() + compiled_bytes(text);
+        // Declared before the guard, so that it is dropped after it.
+        let _dropped;
+        let mut cache = self.0.lock();
+        if cache.young_bytes + bytes > GENERATION_BYTES {
+            let young = std::mem::take(&mut cache.young);
+            _dropped = std::mem::replace(&mut cache.old, young);
+            cache.young_bytes = 0;
+        }
+        cache.young_bytes += bytes;
+        cache.young.insert(text.to_owned(), statement);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_statement_in_use_outlasts_a_flood_of_others() {
+        let (cache, usual) = (StatementCache::default(), "SELECT * FROM m WHERE id = :id");
+        let (first, unused) =
+            (cache.parse(usual).unwrap(), Arc::downgrade(&cache.parse("SELECT 1").unwrap()));
+        for number in 0..100 {
+            cache.parse(&format!("SELECT {number} {}", " ".repeat(2_000))).unwrap();
+            assert!(Arc::ptr_eq(&first, &cache.parse(usual).unwrap()));
+        }
+        assert!(unused.upgrade().is_none());
+    }
+}
