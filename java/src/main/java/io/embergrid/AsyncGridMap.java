@@ -122,25 +122,47 @@ public final class AsyncGridMap {
     }
 
     /**
-     * Starts {@link GridMap#executeOnKey(Key, String)}.
+     * Starts {@link GridMap#executeOnKey(Key, Sql)}.
+     *
+     * @param key the key
+     * @param update a SQL update, such as {@code SET n = n + :step}
+     * @return the new row
+     */
+    public CompletableFuture<Row> executeOnKey(Key key, Sql update) {
+        return dispatcher.callAsync(() -> commands.executeOnKey(key, update));
+    }
+
+    /**
+     * Like {@link #executeOnKey(Key, Sql)}, without parameters.
      *
      * @param key the key
      * @param update a SQL update, such as {@code SET n = n + 1}
      * @return the new row
      */
     public CompletableFuture<Row> executeOnKey(Key key, String update) {
-        return dispatcher.callAsync(() -> commands.executeOnKey(key, update));
+        return executeOnKey(key, Sql.of(update));
     }
 
     /**
-     * Starts {@link GridMap#executeOnKeys(Set, String)}.
+     * Starts {@link GridMap#executeOnKeys(Set, Sql)}.
+     *
+     * @param keys the keys
+     * @param update a SQL update, such as {@code SET n = n + :step}
+     * @return the new rows
+     */
+    public CompletableFuture<Map<Key, Row>> executeOnKeys(Set<Key> keys, Sql update) {
+        return dispatcher.callAsync(() -> commands.executeOnKeys(keys, update));
+    }
+
+    /**
+     * Like {@link #executeOnKeys(Set, Sql)}, without parameters.
      *
      * @param keys the keys
      * @param update a SQL update, such as {@code SET n = n + 1}
      * @return the new rows
      */
     public CompletableFuture<Map<Key, Row>> executeOnKeys(Set<Key> keys, String update) {
-        return dispatcher.callAsync(() -> commands.executeOnKeys(keys, update));
+        return executeOnKeys(keys, Sql.of(update));
     }
 
     /**
@@ -237,23 +259,44 @@ public final class AsyncGridMap {
     }
 
     /**
-     * Starts {@link GridMap#count(String)}.
+     * Starts {@link GridMap#count(Sql)}.
+     *
+     * @param condition a SQL condition; an empty one selects all rows
+     * @return the number of rows that satisfy it
+     */
+    public CompletableFuture<Long> count(Sql condition) {
+        return dispatcher.callAsync(() -> commands.count(condition));
+    }
+
+    /**
+     * Like {@link #count(Sql)}, without parameters.
      *
      * @param condition a SQL condition; an empty one selects all rows
      * @return the number of rows that satisfy it
      */
     public CompletableFuture<Long> count(String condition) {
-        return dispatcher.callAsync(() -> commands.count(condition));
+        return count(Sql.of(condition));
     }
 
     /**
-     * Starts {@link GridMap#query(String, long)}, and collects the rows in memory.
+     * Starts {@link GridMap#query(Sql, long)}, and collects the rows in memory.
+     *
+     * @param condition a SQL condition; an empty one selects all rows
+     * @param limit the most rows to return
+     * @return the rows
+     */
+    public CompletableFuture<List<Row>> query(Sql condition, long limit) {
+        return dispatcher.callAsync(() -> commands.query(condition, limit));
+    }
+
+    /**
+     * Like {@link #query(Sql, long)}, without parameters.
      *
      * @param condition a SQL condition; an empty one selects all rows
      * @param limit the most rows to return
      * @return the rows
      */
     public CompletableFuture<List<Row>> query(String condition, long limit) {
-        return dispatcher.callAsync(() -> commands.query(condition, limit));
+        return query(Sql.of(condition), limit);
     }
 }

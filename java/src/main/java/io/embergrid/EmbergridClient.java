@@ -86,12 +86,13 @@ public final class EmbergridClient implements AutoCloseable {
     }
 
     /**
-     * Runs a {@code SELECT} over one map, and streams its result as {@link GridMap#query(String)} does.
+     * Runs a {@code SELECT} over one map, and streams its result as {@link GridMap#query(Sql)} does.
      *
      * <pre>{@code
      * record Total(String country, long payments) {}
      *
-     * try (Stream<Total> totals = grid.sql("SELECT country, count(*) AS payments FROM payments GROUP BY country", Total.class)) {
+     * Sql large = Sql.of("SELECT country, count(*) AS payments FROM payments WHERE amount > :min GROUP BY country").bind("min", 100);
+     * try (Stream<Total> totals = grid.sql(large, Total.class)) {
      *     totals.forEach(System.out::println);
      * }
      * }</pre>
@@ -101,8 +102,20 @@ public final class EmbergridClient implements AutoCloseable {
      * @param type a record whose components are named as the columns of the result, or {@code Map.class}
      * @return the rows; close the stream
      */
+    public <T> Stream<T> sql(Sql statement, Class<T> type) {
+        return stream("POST", "/v1/sql", statement.statementBody(), null, head -> sqlDecoder(head, type));
+    }
+
+    /**
+     * Like {@link #sql(Sql, Class)}, without parameters.
+     *
+     * @param <T> the type of a row of the result
+     * @param statement the statement
+     * @param type a record whose components are named as the columns of the result, or {@code Map.class}
+     * @return the rows; close the stream
+     */
     public <T> Stream<T> sql(String statement, Class<T> type) {
-        return stream("POST", "/v1/sql", sqlBody(statement), null, head -> sqlDecoder(head, type));
+        return sql(Sql.of(statement), type);
     }
 
     /**
@@ -110,12 +123,35 @@ public final class EmbergridClient implements AutoCloseable {
      *
      * @param <T> the type of a row of the result
      * @param statement the statement
-     * @param type as for {@link #sql}
+     * @param type as for {@link #sql(Sql, Class)}
+     * @return the rows
+     */
+    public <T> CompletableFuture<List<T>> sqlAsync(Sql statement, Class<T> type) {
+        return dispatcher.callAsync(() -> select(statement, answer -> sqlRows(answer, type)));
+    }
+
+    /**
+     * Like {@link #sqlAsync(Sql, Class)}, without parameters.
+     *
+     * @param <T> the type of a row of the result
+     * @param statement the statement
+     * @param type as for {@link #sql(Sql, Class)}
      * @return the rows
      */
     public <T> CompletableFuture<List<T>> sqlAsync(String statement, Class<T> type) {
-        return dispatcher.callAsync(() -> Command.single(Route.read("POST", "/v1/sql"), new Operation(null, sqlBody(statement)),
-                answer -> Json.list(answer.path("rows"), sqlDecoder(answer, type))));
+        return sqlAsync(Sql.of(statement), type);
+    }
+
+    /**
+     * Runs a {@code SELECT}, and collects its result in memory, with the versions of the models that have scored it.
+     *
+     * @param <T> the type of a row of the result
+     * @param statement the statement
+     * @param type as for {@link #sql(Sql, Class)}
+     * @return the result
+     */
+    public <T> SqlResult<T> sqlResult(Sql statement, Class<T> type) {
+        return dispatcher.call(select(statement, answer -> new SqlResult<>(sqlRows(answer, type), Json.list(answer.path("models"), JsonNode::asText))));
     }
 
     /**
@@ -153,8 +189,12 @@ public final class EmbergridClient implements AutoCloseable {
         }
     }
 
-    private static byte[] sqlBody(String statement) {
-        return Json.write(Map.of("statement", statement));
+    private static <R> Command<R> select(Sql statement, Function<JsonNode, R> decode) {
+        return Command.single(Route.read("POST", "/v1/sql"), new Operation(null, statement.statementBody()), decode);
+    }
+
+    private <T> List<T> sqlRows(JsonNode answer, Class<T> type) {
+        return Json.list(answer.path("rows"), sqlDecoder(answer, type));
     }
 
     /** A row of a result is an array, in the order of the columns in {@code head}. */

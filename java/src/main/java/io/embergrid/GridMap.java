@@ -167,19 +167,42 @@ public final class GridMap {
      * Runs a SQL update on a row, atomically. An absent key fails with {@link ErrorClass#NOT_FOUND}.
      *
      * <pre>{@code
-     * long n = counters.executeOnKey(Key.of(17), "SET n = n + 1").get("n", long.class);
+     * long n = counters.executeOnKey(Key.of(17), Sql.of("SET n = n + :step").bind("step", 5)).get("n", long.class);
      * }</pre>
+     *
+     * @param key the key
+     * @param update a SQL update, such as {@code SET n = n + :step}
+     * @return the new row
+     */
+    public Row executeOnKey(Key key, Sql update) {
+        return dispatcher.call(commands.executeOnKey(key, update));
+    }
+
+    /**
+     * Like {@link #executeOnKey(Key, Sql)}, without parameters.
      *
      * @param key the key
      * @param update a SQL update, such as {@code SET n = n + 1}
      * @return the new row
      */
     public Row executeOnKey(Key key, String update) {
-        return dispatcher.call(commands.executeOnKey(key, update));
+        return executeOnKey(key, Sql.of(update));
     }
 
     /**
      * Runs a SQL update on any number of rows, on each atomically.
+     *
+     * @param keys the keys
+     * @param update a SQL update, such as {@code SET n = n + :step}
+     * @return the new rows
+     * @throws BatchException if some rows fail
+     */
+    public Map<Key, Row> executeOnKeys(Set<Key> keys, Sql update) {
+        return dispatcher.call(commands.executeOnKeys(keys, update));
+    }
+
+    /**
+     * Like {@link #executeOnKeys(Set, Sql)}, without parameters.
      *
      * @param keys the keys
      * @param update a SQL update, such as {@code SET n = n + 1}
@@ -187,7 +210,7 @@ public final class GridMap {
      * @throws BatchException if some rows fail
      */
     public Map<Key, Row> executeOnKeys(Set<Key> keys, String update) {
-        return dispatcher.call(commands.executeOnKeys(keys, update));
+        return executeOnKeys(keys, Sql.of(update));
     }
 
     /**
@@ -301,8 +324,18 @@ public final class GridMap {
      * @param condition a SQL condition; an empty one selects all rows
      * @return the number of rows that satisfy it
      */
-    public long count(String condition) {
+    public long count(Sql condition) {
         return dispatcher.call(commands.count(condition));
+    }
+
+    /**
+     * Like {@link #count(Sql)}, without parameters.
+     *
+     * @param condition a SQL condition; an empty one selects all rows
+     * @return the number of rows that satisfy it
+     */
+    public long count(String condition) {
+        return count(Sql.of(condition));
     }
 
     /**
@@ -310,7 +343,7 @@ public final class GridMap {
      * {@link EmbergridException}: it never just ends early.
      *
      * <pre>{@code
-     * try (Stream<Row> rows = payments.query("fraud > 0.9 AND amount > 100")) {
+     * try (Stream<Row> rows = payments.query(Sql.of("fraud > :threshold").bind("threshold", 0.9))) {
      *     rows.forEach(row -> System.out.println(row.key()));
      * }
      * }</pre>
@@ -318,19 +351,40 @@ public final class GridMap {
      * @param condition a SQL condition; an empty one selects all rows
      * @return the rows; close the stream, which holds a connection until its end
      */
-    public Stream<Row> query(String condition) {
+    public Stream<Row> query(Sql condition) {
         return query(condition, Long.MAX_VALUE);
     }
 
     /**
-     * Streams some of the rows that satisfy a condition, as {@link #query(String)} does.
+     * Like {@link #query(Sql)}, without parameters.
+     *
+     * @param condition a SQL condition; an empty one selects all rows
+     * @return the rows; close the stream, which holds a connection until its end
+     */
+    public Stream<Row> query(String condition) {
+        return query(Sql.of(condition));
+    }
+
+    /**
+     * Streams some of the rows that satisfy a condition, as {@link #query(Sql)} does.
+     *
+     * @param condition a SQL condition; an empty one selects all rows
+     * @param limit the most rows to return
+     * @return the rows; close the stream
+     */
+    public Stream<Row> query(Sql condition, long limit) {
+        return client.stream("GET", commands.queryTarget(condition, limit), new byte[0], commands.premise(), head -> commands::row);
+    }
+
+    /**
+     * Like {@link #query(Sql, long)}, without parameters.
      *
      * @param condition a SQL condition; an empty one selects all rows
      * @param limit the most rows to return
      * @return the rows; close the stream
      */
     public Stream<Row> query(String condition, long limit) {
-        return client.stream("GET", commands.queryTarget(condition, limit), new byte[0], commands.premise(), head -> commands::row);
+        return query(Sql.of(condition), limit);
     }
 
     /**

@@ -2,6 +2,7 @@ package io.embergrid;
 
 import com.fasterxml.jackson.databind.JsonNode;
 import com.fasterxml.jackson.databind.node.LongNode;
+import com.fasterxml.jackson.databind.node.ObjectNode;
 import com.fasterxml.jackson.databind.node.TextNode;
 import java.nio.charset.StandardCharsets;
 import java.util.Arrays;
@@ -73,6 +74,12 @@ public final class Key {
      */
     public static Key of(byte[] id) {
         return new Key(Type.BYTES, Base64.getEncoder().encodeToString(id), null);
+    }
+
+    /** The members {@code __key} and {@code __affinity} of a request. */
+    ObjectNode members() {
+        ObjectNode members = Json.object().set("__key", idJson());
+        return affinity == null ? members : members.put("__affinity", affinity);
     }
 
     /** Reads the members {@code key} and {@code affinity} of an answer. */

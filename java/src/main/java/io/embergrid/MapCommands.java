@@ -86,11 +86,11 @@ final class MapCommands {
         return batch(batchRoute("/update", ""), keyedRows(columns), this::written);
     }
 
-    Command<Row> executeOnKey(Key key, String update) {
+    Command<Row> executeOnKey(Key key, Sql update) {
         return single(executeRoute(update), encoder.key(key), this::row);
     }
 
-    Command<Map<Key, Row>> executeOnKeys(Set<Key> keys, String update) {
+    Command<Map<Key, Row>> executeOnKeys(Set<Key> keys, Sql update) {
         return batch(executeRoute(update), keys(keys), this::row);
     }
 
@@ -142,16 +142,18 @@ final class MapCommands {
                 answer -> map.mapper().convert(answer.path("features"), type, "the features of `" + entity + "`")).withPremise(premise());
     }
 
-    Command<Long> count(String condition) {
-        return Command.get(Target.of(path + "/count", Map.of("where", condition)), answer -> answer.path("count").asLong()).withPremise(premise());
+    Command<Long> count(Sql condition) {
+        return Command.get(Target.of(path + "/count", condition.conditionQuery()), answer -> answer.path("count").asLong()).withPremise(premise());
     }
 
-    Command<List<Row>> query(String condition, long limit) {
+    Command<List<Row>> query(Sql condition, long limit) {
         return Command.get(queryTarget(condition, limit), answer -> Json.list(answer.path("rows"), this::row)).withPremise(premise());
     }
 
-    String queryTarget(String condition, long limit) {
-        return Target.of(path + "/rows", Map.of("where", condition, "limit", Long.toString(limit)));
+    String queryTarget(Sql condition, long limit) {
+        Map<String, String> parameters = condition.conditionQuery();
+        parameters.put("limit", Long.toString(limit));
+        return Target.of(path + "/rows", parameters);
     }
 
     /** Null for a key without a row. */
@@ -207,8 +209,8 @@ final class MapCommands {
         return new Route("POST", path + "/get", "", false, null);
     }
 
-    private Route executeRoute(String update) {
-        return batchRoute("/execute", "{\"update\":" + text(Objects.requireNonNull(update, "update")) + ",\"keys\":");
+    private Route executeRoute(Sql update) {
+        return batchRoute("/execute", "{" + update.updateMembers() + ",\"keys\":");
     }
 
     private Route invokeRoute(String processor, Object argument) {

@@ -38,9 +38,7 @@ record RowEncoder(MapDescription map) {
 
     private ObjectNode keyMembers(Key key) {
         map.check(key);
-        ObjectNode members = Json.object().set("__key", key.idJson());
-        key.affinity().ifPresent(affinity -> members.put("__affinity", affinity));
-        return members;
+        return key.members();
     }
 
     private byte[] value(Key key, Object row) {

@@ -6,14 +6,14 @@ import java.util.EnumSet;
 import java.util.HashMap;
 import java.util.Locale;
 import java.util.Map;
-import java.util.Objects;
 import java.util.stream.Collectors;
 
 /**
  * The options of a subscription. Immutable: each method returns a copy.
  *
  * <pre>{@code
- * SubscribeOptions alerts = SubscribeOptions.defaults().where("fraud > 0.9").kinds(Event.Kind.ADDED);
+ * Sql suspicious = Sql.of("fraud > :threshold").bind("threshold", 0.9);
+ * SubscribeOptions alerts = SubscribeOptions.defaults().where(suspicious).kinds(Event.Kind.ADDED);
  * }</pre>
  */
 public final class SubscribeOptions {
@@ -41,13 +41,23 @@ public final class SubscribeOptions {
      * @param condition a SQL condition
      * @return the new options
      */
+    public SubscribeOptions where(Sql condition) {
+        return with(condition.conditionQuery());
+    }
+
+    /**
+     * Like {@link #where(Sql)}, without parameters.
+     *
+     * @param condition a SQL condition
+     * @return the new options
+     */
     public SubscribeOptions where(String condition) {
-        return with("where", condition);
+        return where(Sql.of(condition));
     }
 
     /** {@return options that begin with the next change. An overrun is still followed by a snapshot of its partition} */
     public SubscribeOptions noSnapshot() {
-        return with("snapshot", "false");
+        return with(Map.of("snapshot", "false"));
     }
 
     /**
@@ -59,7 +69,7 @@ public final class SubscribeOptions {
      */
     public SubscribeOptions kinds(Event.Kind first, Event.Kind... rest) {
         var names = EnumSet.of(first, rest).stream().map(kind -> kind.name().toLowerCase(Locale.ROOT));
-        return with("kinds", names.collect(Collectors.joining(",")));
+        return with(Map.of("kinds", names.collect(Collectors.joining(","))));
     }
 
     /**
@@ -88,9 +98,9 @@ public final class SubscribeOptions {
         return new SubscribeOptions(parameters, token, maxOutage);
     }
 
-    private SubscribeOptions with(String name, String value) {
+    private SubscribeOptions with(Map<String, String> more) {
         Map<String, String> changed = new HashMap<>(parameters);
-        changed.put(name, Objects.requireNonNull(value, name));
+        changed.putAll(more);
         return new SubscribeOptions(changed, token, maxOutage);
     }
 

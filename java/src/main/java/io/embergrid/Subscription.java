@@ -15,7 +15,8 @@ import java.util.function.Consumer;
  * <p>It reads up to 1,024 events ahead. A reader that falls further behind slows down its stream, never the writers.
  *
  * <pre>{@code
- * try (Subscription alerts = payments.subscribe(SubscribeOptions.defaults().where("fraud > 0.9"))) {
+ * Sql suspicious = Sql.of("fraud > :threshold").bind("threshold", 0.9);
+ * try (Subscription alerts = payments.subscribe(SubscribeOptions.defaults().where(suspicious))) {
  *     while (true) {
  *         alerts.next().row().ifPresent(System.out::println);
  *     }

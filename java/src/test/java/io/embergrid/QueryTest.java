@@ -45,7 +45,7 @@ class QueryTest extends ProxiedTest {
             assertEquals(expected, groups.toList());
         }
         assertEquals(expected, grid.sqlAsync(statement, Group.class).join());
-        Wait.forError(ErrorClass.INVALID, () -> grid.sql("SELECT id AS a, n AS a FROM " + direct.name(), Map.class));
+        Wait.forError(ErrorClass.INVALID, () -> grid.sql("SELECT absent FROM " + direct.name(), Map.class));
     }
 
     @Test
