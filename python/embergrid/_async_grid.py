@@ -19,11 +19,12 @@ from ._explanation import Explanation
 from ._frames import Frame, NumpyFrame, listed, wrap
 from ._jobs import to_job
 from ._model import ModelVersion, Score, move_alias
+from ._parameters import Parameters
 from ._resources import Declared, Resource, documents, to_json
 from ._results import Applied, Defined, Deployed, Job
 from ._session import AsyncioSession, Session
 from ._settings import Address, File, Token
-from ._sql import AsyncQuery
+from ._sql import AsyncQuery, Lookups, to_statement
 from ._values import MILLISECOND, Seconds, Zone, duration, to_tzinfo
 from .errors import InvalidError, NotFoundError
 
@@ -239,10 +240,18 @@ class AsyncGrid:
         opened.defined = defined
         return opened
 
-    async def sql(self, statement: str) -> AsyncQuery:
-        """See `Grid.sql`."""
-        columns = await self._session.run((await self._session.client()).sql_columns(statement))
-        return AsyncQuery(self._session, statement, columns)
+    def sql(
+        self,
+        statement: str,
+        /,
+        parameters: Parameters = None,
+        *,
+        lookups: Lookups = None,
+        timezone: Zone = None,
+        **values: Any,
+    ) -> AsyncQuery:
+        """See `Grid.sql`. It sends nothing, so only the query's methods are awaited."""
+        return AsyncQuery(self._session, to_statement(statement, parameters, values, lookups, timezone))
 
     async def map(self, name: str, *, timezone: Zone = None) -> AsyncMap:
         """See `Grid.map`."""

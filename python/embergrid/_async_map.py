@@ -14,6 +14,7 @@ from ._columns import to_table
 from ._explanation import RowExplanation, of_row
 from ._frames import Frame, listed, wrap
 from ._loads import OnReport
+from ._parameters import Parameters, bind
 from ._processors import FullKey
 from ._results import Defined, EventKind, Invoked, Job, Put, Removed, Rows, Stored, StoredRow, Updated
 from ._session import Session
@@ -205,20 +206,32 @@ class AsyncMap:
         call = (await self._open()).remove_all(_processors.with_affinities(keys))
         return _processors.conclude(await self._session.run(call), bool)
 
-    async def execute(self, key: Key, update: str, *, affinity: Key | None = None) -> StoredRow:
+    async def execute(
+        self, key: Key, update: str, *, parameters: Parameters = None, affinity: Key | None = None
+    ) -> StoredRow:
         """See `Map.execute`."""
-        return await self._session.run((await self._open()).execute((key, affinity), update))
+        call = (await self._open()).execute((key, affinity), bind(update, parameters, self._timezone))
+        return await self._session.run(call)
 
-    async def execute_all(self, keys: Iterable[FullKey], update: str) -> list[StoredRow]:
+    async def execute_all(
+        self, keys: Iterable[FullKey], update: str, *, parameters: Parameters = None
+    ) -> list[StoredRow]:
         """See `Map.execute_all`."""
-        call = (await self._open()).execute_all(_processors.with_affinities(keys), update)
+        sql = bind(update, parameters, self._timezone)
+        call = (await self._open()).execute_all(_processors.with_affinities(keys), sql)
         return _processors.conclude(await self._session.run(call), lambda row: row)
 
     async def execute_where(
-        self, where: str | None, update: str, *, decide_again: bool = False, wait: bool = True
+        self,
+        where: str | None,
+        update: str,
+        *,
+        parameters: Parameters = None,
+        decide_again: bool = False,
+        wait: bool = True,
     ) -> Job:
         """See `Map.execute_where`."""
-        call = (await self._open()).execute_where(where, update, decide_again)
+        call = (await self._open()).execute_where(where, bind(update, parameters, self._timezone), decide_again)
         return await _jobs.follow(self._session, json.loads(await self._session.run(call)), wait)
 
     async def invoke(self, key: Key, processor: str, argument: Any = None, *, affinity: Key | None = None) -> Invoked:
@@ -233,10 +246,18 @@ class AsyncMap:
         return _processors.conclude(await self._session.run(call), _processors.invoked)
 
     async def invoke_where(
-        self, where: str | None, processor: str, argument: Any = None, *, decide_again: bool = False, wait: bool = True
+        self,
+        where: str | None,
+        processor: str,
+        argument: Any = None,
+        *,
+        parameters: Parameters = None,
+        decide_again: bool = False,
+        wait: bool = True,
     ) -> Job:
         """See `Map.invoke_where`."""
-        call = (await self._open()).invoke_where(where, processor, _processors.to_json(argument), decide_again)
+        condition = None if where is None else bind(where, parameters, self._timezone)
+        call = (await self._open()).invoke_where(condition, processor, _processors.to_json(argument), decide_again)
         return await _jobs.follow(self._session, json.loads(await self._session.run(call)), wait)
 
     async def predict(
@@ -294,16 +315,18 @@ class AsyncMap:
         """See `Map.size`."""
         return await self._session.run((await self._open()).size())
 
-    async def query(self, where: str = "", *, limit: int | None = None) -> Rows:
+    async def query(self, where: str = "", *, parameters: Parameters = None, limit: int | None = None) -> Rows:
         """See `Map.query`."""
         if limit is not None and limit < 0:
             raise InvalidError(f"limit={limit} is negative", "leave it out for all rows")
-        return Rows(to_table(await self._session.run((await self._open()).query(where, limit))))
+        call = (await self._open()).query(bind(where, parameters, self._timezone), limit)
+        return Rows(to_table(await self._session.run(call)))
 
     async def subscribe(
         self,
         where: str = "",
         *,
+        parameters: Parameters = None,
         kinds: EventKind | Iterable[EventKind] | None = None,
         snapshot: bool = True,
         resume: str | None = None,
@@ -313,15 +336,15 @@ class AsyncMap:
 
         Example::
 
-            async for event in await payments.subscribe("fraud > 0.9"):
+            async for event in await payments.subscribe("fraud > :limit", parameters={"limit": 0.9}):
                 print(event.key)
         """
         names: list[str] = [kinds] if isinstance(kinds, str) else list(kinds or [])
         if kinds is not None and not names:
             raise InvalidError("`kinds` is empty", "leave it out for all kinds of events")
         limit = None if max_outage is None else duration("max_outage", max_outage)
-        native = await self._session.run((await self._open()).subscribe(where, names, snapshot, resume, limit))
-        return AsyncSubscription(self._session, native)
+        call = (await self._open()).subscribe(bind(where, parameters, self._timezone), names, snapshot, resume, limit)
+        return AsyncSubscription(self._session, await self._session.run(call))
 
     def __repr__(self) -> str:
         return f"<embergrid.AsyncMap {self.name}>"

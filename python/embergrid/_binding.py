@@ -11,6 +11,7 @@ from typing import Any, Literal
 import pandas as pd
 
 from ._comparison import Comparison, to_comparison
+from ._parameters import Parameters, to_field
 from ._resources import to_json
 from ._results import Applied
 from ._session import Session, complete
@@ -51,12 +52,16 @@ class AsyncBinding:
         baseline: Literal["served", "stable"] = "served",
         where: str | None = None,
         label: str | None = None,
+        parameters: Parameters = None,
         score: str | None = None,
         threshold: float | None = None,
     ) -> Comparison:
         """See `Binding.backtest`."""
         options = {"baseline": baseline, "where": where, "label": label, "score": score, "threshold": threshold}
-        job = (await self._call("Backtest", model=model, file=self._text(file), **options))["job"]
+        started = await self._call(
+            "Backtest", model=model, file=self._text(file), parameters=to_field(parameters), **options
+        )
+        job = started["job"]
         await self._session.run((await self._session.client()).wait_for_job(job))
         return to_comparison(await self._session.call("BacktestReport", job=job))
 
@@ -72,9 +77,11 @@ class AsyncBinding:
         """See `Binding.rollback`."""
         return Applied(**await self._call("Rollback", only_candidate=only_candidate, revision=revision))
 
-    async def drift(self, *, where: str | None = None, candidate: bool = False) -> pd.DataFrame:
+    async def drift(
+        self, *, where: str | None = None, parameters: Parameters = None, candidate: bool = False
+    ) -> pd.DataFrame:
         """See `Binding.drift`."""
-        report = await self._call("Drift", where=where, candidate=candidate)
+        report = await self._call("Drift", where=where, parameters=to_field(parameters), candidate=candidate)
         for warning in report["warnings"]:
             warnings.warn(warning, stacklevel=2)
         figures = ["psi", "fold_change", "share", "reference_share"]
@@ -86,9 +93,10 @@ class AsyncBinding:
         frame.attrs = report
         return frame
 
-    async def set_reference(self, where: str, *, candidate: bool = False) -> int:
+    async def set_reference(self, where: str, *, parameters: Parameters = None, candidate: bool = False) -> int:
         """See `Binding.set_reference`."""
-        return int((await self._call("SetDriftReference", where=where, candidate=candidate))["rows"])
+        reply = await self._call("SetDriftReference", where=where, parameters=to_field(parameters), candidate=candidate)
+        return int(reply["rows"])
 
     async def _call(self, name: str, **fields: Any) -> Any:
         return await self._session.call(name, binding=self.name, **fields)
@@ -149,6 +157,7 @@ class Binding:
         baseline: Literal["served", "stable"] = "served",
         where: str | None = None,
         label: str | None = None,
+        parameters: Parameters = None,
         score: str | None = None,
         threshold: float | None = None,
     ) -> Comparison:
@@ -162,6 +171,7 @@ class Binding:
             baseline: Compares with what was `served`, or with the `stable` revision, run on the rows again.
             where: A SQL condition that selects the rows.
             label: A SQL condition that is true for the positive class, and null for a row without a label.
+            parameters: The values of the placeholders `:name` in `where` and `label`, as for `Grid.sql`.
             score: The score column that the label judges, if the binding has several.
             threshold: A score of at least this value predicts the positive class; 0.5 by default.
 
@@ -170,7 +180,14 @@ class Binding:
         """
         return complete(
             self._binding.backtest(
-                model, file=file, baseline=baseline, where=where, label=label, score=score, threshold=threshold
+                model,
+                file=file,
+                baseline=baseline,
+                where=where,
+                label=label,
+                parameters=parameters,
+                score=score,
+                threshold=threshold,
             )
         )
 
@@ -199,7 +216,9 @@ class Binding:
         """
         return complete(self._binding.rollback(only_candidate=only_candidate, revision=revision))
 
-    def drift(self, *, where: str | None = None, candidate: bool = False) -> pd.DataFrame:
+    def drift(
+        self, *, where: str | None = None, parameters: Parameters = None, candidate: bool = False
+    ) -> pd.DataFrame:
         """Compares recent writes with the reference: a row for each feature, score, outcome, rule and label, by name.
 
         The columns are `kind`, `psi`, and the `fold_change` between `share` and `reference_share`. For a feature or
@@ -209,20 +228,23 @@ class Binding:
 
         Args:
             where: Compares the stored rows that satisfy this SQL condition instead.
+            parameters: The values of its placeholders `:name`, as for `Grid.sql`.
             candidate: Reports on the candidate instead of the stable revision.
 
         Raises:
             ConflictError: There is no reference of 1,000 rows, and there are neither rules nor labels.
         """
-        return complete(self._binding.drift(where=where, candidate=candidate))
+        return complete(self._binding.drift(where=where, parameters=parameters, candidate=candidate))
 
-    def set_reference(self, where: str, *, candidate: bool = False) -> int:
+    def set_reference(self, where: str, *, parameters: Parameters = None, candidate: bool = False) -> int:
         """Makes stored rows the reference of the binding and its present model version. Returns their number.
+
+        `parameters` has the values of the placeholders `:name` in the condition, as for `Grid.sql`.
 
         Raises:
             InvalidError: Fewer than 1,000 rows satisfy the condition.
         """
-        return complete(self._binding.set_reference(where, candidate=candidate))
+        return complete(self._binding.set_reference(where, parameters=parameters, candidate=candidate))
 
     def __repr__(self) -> str:
         return f"<embergrid.Binding {self.name}>"

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import os
 import sys
-from collections.abc import Generator, Iterator
+from collections.abc import Callable, Generator, Iterator
 from contextvars import ContextVar, copy_context
 from typing import Any, TypeVar
 from weakref import WeakKeyDictionary
@@ -45,11 +45,16 @@ def yield_until_readable(descriptor: int) -> None:
         wait_read(descriptor)
 
 
-def without_switching(items: Iterator[T]) -> Iterator[T]:
-    """For an iterator that native code drives: it may hold locks, or share its stack with other threads."""
+def call_without_switching(work: Callable[[], T]) -> T:
+    """For a callback of native code, which may hold locks, or share its stack with other threads."""
     context = copy_context()
     context.run(_may_switch.set, False)
-    return iter(lambda: context.run(next, items), None)
+    return context.run(work)
+
+
+def without_switching(items: Iterator[T]) -> Iterator[T]:
+    """For an iterator that native code drives."""
+    return iter(lambda: call_without_switching(items.__next__), None)
 
 
 class GreenletFuture:

@@ -13,11 +13,12 @@ from ._comparison import Comparison
 from ._explanation import Explanation
 from ._map import Map
 from ._node import LocalNode
+from ._parameters import Parameters
 from ._resources import Declared, Resource
 from ._results import Applied, Deployed, Job
 from ._session import BlockingSession, complete
 from ._settings import Address, File, Settings, Token
-from ._sql import Query
+from ._sql import Lookups, Query
 from ._values import Seconds, Zone, duration
 
 
@@ -309,24 +310,62 @@ class Grid:
         call = self._grid.create_map(name, sample=sample, labels=labels, timezone=timezone, force=force, **schema)
         return Map(complete(call))
 
-    def sql(self, statement: str) -> Query:
-        """Checks a `SELECT` over one map. It runs when the result is read, without a time limit.
+    def sql(
+        self,
+        statement: str,
+        /,
+        parameters: Parameters = None,
+        *,
+        lookups: Lookups = None,
+        timezone: Zone = None,
+        **values: Any,
+    ) -> Query:
+        """A `SELECT` over one map. It is sent when the result is read, and the errors of the statement come then.
+
+        Args:
+            parameters: The value of each placeholder `:name`: None, a bool, a number, a text, bytes, a time or a
+                `timedelta`. NaN is null, and times have milliseconds. A list, a set, an array or a series gives the
+                values of `IN (:name)`, or a vector. A numpy array of `float32` is always a vector.
+            lookups: Rows that the node reads first. With `{"user": ("users", 17)}`, each column of that row is the
+                parameter `user_COLUMN`. A key with an affinity is a pair `(key, affinity)`.
+            timezone: The zone of the times among the parameters that have none. A `date` is passed as its text.
+            values: More parameters.
 
         Raises:
-            InvalidError: The statement is wrong or not supported, such as a join.
-            NotFoundError: There is no such map.
+            InvalidError: A parameter or the key of a lookup has no type of the grid, or the parameters are too large.
 
         Example::
 
-            grid.sql("SELECT country, avg(fraud) AS risk FROM payments GROUP BY country").to_pandas()
+            grid.sql("SELECT card, avg(fraud) FROM payments WHERE amount > :min GROUP BY card", min=100).to_pandas()
 
-            payments = grid.sql("SELECT card, amount FROM payments")
-            duckdb.sql("SELECT bank, sum(amount) FROM payments JOIN 'cards.parquet' USING (card) GROUP BY bank")
+            best = "SELECT id, predict('ranker', 'prediction') AS s FROM items WHERE id IN (:ids) ORDER BY s DESC"
+            grid.sql(best, ids=candidates, lookups={"user": ("users", 17)}).to_list()
         """
-        return Query(complete(self._grid.sql(statement)))
+        return Query(self._grid.sql(statement, parameters, lookups=lookups, timezone=timezone, **values))
+
+    def duckdb(self, connection: Any = None) -> Any:
+        """A DuckDB connection in which each map that the user may read is a table, for joins, subqueries and windows.
+
+        A query reads the current rows. The grid sends only the columns that it needs, and applies its comparisons of
+        columns with constants. NaN arrives as NULL. Call it again for maps and columns that were added since.
+
+        Args:
+            connection: A connection or a cursor of your own, which gets the maps as temporary views and is returned.
+
+        Raises:
+            ImportError: DuckDB 2.0 is not installed. The extra `duckdb` has it.
+
+        Example::
+
+            totals = "SELECT bank, sum(amount) FROM payments JOIN cards USING (card) WHERE fraud > ? GROUP BY bank"
+            grid.duckdb().execute(totals, [0.9]).df()
+        """
+        from ._duckdb import register_maps
+
+        return register_maps(self, connection)
 
     def map(self, name: str, *, timezone: Zone = None) -> Map:
-        """Opens a map, or raises `NotFoundError`. `timezone` is the zone of written times that have none."""
+        """Opens a map, or raises `NotFoundError`. `timezone` is the zone of naive times in rows and parameters."""
         return Map(complete(self._grid.map(name, timezone=timezone)))
 
     def maps(self) -> list[str]:

@@ -9,6 +9,7 @@ from typing import Any
 from ._async_map import AsyncMap, Entities, Entity
 from ._explanation import RowExplanation
 from ._loads import OnReport
+from ._parameters import Parameters
 from ._processors import FullKey
 from ._results import EventKind, Invoked, Job, Put, Removed, Rows, Stored, StoredRow, Updated
 from ._session import complete
@@ -21,6 +22,7 @@ class Map:
 
     `NaN`, `NaT`, `pd.NA` and `None` are stored as null, categories as their values, and times in milliseconds.
     An `affinity` is a part of the key that keeps related rows in one partition. A plain map has `bytes` for rows.
+    `parameters` has the values of the placeholders `:name` in a condition or an update, as for `Grid.sql`.
     Once the map is dropped, or another cluster answers, calls raise `NotFoundError`, even if a new map has its name.
 
     Attributes:
@@ -44,7 +46,7 @@ class Map:
 
         Example::
 
-            stock.with_idempotency_key("order-4711").execute("lamp", "SET n = n - 1")
+            stock.with_idempotency_key("order-4711").execute("lamp", "SET n = n - :sold", parameters={"sold": 1})
         """
         return Map(self._rows.with_idempotency_key(key))
 
@@ -242,24 +244,34 @@ class Map:
         """Removes rows in one batch, and returns for each key whether it had one. See `execute_all`."""
         return complete(self._rows.remove_all(keys))
 
-    def execute(self, key: Key, update: str, *, affinity: Key | None = None) -> StoredRow:
+    def execute(
+        self, key: Key, update: str, *, parameters: Parameters = None, affinity: Key | None = None
+    ) -> StoredRow:
         """Updates a row atomically, scores it again if its inputs change, and returns it.
 
         Example::
 
-            payments.execute(17, "SET amount = amount + 5")["fraud"]
+            payments.execute(17, "SET amount = amount + :tip", parameters={"tip": 5})["fraud"]
         """
-        return complete(self._rows.execute(key, update, affinity=affinity))
+        return complete(self._rows.execute(key, update, parameters=parameters, affinity=affinity))
 
-    def execute_all(self, keys: Iterable[FullKey], update: str) -> list[StoredRow]:
+    def execute_all(self, keys: Iterable[FullKey], update: str, *, parameters: Parameters = None) -> list[StoredRow]:
         """Runs an update on many rows, on each atomically. A key with an affinity is a pair `(key, affinity)`.
 
         Raises:
             BatchError: Some keys have failed, for example because they have no row.
         """
-        return complete(self._rows.execute_all(keys, update))
+        return complete(self._rows.execute_all(keys, update, parameters=parameters))
 
-    def execute_where(self, where: str | None, update: str, *, decide_again: bool = False, wait: bool = True) -> Job:
+    def execute_where(
+        self,
+        where: str | None,
+        update: str,
+        *,
+        parameters: Parameters = None,
+        decide_again: bool = False,
+        wait: bool = True,
+    ) -> Job:
         """Runs an update exactly once on each row that exists and satisfies `where` throughout; with None, on all.
 
         It is a job, which continues if this call is interrupted. It needs the grants `admin`, `read` and `write`.
@@ -273,9 +285,10 @@ class Map:
 
         Example::
 
-            payments.execute_where("country = 'UK'", "SET country = 'GB'").done
+            payments.execute_where("country = :old", "SET country = :new", parameters={"old": "UK", "new": "GB"}).done
         """
-        return complete(self._rows.execute_where(where, update, decide_again=decide_again, wait=wait))
+        call = self._rows.execute_where(where, update, parameters=parameters, decide_again=decide_again, wait=wait)
+        return complete(call)
 
     def invoke(self, key: Key, processor: str, argument: Any = None, *, affinity: Key | None = None) -> Invoked:
         """Runs an entry processor on a key, atomically and at most once. The key need not have a row.
@@ -298,10 +311,21 @@ class Map:
         return complete(self._rows.invoke_all(keys, processor, argument))
 
     def invoke_where(
-        self, where: str | None, processor: str, argument: Any = None, *, decide_again: bool = False, wait: bool = True
+        self,
+        where: str | None,
+        processor: str,
+        argument: Any = None,
+        *,
+        parameters: Parameters = None,
+        decide_again: bool = False,
+        wait: bool = True,
     ) -> Job:
         """Runs an entry processor on the rows that satisfy `where`, and drops its values. See `execute_where`."""
-        return complete(self._rows.invoke_where(where, processor, argument, decide_again=decide_again, wait=wait))
+        return complete(
+            self._rows.invoke_where(
+                where, processor, argument, parameters=parameters, decide_again=decide_again, wait=wait
+            )
+        )
 
     def predict(
         self, key: Key, row: Mapping[str, Any], *, timezone: Zone = None, time_unit: TimeUnit = None
@@ -405,19 +429,20 @@ class Map:
         """The number of rows."""
         return complete(self._rows.size())
 
-    def query(self, where: str = "", *, limit: int | None = None) -> Rows:
+    def query(self, where: str = "", *, parameters: Parameters = None, limit: int | None = None) -> Rows:
         """The rows that satisfy an SQL condition; all rows without one.
 
         Example::
 
-            payments.query("fraud > 0.9 and country = 'DE'").to_pandas()
+            payments.query("fraud > :limit AND country IN (:of)", parameters={"limit": 0.9, "of": ["DE"]}).to_pandas()
         """
-        return complete(self._rows.query(where, limit=limit))
+        return complete(self._rows.query(where, parameters=parameters, limit=limit))
 
     def subscribe(
         self,
         where: str = "",
         *,
+        parameters: Parameters = None,
         kinds: EventKind | Iterable[EventKind] | None = None,
         snapshot: bool = True,
         resume: str | None = None,
@@ -428,16 +453,20 @@ class Map:
         Args:
             kinds: Only these of `snapshot`, `added`, `updated` and `removed`. With `added`, a label repeats no alert.
             snapshot: Whether the rows that are already there come first.
-            resume: The `token` of an earlier subscription with the same condition, to continue after it.
+            resume: The `token` of an earlier subscription with the same condition and parameters, to continue after it.
             max_outage: Seconds without a connection after which it raises `UnavailableError`. Default: no limit.
 
         Example::
 
-            for event in payments.subscribe("fraud > 0.9"):
+            for event in payments.subscribe("fraud > :limit", parameters={"limit": 0.9}):
                 print(event.kind, event.key, event.row)
         """
         return Subscription(
-            complete(self._rows.subscribe(where, kinds=kinds, snapshot=snapshot, resume=resume, max_outage=max_outage))
+            complete(
+                self._rows.subscribe(
+                    where, parameters=parameters, kinds=kinds, snapshot=snapshot, resume=resume, max_outage=max_outage
+                )
+            )
         )
 
     def __repr__(self) -> str:

@@ -15,7 +15,7 @@ use crate::{
     map::Map,
     processor::job_json,
     runtime::{Call, ForkSafe},
-    sql::{SqlRows, transpose},
+    sql::{Dicts, SqlRows, Statement, transpose},
     token::SuppliedToken,
 };
 
@@ -80,15 +80,24 @@ impl Client {
         })
     }
 
-    fn sql(&self, statement: String) -> Call {
-        let client = self.0.clone();
-        Call::new(async move { client.sql(&statement).await.map(SqlRows::new) })
+    fn sql(&self, statement: &Statement) -> Call {
+        let (client, statement) = (self.0.clone(), statement.0.clone());
+        Call::new(async move { client.sql(statement).await.map(SqlRows::new) })
+    }
+
+    /// Gives the models and all rows in one call, so that an event loop is woken once.
+    fn sql_dicts(&self, statement: &Statement) -> Call {
+        let (client, statement) = (self.0.clone(), statement.0.clone());
+        Call::new(async move {
+            let rows = client.sql(statement).await?;
+            Ok((rows.models().to_vec(), Dicts::collect(rows).await?))
+        })
     }
 
     /// Gives the columns of the result, without rows.
-    fn sql_columns(&self, statement: String) -> Call {
-        let client = self.0.clone();
-        Call::new(async move { Ok(transpose(&client.sql_columns(&statement).await?, &[])) })
+    fn sql_columns(&self, statement: &Statement) -> Call {
+        let (client, statement) = (self.0.clone(), statement.0.clone());
+        Call::new(async move { Ok(transpose(&client.sql_columns(statement).await?, &[])) })
     }
 
     /// Makes an administrative call. Its request and its reply are JSON.

@@ -13,6 +13,7 @@ mod inference;
 mod label;
 mod lineage;
 mod map;
+mod parameters;
 mod processor;
 mod runtime;
 mod scores;
@@ -33,8 +34,9 @@ mod _native {
         inference::{column_kind, feature_kind},
         label::{canonical_label, positive_class},
         map::Map,
+        parameters::{Sql, parameters_json},
         runtime::{Call, Completions, Runtime, Task},
-        sql::SqlRows,
+        sql::{SqlRows, Statement},
         subscription::Subscription,
         token::SuppliedToken,
     };

@@ -22,6 +22,7 @@ use crate::{
     describe::{MapInfo, key_kind, schema},
     exception,
     lineage::{self, Origin},
+    parameters::Sql,
     processor::{by_key, invoked, job_json},
     runtime::{Call, ForkSafe},
     subscription::Subscription,
@@ -187,21 +188,21 @@ impl Map {
         Call::new(async move { Ok(by_key(map.remove_all(keys).await?, |applied| applied)) })
     }
 
-    fn execute(&self, key: PyKey, update: String) -> Call {
-        let map = self.map.clone();
-        Call::new(async move { map.execute_on_key(key.0, &update).await.map(PyRow) })
+    fn execute(&self, key: PyKey, update: &Sql) -> Call {
+        let (map, update) = (self.map.clone(), update.to_sdk());
+        Call::new(async move { map.execute_on_key(key.0, update).await.map(PyRow) })
     }
 
-    fn execute_all(&self, keys: Vec<PyKey>, update: String) -> Call {
-        let map = self.map.clone();
-        Call::new(async move { Ok(by_key(map.execute_on_keys(keys, &update).await?, PyRow)) })
+    fn execute_all(&self, keys: Vec<PyKey>, update: &Sql) -> Call {
+        let (map, update) = (self.map.clone(), update.to_sdk());
+        Call::new(async move { Ok(by_key(map.execute_on_keys(keys, update).await?, PyRow)) })
     }
 
-    fn execute_where(&self, condition: Option<String>, update: String, decide_again: bool) -> Call {
+    /// The condition shares the parameters of the update.
+    fn execute_where(&self, condition: Option<String>, update: &Sql, decide_again: bool) -> Call {
         let (map, options) = (self.map.clone(), UpdateJobOptions { decide_again });
-        Call::new(async move {
-            map.execute_where_with(condition.as_deref(), &update, options).await.map(job_json)
-        })
+        let (condition, update) = (condition.map(embergrid_client::Sql::new), update.to_sdk());
+        Call::new(async move { map.execute_where_with(condition, update, options).await.map(job_json) })
     }
 
     fn invoke(&self, key: PyKey, processor: &str, argument: String) -> Call {
@@ -216,16 +217,14 @@ impl Map {
 
     fn invoke_where(
         &self,
-        condition: Option<String>,
+        condition: Option<&Sql>,
         processor: &str,
         argument: String,
         decide_again: bool,
     ) -> Call {
-        let options = UpdateJobOptions { decide_again };
+        let (condition, options) = (condition.map(Sql::to_sdk), UpdateJobOptions { decide_again });
         let (map, call) = (self.map.clone(), Invocation::from_json(processor, argument));
-        Call::new(
-            async move { map.invoke_where_with(condition.as_deref(), &call?, options).await.map(job_json) },
-        )
+        Call::new(async move { map.invoke_where_with(condition, &call?, options).await.map(job_json) })
     }
 
     fn size(&self) -> Call {
@@ -233,13 +232,13 @@ impl Map {
         Call::new(async move { map.size().await })
     }
 
-    fn query(&self, predicate: String, limit: Option<u64>) -> Call {
-        let map = self.map.clone();
+    fn query(&self, predicate: &Sql, limit: Option<u64>) -> Call {
+        let (map, predicate) = (self.map.clone(), predicate.to_sdk());
         Call::new(async move {
             let rows = match limit {
                 // On the wire 0 means no limit.
                 Some(0) => Vec::new(),
-                _ => map.query(&predicate, limit).await?.all().await?,
+                _ => map.query(predicate, limit).await?.all().await?,
             };
             let known = map.description();
             // A binding that has scored none of the rows may be unknown so far.
@@ -251,13 +250,13 @@ impl Map {
 
     fn subscribe(
         &self,
-        predicate: String,
+        predicate: &Sql,
         kinds: Vec<String>,
         snapshot: bool,
         from: Option<String>,
         max_outage: Option<Duration>,
     ) -> Call {
-        let map = self.map.clone();
+        let (map, predicate) = (self.map.clone(), predicate.to_sdk());
         Call::new(async move {
             let kinds = kinds.iter().map(|name| name.parse()).collect::<Result<_>>()?;
             let what = Subscribe {

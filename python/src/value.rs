@@ -23,20 +23,26 @@ pub(crate) enum Value {
 impl Value {
     /// Reads a Python object. The inner error refuses this value alone.
     pub(crate) fn read(object: &Bound<'_, PyAny>, timezone: &Bound<'_, PyAny>) -> PyResult<Result<Self>> {
-        let py = object.py();
-        match Value::convert(object, timezone) {
-            Err(error) if error.is_instance_of::<PyOverflowError>(py) => {
-                Ok(Err(Error::invalid("the number does not fit a signed 64-bit integer")))
-            }
-            Err(error) if error.is_instance_of::<PyValueError>(py) => {
-                Ok(Err(Error::invalid(error.value(py).to_string())))
-            }
-            other => other.map(Ok),
-        }
+        refusal(object.py(), Value::convert(object, timezone))
     }
 
     fn convert(object: &Bound<'_, PyAny>, timezone: &Bound<'_, PyAny>) -> PyResult<Self> {
-        Ok(if let Ok(number) = object.cast::<PyFloat>() {
+        if let Some(value) = Value::builtin(object)? {
+            return Ok(value);
+        }
+        let normalized = values(object.py())?.call_method1("normalize", (object, timezone))?;
+        let (form, plain): (String, Bound<'_, PyAny>) = normalized.extract()?;
+        match form.as_str() {
+            "timestamp" => Ok(Value::Fixed(Scalar::Timestamp(Timestamp(plain.extract()?)))),
+            "vector" => plain.extract().map(Value::Vector),
+            _ => Value::convert(&plain, timezone),
+        }
+    }
+
+    /// Reads None, a bool, an int, a float, a str or bytes.
+    #[inline]
+    pub(crate) fn builtin(object: &Bound<'_, PyAny>) -> PyResult<Option<Self>> {
+        Ok(Some(if let Ok(number) = object.cast::<PyFloat>() {
             Value::Fixed(float(number.value()))
         } else if object.is_none() {
             Value::Fixed(Scalar::Null)
@@ -49,14 +55,8 @@ impl Value {
         } else if let Ok(bytes) = object.cast::<PyBytes>() {
             Value::Bytes(bytes.as_bytes().to_vec())
         } else {
-            let normalized = values(object.py())?.call_method1("normalize", (object, timezone))?;
-            let (form, plain): (String, Bound<'_, PyAny>) = normalized.extract()?;
-            match form.as_str() {
-                "timestamp" => Value::Fixed(Scalar::Timestamp(Timestamp(plain.extract()?))),
-                "vector" => Value::Vector(plain.extract()?),
-                _ => Value::convert(&plain, timezone)?,
-            }
-        })
+            return Ok(None);
+        }))
     }
 
     pub(crate) fn scalar(&self) -> Scalar<'_> {
@@ -66,6 +66,19 @@ impl Value {
             Value::Bytes(bytes) => Scalar::Bytes(bytes),
             Value::Vector(bytes) => Scalar::Vector(VectorRef::from_le_bytes(bytes)),
         }
+    }
+}
+
+/// Turns the exceptions by which a conversion refuses its value into the inner error.
+pub(crate) fn refusal<T>(py: Python<'_>, converted: PyResult<T>) -> PyResult<Result<T>> {
+    match converted {
+        Err(error) if error.is_instance_of::<PyOverflowError>(py) => {
+            Ok(Err(Error::invalid("the number does not fit a signed 64-bit integer")))
+        }
+        Err(error) if error.is_instance_of::<PyValueError>(py) => {
+            Ok(Err(Error::invalid(error.value(py).to_string())))
+        }
+        other => other.map(Ok),
     }
 }
 
@@ -136,15 +149,24 @@ pub(crate) fn payload(key: &Key) -> Scalar<'_> {
 /// A key, which in Python is `(key, affinity)`.
 pub(crate) struct PyKey(pub(crate) Key);
 
+impl PyKey {
+    /// The inner error refuses this key.
+    pub(crate) fn read(pair: &Bound<'_, PyAny>) -> PyResult<Result<Key>> {
+        let no_zone = pair.py().None().into_bound(pair.py());
+        let part = |at| {
+            let value = Value::read(&pair.get_item(at)?, &no_zone)?;
+            PyResult::Ok(value.map_err(|error| error.within("the key")))
+        };
+        let (payload, affinity) = (part(0)?, part(1)?);
+        Ok(payload.and_then(|payload| key(payload.scalar(), affinity?.scalar())))
+    }
+}
+
 impl<'py> FromPyObject<'_, 'py> for PyKey {
     type Error = PyErr;
 
     fn extract(pair: Borrowed<'_, 'py, PyAny>) -> PyResult<Self> {
-        let no_zone = pair.py().None().into_bound(pair.py());
-        let part = |at| {
-            Value::read(&pair.get_item(at)?, &no_zone)?.map_err(|error| exception(error.within("the key")))
-        };
-        key(part(0)?.scalar(), part(1)?.scalar()).map(PyKey).map_err(exception)
+        PyKey::read(&pair)?.map(PyKey).map_err(exception)
     }
 }
 

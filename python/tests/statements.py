@@ -74,10 +74,11 @@ class Term:
 @dataclass(frozen=True)
 class Statement:
     ours: str
-    #: Has no limit, and gives the rank of each row as a last column: ties have the same.
+    #: Has no limit or offset, and gives the rank of each row as a last column: ties have the same.
     theirs: str
     outputs: list[Term]
     limit: int | None
+    offset: int
 
 
 def term(ours: str, *operands: Term, theirs: str | None = None) -> Term:
@@ -94,6 +95,8 @@ class Generator:
     def __init__(self, seed: int) -> None:
         self.draw = random.Random(seed)
         self.pick = self.draw.choice
+        #: The name that may qualify columns.
+        self.table = ""
 
     def value(self, kind: str | None = None, depth: int = 2) -> Term:
         kind = kind or self.pick(["int", "float", "str", "bool", "time"])
@@ -116,7 +119,8 @@ class Generator:
             "time": ["t"],
         }
         name = self.pick(names[kind])
-        return term(name, theirs={"n": "n::BIGINT", "y": "y::DOUBLE"}.get(name))
+        ours = self.pick([name, name, f"{self.table}.{name}"])
+        return term(ours, theirs={"n": "n::BIGINT", "y": "y::DOUBLE"}.get(name, name))
 
     def operations(self, kind: str, a: Term, b: Term, depth: int) -> list[Term]:
         small = self.draw.randint(2, 7)
@@ -141,7 +145,8 @@ class Generator:
                 return [term("({} || {})", a, b), term("upper({})", a)]
             case "time":
                 truncated = term(f"date_trunc('{self.pick(UNITS)}', {{}})", a)
-                return [truncated, truncated, term(f"({{}} + INTERVAL '{small} hours')", a)]
+                shifted = term(f"({{}} {self.pick('+-')} INTERVAL '{small} {self.pick(['hours', 'months'])}')", a)
+                return [truncated, truncated, shifted]
         other = self.value(depth=depth)
         return [
             term(self.pick(["({} AND {})", "({} OR {})", "(NOT {})", "({} IS NOT TRUE)"]), a, b),
@@ -149,6 +154,7 @@ class Generator:
             term(self.pick(["(word LIKE 'a%')", "(n BETWEEN -1 AND 4)", "(n NOT IN (1, 2))"])),
             self.comparison(other, self.value(other.kind, depth)),
             self.comparison(other, self.constant(other.kind)),
+            term("({} IS DISTINCT FROM {})", other.known(), self.value(other.kind, depth).known()),
         ]
 
     def constant(self, kind: str) -> Term:
@@ -180,20 +186,46 @@ class Generator:
             [general, general, general, lookup, term(f"{{}} {self.pick(['AND', 'OR'])} {{}}", lookup, general)]
         )
 
+    def filter(self) -> Term:
+        return self.pick([term(""), term(""), term(" FILTER (WHERE {})", self.value("bool", 1))])
+
+    def quantifier(self) -> str:
+        return self.pick(["", "", "ALL ", "DISTINCT "])
+
     def exact_aggregate(self) -> Term:
-        of = self.value(depth=1).known()
-        if self.draw.random() < 0.35:
-            return replace(term(self.pick(["min({})", "max({})"]), of), kind=of.kind)
-        call = self.pick(["count(*)", "count({0})", "count(DISTINCT {0})", "sum({1})"])
-        return replace(term(call, of, self.value("int", 1)), kind="int")
+        of, number = self.value(depth=1).known(), self.value(self.pick(["int", "float", "time"]), 1).known()
+        text, each = self.value("str", 1), self.quantifier()
+        direction, fraction = self.pick(["", " DESC"]), self.pick([0, 0.25, 0.5, 0.75, 1])
+        # `id` breaks the ties of `arg_max` and `string_agg`.
+        kind, call = self.pick(
+            [
+                (of.kind, term(f"{self.pick(['min', 'max'])}({each}{{}})", of)),
+                (of.kind, term(f"{self.pick(['arg_min', 'arg_max', 'max_by'])}({{}}, nullif(id, 7))", of)),
+                ("int", term("count(*)")),
+                ("int", term(f"count({each}{{}})", of)),
+                ("int", term(f"sum({each}{{}})", self.value("int", 1))),
+                ("int", term("count_if({})", self.value("bool", 1))),
+                ("bool", term(self.pick(["bool_and({})", "bool_or({})"]), self.value("bool", 1))),
+                (number.kind, term(f"quantile_disc({each}{{}}, {fraction})", number)),
+                (number.kind, term(f"percentile_disc({fraction}) WITHIN GROUP (ORDER BY {{}}{direction})", number)),
+                ("str", term(f"string_agg({{}}, '; ' ORDER BY {{}}{direction}, id)", text, of)),
+                ("str", term(f"string_agg(DISTINCT {{0}}, '' ORDER BY {{0}}{direction})", text)),
+            ]
+        )
+        return replace(term("{}{}", call, self.filter()), kind=kind)
 
     def aggregate(self) -> Term:
         of = self.value(self.pick(["int", "float", "float"]), 1).known()
         fraction = self.pick([0, 0.01, 0.25, 0.5, 0.9, 0.99, 1])
         values = "list_sort(list({0}) FILTER (WHERE {0} IS NOT NULL))"
         quantile = replace(term(f"approx_quantile({{}}, {fraction})", of, theirs=values), fraction=fraction)
-        rounded = term(self.pick(["sum({})", "avg({})", "avg({}) * 2 + count(*)"]), of)
-        return self.pick([self.exact_aggregate(), replace(self.pick([quantile, rounded, rounded]), is_exact=False)])
+        rounded = term(self.pick([f"sum({self.quantifier()}{{}})", "avg({})", "avg({}) * 2 + count(*)"]), of)
+        # DuckDB refuses the variance of infinities.
+        finite = self.pick([self.column("int"), replace(term("x"), kind="float").known()])
+        name = self.pick(["avg", "median", "stddev", "stddev_pop", "variance", "var_pop"])
+        calls = [f"{name}({self.quantifier()}{{}})", f"percentile_cont({fraction}) WITHIN GROUP (ORDER BY {{}} DESC)"]
+        statistic = term(self.pick([calls[0], *calls]) + "{}", finite, self.filter())
+        return self.pick([self.exact_aggregate(), replace(self.pick([quantile, rounded, statistic]), is_exact=False)])
 
     def several(self, make, least: int, most: int) -> list[Term]:
         return [make() for _ in range(self.draw.randint(least, most))]
@@ -209,24 +241,31 @@ class Generator:
         return [term("{}" + self.pick(directions), self.reference(one, outputs).known()) for one in chosen]
 
     def statement(self, maps: list[str]) -> Statement:
-        source = term(f"FROM {self.pick(maps)}", theirs="FROM reference")
+        name, alias = self.pick(maps), self.pick(["", " p", " AS p"])
+        self.table = "p" if alias else name
+        source = term(f"FROM {name}{alias}", theirs="FROM reference")
         if self.draw.random() < 0.6:
             source = term("{} WHERE {}", source, self.condition())
         if self.draw.random() < 0.35:
             outputs = self.several(self.value, 1, 4)
             return self.finish(outputs, source, self.order([*outputs, self.value()], outputs))
         keys = self.several(lambda: self.value().known(), 0, 2)
-        outputs, hidden = keys + self.several(self.aggregate, 1, 4), self.exact_aggregate()
+        is_distinct, hidden = self.draw.random() < 0.15, self.exact_aggregate()
+        outputs = self.several(self.exact_aggregate, 1, 2) if is_distinct else keys + self.several(self.aggregate, 1, 4)
         if keys:
             source = term("{} GROUP BY {}", source, listed([self.reference(key, outputs) for key in keys]))
         if self.draw.random() < 0.3:
             source = term("{} HAVING {}", source, self.comparison(hidden, self.constant(hidden.kind)))
-        return self.finish(outputs, source, self.order([hidden, *(one for one in outputs if one.is_exact)], outputs))
+        sortable = outputs if is_distinct else [hidden, *(one for one in outputs if one.is_exact)]
+        return self.finish(outputs, source, self.order(sortable, outputs), is_distinct)
 
-    def finish(self, outputs: list[Term], source: Term, order: list[Term]) -> Statement:
+    def finish(self, outputs: list[Term], source: Term, order: list[Term], is_distinct: bool = False) -> Statement:
+        select = "SELECT DISTINCT" if is_distinct else self.pick(["SELECT", "SELECT", "SELECT ALL"])
         columns = listed([term(f"{{}} AS c{at}", one) for at, one in enumerate(outputs)])
         order_by = term("ORDER BY {}", listed(order)) if order else term("")
         limit = self.pick([None, None, self.draw.randint(0, 20), self.draw.randint(0, 3000)])
-        ours = f"SELECT {columns.ours} {source.ours} {order_by.ours}" + ("" if limit is None else f" LIMIT {limit}")
-        theirs = f"SELECT {columns.theirs}, rank() OVER ({order_by.theirs}) AS place {source.theirs} ORDER BY place"
-        return Statement(ours, theirs, outputs, limit)
+        offset = self.pick([0, 0, 0, self.draw.randint(1, 20)])
+        window = ("" if limit is None else f" LIMIT {limit}") + (f" OFFSET {offset}" if offset else "")
+        ours = f"{select} {columns.ours} {source.ours} {order_by.ours}{window}"
+        theirs = f"{select} {columns.theirs}, rank() OVER ({order_by.theirs}) AS place {source.theirs} ORDER BY place"
+        return Statement(ours, theirs, outputs, limit, offset)

@@ -14,11 +14,14 @@ WORDS = ["", "a", "aaa", " Kim@Burner.Example ", "a,b,,c", "4000120001", "ΟΔΟ
 ZONES = ["UTC", "Europe/Paris", "America/New_York", "Asia/Kolkata", "Australia/Lord_Howe"]
 #: A leap day, the turn of a year, and the hours in which clocks in Paris change.
 TIMES = ["2024-02-29 23:59:58.25", "2021-01-01", "2024-03-31 02:30:00", "2024-10-27 02:30:00", "1969-12-31 23:59:59.75"]
+#: Without spaces, which DuckDB drops and PostgreSQL keeps.
+DOCUMENTS = ['{"a":[{"b":"é\\n"},2.5],"b":null}', '[1,{"a":"x","b":[]},true]', '{"a":{"b":7}}', "[]", '"a"', "null"]
 COLUMNS = {
     "n": (pa.int64(), [*range(-9, 10), 15, 25, -35, 1999]),
     "x": (pa.float64(), [0.0, 0.5, 1.5, 2.5, -2.5, 19.99, 8.2, 0.29, -1.005, 1e-5]),
     "y": (pa.float32(), [0.1, 0.7, 19.99, -2.5, 1e-5]),
     "word": (pa.string(), WORDS),
+    "doc": (pa.string(), DOCUMENTS),
     "tz": (pa.string(), ZONES),
     "flag": (pa.bool_(), [True, False]),
     "t": (pa.timestamp("ms", "UTC"), [pd.Timestamp(each, tz="UTC") for each in TIMES]),
@@ -38,6 +41,8 @@ LEAVES = {
     "date": "DATE <literal>",
     "literal": "'{" + "|".join(TIMES) + "}'",
     "interval": "INTERVAL {'1 day 2 hours'|'-90 minutes'|'7' DAY|'1.5 seconds'}",
+    "months": "{INTERVAL '-1 year'|INTERVAL '14' MONTH|'1 month 2 days'::INTERVAL|n * INTERVAL '1 month'}",
+    "json": "{doc|doc|(doc -> 'a')|(doc -> 1)|json_extract(doc, '$.a[0]')}",
     "zone": "{tz|tz|'Europe/Paris'}",
     "compare": "{=|!=|<|<=|>|>=}",
     "field": "{YEAR|QUARTER|MONTH|WEEK|DAY|HOUR|MINUTE|MILLISECOND|DOW|ISODOW|DOY}",
@@ -53,12 +58,16 @@ OPERATIONS = {
         "position(<text> IN <text>)",
         "CAST(EXTRACT(<field> FROM {<instant>|<local>}) AS BIGINT)",
         "(<date> - <date>)",
+        "date_part('{dow|doy|hour}', <instant>)::BIGINT",
+        "{year|month|day|hour}(<local>)::BIGINT",
+        "date_diff(<unit>, <local>, <local>)::BIGINT",
     ],
     "decimal": [
         "(<decimal> {+|-} {<decimal>|n})",
         "({<decimal>|n} {*|%} {0.1|0.5|1.1})",
         "{abs|floor|ceil|round|trunc}(<decimal>)",
         "round(<decimal>, {-1|1|2})",
+        "{<decimal>|n|'2.25'}::{NUMERIC(12, 1)|DECIMAL(9)}",
     ],
     "float": [
         "(<float> {+|-|*} {<float>|<int>|<decimal>|<real>})",
@@ -84,6 +93,8 @@ OPERATIONS = {
         "substring(<text> {FROM <count>|FOR <count>|FROM <count> FOR <count>})",
         "split_part(<text>, {','|'@'|'aa'|'0'}, {1|2|3|-1|-2})",
         "replace(<text>, <text>, <text>)",
+        "(<json> ->> {'a'|'b'|0|1|(-1)|'$.a[0].b'|'$[1].a'})",
+        "strftime({<local>|<date>}, '{%Y-%m|%a %-d %b %y|%j %I:%M %p|%G-W%V-%u|%X.%g}')",
         "CAST({<int>|<decimal>|<bool>|<instant>|<local>|<date>|y|nullif(x, 0)} AS VARCHAR)",
     ],
     "bool": [
@@ -95,6 +106,8 @@ OPERATIONS = {
         "({<instant>|<local>|<date>} <compare> {<instant>|<local>|<date>|<literal>})",
         "(<instant> - <instant> <compare> <interval>)",
         "(<text> <compare> <text>)",
+        "(<int> IS {|NOT }DISTINCT FROM {<int>|NULL})",
+        "(<int> <compare> {|+ |- }NULL)",
         "(<int> {|NOT }{IN (<int>, <int>)|BETWEEN <int> AND <int>})",
         "(<text> {|NOT }{LIKE|ILIKE} {'a%'|'%_a%'|'i___'|'%σ'})",
         r"(<text> {~|~*|!~} {'^a+$'|'\d\d'|'@[a-z]+\.'|'^[^a]*$'|'^.?.$'|'[\s,]'})",
@@ -102,17 +115,25 @@ OPERATIONS = {
     ],
     "instant": [
         "(<instant> {+|-} {|n * }<interval>)",
+        "(<instant> {+|-} <months>)",
         "date_trunc(<unit>, <instant>)",
         "(<local> AT TIME ZONE <zone>)",
         "CAST(CAST(<instant> AS VARCHAR) AS TIMESTAMPTZ)",
     ],
     "local": [
         "({<local>|<date>} {+|-} <interval>)",
+        "({<local>|<date>} {+|-} <months>)",
         "date_trunc(<unit>, <local>)",
         "(<instant> AT TIME ZONE <zone>)",
         "CAST({<instant>|<date>} AS TIMESTAMP)",
     ],
-    "date": ["(<date> {+|-} {7|CAST(n AS INT)})", "(30 + <date>)", "CAST({<instant>|<local>} AS DATE)"],
+    "date": [
+        "(<date> {+|-} {7|CAST(n AS INT)})",
+        "(30 + <date>)",
+        "CAST({<instant>|<local>} AS DATE)",
+        "date(<local>)",
+        "(<instant> AT TIME ZONE <zone>)::DATE",
+    ],
 }
 OF_ANY_KIND = ["{coalesce|nullif|least|greatest}(<same>, <same>)", "CASE WHEN <bool> THEN <same> {|ELSE <same> }END"]
 

@@ -29,19 +29,29 @@ def test_every_reader_gets_all_rows_of_the_same_query(grid, name):
     assert duckdb.sql("SELECT count(*) FROM query a JOIN query b USING (id)").fetchall() == [(5000,)]
     for frame in [query.to_pandas(), query.to_polars(), pl.DataFrame(query), pa.table(query).to_pydict()]:
         assert sorted(frame["id"]) == list(range(5000))
+    assert sorted(row["id"] for row in query.to_list()) == sorted(row["id"] for row in query) == list(range(5000))
     assert list(grid.sql(f"SELECT max(amount) AS top, NULL AS none FROM {name}")) == [{"top": 2499.5, "none": None}]
     assert grid.sql(f"SELECT * FROM {name} WHERE id < 0").to_arrow() == query.schema.empty_table()
+
+
+def test_a_read_is_one_request(grid, name, monkeypatch):
+    fill(grid, name, 3)
+    monkeypatch.delattr(embergrid._native.Client, "sql_columns")
+    for condition, count in ("id < 2", 2), ("false", 0):
+        query = grid.sql(f"SELECT id FROM {name} WHERE {condition}")
+        assert len(query.to_list()) == len(list(query)) == len(query.to_pandas()["id"]) == count
 
 
 def test_a_failure_never_looks_like_the_end(grid, name):
     fill(grid, name, 5000)
     with pytest.raises(embergrid.InvalidError, match="did you mean `amount`"):
-        grid.sql(f"SELECT amont FROM {name}")
+        grid.sql(f"SELECT amont FROM {name}").to_list()
     last = list(grid.sql(f"SELECT id FROM {name}"))[-1]["id"]
-    query = grid.sql(f"SELECT note, 1 / (id - {last}) AS x FROM {name}")
+    query = grid.sql(f"SELECT note, 1 / (id - :last) AS x FROM {name}", last=last)
     assert next(query.batches()).num_rows > 0
-    with pytest.raises(embergrid.InvalidError, match=f"row {last}"):
-        query.to_arrow()
+    for read in query.to_arrow, query.to_list, lambda: list(query):
+        with pytest.raises(embergrid.InvalidError, match=f"row {last}"):
+            read()
     with pytest.raises(duckdb.Error, match="divided by zero"):
         duckdb.sql("SELECT sum(x) FROM query").fetchall()
 
@@ -52,9 +62,11 @@ def test_a_query_is_refused_once_its_column_has_another_type(grid, name):
         grid.create_map(name, key={"name": "id", "type": "i64"}, sample=frame).put_all(frame)
 
     create(1)
-    query = grid.sql(f"SELECT a FROM {name}")
+    query, unread = grid.sql(f"SELECT a FROM {name}"), grid.sql(f"SELECT a FROM {name}")
+    assert query.schema.types == [pa.int64()]
     grid.drop_map(name)
     create(1.5)
+    assert unread.to_arrow().to_pylist() == [{"a": 1.5}]
     with pytest.raises(embergrid.ConflictError, match="columns of the map have changed"):
         query.to_arrow()
     with pytest.raises(duckdb.Error, match="columns of the map have changed"):
@@ -63,7 +75,8 @@ def test_a_query_is_refused_once_its_column_has_another_type(grid, name):
 
 def test_asyncio(grid, name):
     async def read():
-        query = await (await embergrid.connect_async(grid.address)).sql(f"SELECT id FROM {name} ORDER BY id DESC")
+        query = (await embergrid.connect_async(grid.address)).sql(f"SELECT id FROM {name} ORDER BY id DESC")
+        assert (await query.schema()).names == ["id"]
         return [list(frame["id"]) for frame in [await query.to_pandas(), await query.to_polars()]]
 
     fill(grid, name, 3)

@@ -56,7 +56,7 @@ def check(grid, reference, seed: int) -> None:
     statement = statements.Generator(seed).statement(list(MAPS))
     context = f"seed {seed}: {statement.ours}"
     ours, theirs = tuples(grid.sql(statement.ours).to_arrow()), tuples(pa.table(reference.sql(statement.theirs)))
-    places = [row[-1] for row in theirs[: statement.limit]]
+    places = [row[-1] for row in theirs[statement.offset :][: statement.limit]]
     assert len(ours) == len(places), context
     is_exact = [output.is_exact for output in statement.outputs]
     unmatched = defaultdict(list)
