@@ -358,7 +358,7 @@ def test_a_retained_row_outlasts_a_resync(shared, postgres, follow):
     shared.run("connector", "reset", "resynced", "--to", "earliest")
     shared.until_size("resynced", 1)
     sql(postgres, "update resynced set value = 1")
-    until_rows(shared, "resynced", "n", {0: (0,), 1: (None,), 2: (0,)})
+    until_rows(shared, "resynced", "n", {0: (0,), 1: (0,), 2: (0,)})
 
 
 @pytest.mark.long

@@ -132,6 +132,21 @@ def test_updates_moves_and_reloads_are_no_events(pipe):
     eventually(lambda: "one UPDATE" in pipe.warnings())
 
 
+def test_events_return_with_their_windows_when_a_later_transaction_refills_the_table(pipe):
+    pipe.sql(f"{EVENTS}; alter table t add primary key (id), replica identity full")
+    pipe.sql("insert into t values (1), (2), (3); create table saved as table t")
+    pipe.grid.apply(readings(pipe.name) + pipe.source('where = "value > 0"'))
+    pipe.until_counts({1: 0, 2: 1, 3: 2})
+    pipe.sql("truncate t")
+    pipe.grid.until_size(pipe.name, 0)
+    # Key 3 now stands for another event, which enters `where` by an update.
+    pipe.sql("insert into t select * from saved where id < 3; insert into t (id, value) values (3, 0)")
+    pipe.sql("update t set value = 1 where id = 3")
+    pipe.sql("insert into t values (4)")
+    pipe.until_counts({1: 0, 2: 1, 3: 3, 4: 4})
+    assert "returned without" not in pipe.warnings()
+
+
 @pytest.mark.long
 def test_a_reload_by_truncate_waits_for_the_user_if_rows_expire(pipe):
     pipe.sql(f"{EVENTS}; alter table t replica identity full; insert into t values (1), (2)")

@@ -3,6 +3,8 @@
 //! A tombstone is a row in the map's table of [marks](embergrid_base::types::MapId::marks), under a hash of the key. It has the
 //! event time, and expires as the window state of an idle entity does. If the origin still has the row, the tombstone also
 //! *retains* the stored record for its return. To *strip* a tombstone is to drop that record.
+//!
+//! A sweep retains its events briefly too, since a table that was emptied may be refilled with them (rule 98).
 
 use embergrid_base::{
     mutant::Mutant,
@@ -27,6 +29,8 @@ const LAST_REBUILD: u64 = TOMBSTONE - 1;
 const NO_TIME: i64 = i64::MIN;
 /// A row is retained for the longest window, and at least for a week: a manual review may outlast short windows.
 const MIN_RETENTION_MS: i64 = 7 * 86_400_000;
+/// A swept row is retained only for an hour: the origin has removed it, perhaps to make room for others.
+const SWEPT_RETENTION_MS: i64 = 3_600_000;
 
 /// The content of a tombstone. The default is that of a key without one.
 #[derive(Debug, Default)]
@@ -35,6 +39,9 @@ pub(crate) struct Tombstone {
     pub(crate) time: Option<Timestamp>,
     /// The retained record, under the key that the origin now has for it.
     pub(crate) row: Option<Record>,
+    /// The sweep that has removed the retained record, stored as the tombstone's own source mark. The origin may give the key of
+    /// such a row to another one, so only a write with the same `time` restores it.
+    pub(crate) swept_by: Option<SourceMark>,
 }
 
 impl Tombstone {
@@ -42,7 +49,11 @@ impl Tombstone {
     fn unpack(mark: &Record) -> Option<Self> {
         let (time, row) = mark.value().split_first_chunk().filter(|_| is_tombstone(mark))?;
         let time = Some(i64::from_le_bytes(*time)).filter(|time| *time != NO_TIME);
-        Some(Tombstone { time: time.map(Timestamp), row: Record::from_packed(row).ok() })
+        Some(Tombstone {
+            time: time.map(Timestamp),
+            row: Record::from_packed(row).ok(),
+            swept_by: mark.source_mark(),
+        })
     }
 
     fn pack(&self) -> Vec<u8> {
@@ -52,7 +63,7 @@ impl Tombstone {
     }
 
     fn stripped(&self) -> Self {
-        Tombstone { time: self.time, row: None }
+        Tombstone { time: self.time, ..Tombstone::default() }
     }
 }
 
@@ -101,6 +112,12 @@ impl Tombstones<'_> {
         self.put(row.key(), &self.of_row(row).stripped())
     }
 
+    /// The change for a row that the sweep of `mark` has removed. Only an event is retained: its time identifies it.
+    pub(crate) fn retain_swept(self, row: &Record, mark: SourceMark) -> Option<Change> {
+        let time @ Some(_) = self.of_row(row).time else { return self.bury(row) };
+        self.put(row.key(), &Tombstone { time, row: Some(with_mark(row, mark)), swept_by: Some(mark) })
+    }
+
     /// The change that drops the retained record of a key; none if there is none.
     pub(crate) fn strip(self, key: &[u8]) -> Option<Change> {
         let found = Some(self.get(key)).filter(|found| found.row.is_some())?;
@@ -134,7 +151,8 @@ impl Tombstones<'_> {
     }
 
     /// The changes for a row that the origin has under the key `to`, in this partition. The same entry has `removed` it from the
-    /// key `from`, or an earlier one has. The row gets `new_value`, if there is one.
+    /// key `from`, or an earlier one has. The row gets `new_value`, if there is one. A swept row is dropped, since the
+    /// origin's row may be another.
     pub(crate) fn carry(
         self,
         from: &Key,
@@ -144,16 +162,17 @@ impl Tombstones<'_> {
         may_retain: bool,
     ) -> [Option<Change>; 2] {
         let (from, to) = (from.packed(), to.packed());
-        let Tombstone { time, row } = removed.map_or_else(|| self.get(from), |row| self.of_row(row));
+        let Tombstone { time, row, swept_by } =
+            removed.map_or_else(|| self.get(from), |row| self.of_row(row));
         // A retry may repeat a move, whose row is at its new key already.
         let has_arrived = || row.is_none() && (time.is_none() || self.get(to).time.is_some());
-        if removed.is_none() && new_value.is_none() && (from == to || has_arrived()) {
+        if removed.is_none() && new_value.is_none() && swept_by.is_none() && (from == to || has_arrived()) {
             return [None, None];
         }
-        let row = row.filter(|_| may_retain).map(|row| {
+        let row = row.filter(|_| may_retain && swept_by.is_none()).map(|row| {
             Record::new(&Parts { key: to, value: new_value.unwrap_or(row.value()), ..row.parts() })
         });
-        let carried = Tombstone { time, row };
+        let carried = Tombstone { time, row, swept_by: None };
         [self.put(to, &carried), if from == to { None } else { self.put(from, &carried.stripped()) }]
     }
 
@@ -164,7 +183,7 @@ impl Tombstones<'_> {
 
     fn of_row(self, row: &Record) -> Tombstone {
         let time = self.map.rolling.as_ref().and_then(|plan| plan.time_in(row.value()));
-        Tombstone { time, row: Some(row.clone()) }
+        Tombstone { time, row: Some(row.clone()), swept_by: None }
     }
 
     /// The change that stores a tombstone, or removes it if it is empty.
@@ -177,6 +196,7 @@ impl Tombstones<'_> {
         let new = Record::new(&Parts {
             row_version: RowVersion(self.log.next_seq().0),
             expires_at: Some(self.expiry(tombstone)),
+            source_mark: tombstone.swept_by,
             ..Parts::of(key.packed(), &tombstone.pack())
         });
         Some(Change::Put { map: table, old, new })
@@ -188,6 +208,7 @@ impl Tombstones<'_> {
         let window_ms = self.map.plans().map(|(_, plan)| plan.layout.retention_ms()).max().unwrap_or(0);
         let Some(row) = &tombstone.row else { return after(window_ms) };
         let idle = self.map.map.expiry.max_idle_ms.and_then(|ms| i64::try_from(ms).ok()).map(after);
-        idle.into_iter().chain(row.expires_at()).fold(after(window_ms.max(MIN_RETENTION_MS)), Ord::min)
+        let retention_ms = tombstone.swept_by.map_or(window_ms.max(MIN_RETENTION_MS), |_| SWEPT_RETENTION_MS);
+        idle.into_iter().chain(row.expires_at()).fold(after(retention_ms), Ord::min)
     }
 }

@@ -16,7 +16,7 @@ use crate::{
         producers::{removals::note_removal, sweep::is_stale, tombstones::Tombstones},
         stays_with_entity,
     },
-    store::Record,
+    store::{Record, SourceMark},
 };
 
 impl WritePath<'_> {
@@ -46,10 +46,11 @@ impl WritePath<'_> {
         } else if let Some((record, rules)) = source
             && let Some(next) = record.op.successor().filter(|next| stays_with_entity(key, &next.key))
         {
-            let row = || removed.cloned().or_else(|| tombstones.get(key.packed()).row);
+            let withdrawn =
+                || Some(tombstones.get(key.packed())).filter(|found| found.swept_by.is_none())?.row;
             let mut may_retain = self.may_retain(map, rules);
             if !next.revoked.is_empty()
-                && let Some(row) = row()
+                && let Some(row) = removed.cloned().or_else(withdrawn)
             {
                 revocation = match revoke(&self.log, map, (key, &row), &next.revoked) {
                     // The row must leave the map in any case, and must not return with its label.
@@ -63,7 +64,8 @@ impl WritePath<'_> {
             let value = revocation.as_ref().map(|revocation| &revocation.value[..]);
             tombstones.carry(key, &next.key, removed, value, may_retain)
         } else if let Some(row) = removed {
-            [tombstones.bury(row), None]
+            let sweep = source.and_then(|(record, rules)| self.retaining_sweep(map, record, rules));
+            [sweep.map_or_else(|| tombstones.bury(row), |mark| tombstones.retain_swept(row, mark)), None]
         } else if matches!(op.request.op, Op::Remove { expected: None, .. }) {
             let retained = tombstones.get(key.packed()).row;
             let is_spared =
@@ -80,6 +82,18 @@ impl WritePath<'_> {
         }
         completion.changes.extend(revocation.into_iter().flat_map(|revocation| revocation.events));
         Ok(())
+    }
+
+    /// The mark of a sweep that may retain its rows. With a full node it frees their memory instead.
+    fn retaining_sweep(
+        &self,
+        map: &MapView,
+        record: &SourceRecord,
+        rules: &SourceRules,
+    ) -> Option<SourceMark> {
+        let retains =
+            record.op == RecordOp::Sweep && self.may_retain(map, rules) && self.log.refusing_node().is_none();
+        rules.mark(record.split).filter(|_| retains)
     }
 
     /// Whether a tombstone may retain a row now. Neither eviction nor an erasure under way would find it there (rule 95).

@@ -169,11 +169,11 @@ impl WritePath<'_> {
             true => Tombstones { log: &self.log, map: view }.get_newer(record.key.packed(), current),
             false => Tombstone::default(),
         };
-        // An insert with another time uses the key again, for a new event.
+        // An insert with another time uses the key again, for a new event. After a sweep, any write may be of such an event.
         let time = || view.rolling.as_ref()?.time_in(row);
-        let retained = tombstone.row.filter(|_| {
-            kind.is_some() || record.enters_filter || tombstone.time.is_none_or(|then| time() == Some(then))
-        });
+        let is_same_row = tombstone.swept_by.is_none() && (kind.is_some() || record.enters_filter);
+        let retained =
+            tombstone.row.filter(|_| is_same_row || tombstone.time.is_none_or(|then| time() == Some(then)));
         let is_restored = retained.is_some();
         // A retained row has missed the updates outside of `where`, so its large values may be outdated.
         if is_restored

@@ -142,8 +142,9 @@ impl Ledger {
             |key: &Key, writers: &[(SplitId, Offset)]| writers.iter().any(is_put) && !snapshot.contains(key);
         let left = self.writers.iter().find(|(key, writers)| is_stale(key, writers));
         ensure(left.is_none(), || format!("a sweep leaves a row that its origin lacks: {left:?}"))?;
-        let kept = self.retained.values().find(|row| row.parts().source_mark.is_some());
-        ensure(kept.is_none(), || format!("a sweep leaves a retained row: {kept:?}"))?;
+        let is_swept = |row: &Record| self.swept.contains_key(&Key::from_packed(row.key()).unwrap());
+        let kept = self.retained.values().find(|row| row.parts().source_mark.is_some() && !is_swept(row));
+        ensure(kept.is_none(), || format!("a sweep leaves a withdrawn row: {kept:?}"))?;
         let lost = self.swept.iter().find(|(key, writers)| !is_stale(key, writers));
         ensure(lost.is_none(), || format!("a sweep removes a row of its snapshot or of a client: {lost:?}"))
     }

@@ -94,9 +94,9 @@ fn a_swept_row_counts_again_only_with_another_time_and_tombstones_expire() {
     put(&mut map, NEW, 10, "a1");
     let Op::Put { value, .. } = map.payment("a2", 5, 1.0).op else { unreachable!() };
     send(&mut map, NEW, 11, "a2", RecordOp::Put(value));
-    assert_eq!(["a1", "a2"].map(|row| map.integer(row, "n")), [None, Some(2)]);
+    assert_eq!(["a1", "a2"].map(|row| map.integer(row, "n")), [Some(0), Some(2)]);
     assert_eq!(map.bench.core.reader().len(PAYMENTS.marks()), Ok(2));
-    map.pass_until(100_000);
+    map.pass_until(3_700_000);
     assert_eq!(map.bench.core.reader().len(PAYMENTS.marks()), Ok(0));
 }
 

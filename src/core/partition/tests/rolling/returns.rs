@@ -1,11 +1,14 @@
 //! Rule 97: rows that return with their values, or without windows.
 
+use embergrid_base::types::NodeId;
+
 use super::{
     changes::{NEW, OLD, expiring, open, put, replace, send, sweep},
     *,
 };
 use crate::{
     binding::Features,
+    catalog::WhenFull,
     partition::{RecordOp, ReplacementKind, ReplayMode, Successor, retained_row},
     store::TableReader,
 };
@@ -105,6 +108,55 @@ fn a_resync_keeps_the_retained_rows_that_the_origin_still_has() {
     assert_eq!((sweep(&mut map), retained(&map)), (Some(Ok(1)), 1));
     put(&mut map, NEW, 10, "a2");
     assert_eq!(map.integer("a2", "n"), Some(1));
+}
+
+/// A map whose row `a1` was counted and then swept.
+fn swept() -> Payments {
+    let mut map = open(Payments::new());
+    put(&mut map, OLD, 1, "a1");
+    assert_eq!((sweep(&mut map), retained(&map)), (Some(Ok(1)), 1));
+    map
+}
+
+#[test]
+fn a_swept_event_returns_with_its_values_only_with_its_time() {
+    for (ms, n, left) in [(0, Some(0), 0), (5, None, 1)] {
+        let mut map = swept();
+        let Op::Put { value, .. } = map.payment("a1", ms, 1.0).op else { unreachable!() };
+        let mut op = RecordOp::Put(value);
+        op.mark_as(ReplacementKind::Upsert);
+        send(&mut map, NEW, 10, "a1", op);
+        assert_eq!((map.integer("a1", "n"), retained(&map)), (n, left));
+    }
+}
+
+#[test]
+fn a_swept_event_is_dropped_after_an_hour_or_any_change_of_its_key() {
+    let ends: [fn(&mut Payments); 5] = [
+        |map| drop(map.pass_until(3_602_000)),
+        |map| drop(map.request(remove("a1"))),
+        |map| drop(send(map, NEW, 10, "a1", RecordOp::Remove)),
+        |map| drop(send(map, NEW, 10, "a1", RecordOp::Withdraw(key("a1")))),
+        |map| drop(send(map, NEW, 10, "a1", RecordOp::Track(Some(key("a2"))))),
+    ];
+    for end in ends {
+        let mut map = swept();
+        end(&mut map);
+        assert_eq!(retained(&map), 0);
+    }
+}
+
+#[test]
+fn a_sweep_retains_nothing_without_event_times_or_on_a_full_node() {
+    for (map, full) in [(Payments::of(1, "").bound(), None), (Payments::new(), Some(NodeId(1)))] {
+        let mut map = open(map);
+        put(&mut map, OLD, 1, "a1");
+        if full.is_none() {
+            map.score(1, Ok(0.5));
+        }
+        map.input(Input::Full(Arc::new(full.into_iter().map(|node| (node, WhenFull::Refuse)).collect())));
+        assert_eq!((sweep(&mut map), retained(&map)), (Some(Ok(1)), 0));
+    }
 }
 
 #[test]
