@@ -1,5 +1,7 @@
 //! Search and ranking: `predict`, lookups and distances in a `SELECT`.
 
+use std::collections::BTreeSet;
+
 use embergrid_base::types::{Class, Error};
 use embergrid_client::{Client, Deployment, Sql, Statement};
 use embergrid_node::runtime::Options;
@@ -53,6 +55,12 @@ async fn candidates_are_scored_on_their_nodes_by_the_version_that_the_result_nam
     }
     let streamed = rows(&client, format!("SELECT {RISK}) FROM screening LIMIT 150")).await.unwrap();
     assert_eq!(streamed.len(), 150);
+    // The rows of one batch exceed a page, which is truncated.
+    let long =
+        Sql::new(format!("SELECT __key, {RISK}), :long FROM screening")).bind("long", "x".repeat(100_000));
+    let long = rows(&client, long).await.unwrap();
+    let keys = BTreeSet::from_iter(long.iter().map(|row| row["__key"].to_string()));
+    assert_eq!((long.len(), keys.len()), (200, 200));
     let grouped = format!(
         "SELECT __model.\"screening-malignant\" AS model, count(*) AS n, max(abs({RISK}) - malignant)) < 1e-6 AS agree \
          FROM screening GROUP BY 1"

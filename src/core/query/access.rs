@@ -54,6 +54,11 @@ impl Access {
         }
     }
 
+    /// Whether the condition names the keys or the entities of its rows.
+    pub fn is_keyed(&self) -> bool {
+        !matches!(self, Access::Scan)
+    }
+
     /// Whether it finds the rows of `map` by their keys or by its index.
     pub fn is_lookup(&self, map: &Map) -> bool {
         match self {

@@ -18,7 +18,6 @@ use super::{
 use crate::{Caller, Service, gather::RETRY_FOR, peers::CALL_TIMEOUT};
 use embergrid_base::types::{Error, NodeId, PartitionId, Result};
 use embergrid_control::task_error;
-use embergrid_core::query::Access;
 use embergrid_node::{
     budget::{Owner, Reservation},
     runtime::{FanOut, Grid},
@@ -219,12 +218,11 @@ impl<S: Scanner> DistributedScan<S> {
             if is_blocking { self.open.blocking_page_bytes(pages) } else { self.page_bytes() / pages };
         // This node comes last, so that the others work meanwhile.
         starting.sort_by_key(|(node, _)| *node == self.grid.me());
-        let is_lookup = !matches!(self.scan.access, Access::Scan);
         for (node, partitions) in starting {
             *self.busy.entry(node).or_default() += 1;
             let reading = self.read(node, &partitions, PageSize { rows, bytes });
             let mut reading = Box::pin(async move { Read { node, partitions, answer: reading.await } });
-            if is_lookup
+            if self.scan.access.is_keyed()
                 && node == self.grid.me()
                 && let Some(done) = reading.as_mut().now_or_never()
             {
@@ -237,8 +235,8 @@ impl<S: Scanner> DistributedScan<S> {
 
     /// The most reads at one node. Rows that stream wait for their client, and a lookup is short, so they gain nothing from several.
     fn max_reads(&self) -> usize {
-        match (&self.scan.access, self.scan.scanner.is_blocking()) {
-            (Access::Scan, true) => self.open.parallel_reads().min(self.grid.parallelism()),
+        match (self.scan.access.is_keyed(), self.scan.scanner.is_blocking()) {
+            (false, true) => self.open.parallel_reads().min(self.grid.parallelism()),
             _ => 1,
         }
     }

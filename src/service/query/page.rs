@@ -1,6 +1,7 @@
 //! Reads pages from the partitions that this node leads, for local and remote queries. A scan runs on a blocking thread.
 
 use std::{
+    mem,
     sync::{Arc, LazyLock},
     thread,
 };
@@ -11,13 +12,13 @@ use tokio::sync::Semaphore;
 use super::{
     Scans, allowance,
     cursors::{CursorId, discard},
-    scanner::{CompiledScan, LocalNode, PageSize, Scanner},
+    scanner::{CompiledScan, Finished, LocalNode, PageSize, Scanner},
 };
 use crate::offload::{offload_with, permit_per_core};
 use embergrid_base::types::{CatalogVersion, Error, Key, MapId, PartitionId, Result};
 use embergrid_core::{
     expr::{StepBudget, TURN_STEPS},
-    query::{Access, ScanCursor},
+    query::ScanCursor,
 };
 use embergrid_net::{Call, Net};
 use embergrid_node::runtime::Grid;
@@ -107,11 +108,11 @@ pub(super) async fn read<S: Scanner>(
     limit: PageSize,
     splits: Vec<Split>,
 ) -> Result<(S::Page, Progress)> {
-    let is_lookup = !matches!(scan.access, Access::Scan);
+    let starts_inline = scan.access.is_keyed();
     let (page, size) = Default::default();
     let mut reader =
         PageReader { grid, scans, scan, limit, splits, page, size, finished: 0, open: None, failure: None };
-    if is_lookup {
+    if starts_inline {
         reader.work(INLINE_STEPS, (INLINE_STEPS / OPEN_STEPS) as usize)?;
     }
     if !reader.is_done() {
@@ -119,8 +120,8 @@ pub(super) async fn read<S: Scanner>(
             .await?;
     }
     let (grid, scan) = (reader.grid.clone(), reader.scan.clone());
-    let (page, progress) = reader.finish();
-    Ok((scan.scanner.finish(&grid, page).await?, progress))
+    let Finished { page, truncated_after } = scan.scanner.finish(&grid, mem::take(&mut reader.page)).await?;
+    Ok((page, reader.progress(truncated_after)?))
 }
 
 /// Runs up to [`PAGE_TURNS`] turns of `work` on a blocking thread. `work` gets the steps of a turn, and returns whether it is done.
@@ -160,7 +161,9 @@ struct PageReader<S: Scanner> {
 
 impl<S: Scanner> PageReader<S> {
     fn is_full(&self) -> bool {
-        self.size.bytes >= self.limit.bytes || self.size.rows >= self.limit.rows
+        self.size.bytes >= self.limit.bytes
+            || self.size.rows >= self.limit.rows
+            || self.scan.scanner.is_full(&self.page)
     }
 
     /// An empty page is never done for being full, so that each page makes progress.
@@ -217,8 +220,9 @@ impl<S: Scanner> PageReader<S> {
         Ok(())
     }
 
-    fn finish(self) -> (S::Page, Progress) {
-        let wants_more = self.size.rows < self.limit.rows;
+    /// The position after the page, which may have been [truncated](Finished::truncated_after).
+    fn progress(self, truncated_after: Option<Key>) -> Result<Progress> {
+        let wants_more = truncated_after.is_none() && self.size.rows < self.limit.rows;
         let keep = |cursor| match wants_more {
             true => Some(self.scans.cursors.keep(cursor, allowance(&self.grid))),
             false => {
@@ -227,6 +231,13 @@ impl<S: Scanner> PageReader<S> {
             }
         };
         let full = self.open.map(|(after, cursor)| Stop::Full(Resume { after, cursor: keep(cursor) }));
-        (self.page, Progress { finished: self.finished, next: self.failure.map(Stop::Failed).or(full) })
+        let Some(after) = truncated_after else {
+            return Ok(Progress { finished: self.finished, next: self.failure.map(Stop::Failed).or(full) });
+        };
+        let partition = self.grid.partition_of(&after);
+        let finished = self.splits.iter().position(|split| split.partition == partition);
+        let finished =
+            finished.ok_or_else(|| Error::internal("a page ends with a row of another partition"))?;
+        Ok(Progress { finished, next: Some(Stop::Full(Resume { after, cursor: None })) })
     }
 }

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use super::Scans;
 use crate::{Service, offload::offload, pipeline::no_map};
 use embergrid_api::report::query::QueryKind;
-use embergrid_base::types::{MapId, Result, SchemaId};
+use embergrid_base::types::{Key, MapId, Result, SchemaId};
 use embergrid_core::{
     catalog::Map,
     expr::{Predicate, StepBudget, compiled_bytes},
@@ -52,13 +52,29 @@ pub(super) trait Scanner: Sized + Send + Sync + 'static {
     /// The memory of a page.
     fn bytes(page: &Self::Page) -> usize;
 
+    /// Whether a page takes no further row, whatever its size.
+    fn is_full(&self, _: &Self::Page) -> bool {
+        false
+    }
+
     /// Offers a row to a page, and returns the page's new size.
     fn add(&self, page: &mut Self::Page, record: &Record, steps: &StepBudget) -> Result<PageSize>;
 
     /// Completes a page that has been offered its last row.
-    fn finish(&self, _: &Grid, page: Self::Page) -> impl Future<Output = Result<Self::Page>> + Send {
-        ready(Ok(page))
+    fn finish(
+        &self,
+        _: &Grid,
+        page: Self::Page,
+    ) -> impl Future<Output = Result<Finished<Self::Page>>> + Send {
+        ready(Ok(Finished { page, truncated_after: None }))
     }
+}
+
+/// A complete page.
+pub(super) struct Finished<P> {
+    pub(super) page: P,
+    /// The key of the page's last row, if later rows that it was offered did not fit. The scan reads those again.
+    pub(super) truncated_after: Option<Key>,
 }
 
 /// The node at which a scanner is compiled.

@@ -13,10 +13,10 @@ use serde::{Deserialize, Serialize};
 use super::{
     page::{INLINE_STEPS, in_turns},
     pinned::PinnedModel,
-    scanner::{LocalNode, PageSize, Scanner},
+    scanner::{Finished, LocalNode, PageSize, Scanner},
 };
 use embergrid_api::report::query::QueryKind;
-use embergrid_base::types::{Error, Result};
+use embergrid_base::types::{Error, Key, Result};
 use embergrid_core::{
     expr::{Predicate, Staged, Statement, StepBudget, compiled_bytes},
     partition::MapView,
@@ -27,8 +27,8 @@ use embergrid_node::runtime::Grid;
 
 /// The time for which the rows of one page should keep a model busy, in microseconds. A run cannot be preempted.
 const RUN_US: u64 = 20_000;
-/// The most memory of a page whose rows were scored together, and so cannot be left to the next. It must fit one message.
-const MAX_SCORED_PAGE_BYTES: usize = 4 << 20;
+/// The size at which a page of scored rows is truncated, so that it fits one message. The other rows are scored again.
+const MAX_SCORED_PAGE_BYTES: usize = 1 << 20;
 
 /// The description from which every node compiles the same plan.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -130,11 +130,15 @@ impl Scanner for SelectScanner {
         page.partial.bytes()
     }
 
+    fn is_full(&self, page: &SelectPage) -> bool {
+        self.max_candidates.as_ref().is_some_and(|max| page.candidates.len() >= max.load(Relaxed))
+    }
+
     fn add(&self, page: &mut SelectPage, record: &Record, steps: &StepBudget) -> Result<PageSize> {
-        let Some(max_candidates) = &self.max_candidates else {
+        if self.max_candidates.is_none() {
             self.plan.add(&mut page.partial, record, steps)?;
             return Ok(PageSize { rows: page.partial.rows(), bytes: page.partial.bytes() });
-        };
+        }
         if self.plan.matches(record, steps)? {
             self.plan.charge_features(record, steps)?;
             page.candidate_bytes += record.size();
@@ -142,22 +146,18 @@ impl Scanner for SelectScanner {
         }
         Ok(PageSize {
             rows: if self.plan.is_blocking() { 0 } else { page.candidates.len() as u64 },
-            bytes: if page.candidates.len() < max_candidates.load(Relaxed) {
-                page.candidate_bytes
-            } else {
-                usize::MAX
-            },
+            bytes: page.candidate_bytes,
         })
     }
 
-    async fn finish(&self, grid: &Grid, page: SelectPage) -> Result<SelectPage> {
+    async fn finish(&self, grid: &Grid, page: SelectPage) -> Result<Finished<SelectPage>> {
         if page.candidates.is_empty() {
-            return Ok(page);
+            return Ok(Finished { page, truncated_after: None });
         }
         let catalog = grid.catalog();
         self.models.iter().try_for_each(|model| model.find(&catalog).map(drop))?;
         let records: Arc<[Record]> = page.candidates.into();
-        let (mut scores, mut work) = (Vec::new(), ModelWork { rows: records.len() as u64, elapsed_us: 0 });
+        let (mut scores, mut work) = (Vec::new(), ModelWork::default());
         for predictor in self.plan.predictors() {
             let (of_rows, elapsed_us) = grid.predict_stored(predictor, records.clone()).await?;
             scores.push(of_rows);
@@ -169,10 +169,16 @@ impl Scanner for SelectScanner {
         let rest = Candidate::all(&records, scores)?;
         let mut scored = ScoredRows { plan: self.plan.clone(), partial: page.partial, rest };
         scored.work(INLINE_STEPS)?;
-        while !scored.rest.is_empty() {
+        while !scored.is_done() {
             scored = in_turns(scored, ScoredRows::work).await?;
         }
-        Ok(SelectPage { partial: scored.partial, work, ..SelectPage::default() })
+        let added = &records[..records.len() - scored.rest.len()];
+        work.rows = added.len() as u64;
+        let last = added.last().filter(|_| !scored.rest.is_empty());
+        Ok(Finished {
+            page: SelectPage { partial: scored.partial, work, ..SelectPage::default() },
+            truncated_after: last.map(|record| Key::from_packed(record.key())).transpose()?,
+        })
     }
 }
 
@@ -184,22 +190,21 @@ struct ScoredRows {
 }
 
 impl ScoredRows {
-    /// Adds rows for about `steps`. Returns whether it has added all.
+    fn is_done(&self) -> bool {
+        self.rest.is_empty() || self.partial.bytes() >= MAX_SCORED_PAGE_BYTES
+    }
+
+    /// Adds rows for about `steps`. Returns whether it is done.
     fn work(&mut self, steps: u64) -> Result<bool> {
         let turn = StepBudget::new(steps);
         while !turn.is_exhausted()
+            && !self.is_done()
             && let Some(candidate) = self.rest.pop_front()
         {
             let steps = StepBudget::for_row();
             self.plan.add_candidate(&mut self.partial, &candidate, &steps)?;
             turn.spend(steps.spent());
-            if self.partial.bytes() > MAX_SCORED_PAGE_BYTES {
-                return Err(Error::invalid(format!(
-                    "the results of rows that were scored together exceed {MAX_SCORED_PAGE_BYTES} bytes"
-                ))
-                .hint("select fewer long values beside predict"));
-            }
         }
-        Ok(self.rest.is_empty())
+        Ok(self.is_done())
     }
 }
