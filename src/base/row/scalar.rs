@@ -3,7 +3,7 @@
 use std::fmt;
 
 use super::Kind;
-use crate::types::Timestamp;
+use crate::types::{KeyRef, Timestamp};
 
 /// One value of a row, borrowed from it.
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -123,6 +123,16 @@ fn truncate(value: f64) -> i64 {
 }
 
 /// For messages: text and bytes are cut short.
+impl<'a> From<KeyRef<'a>> for Scalar<'a> {
+    fn from(key: KeyRef<'a>) -> Self {
+        match key {
+            KeyRef::I64(number) => Scalar::I64(number),
+            KeyRef::Str(text) => Scalar::Str(text),
+            KeyRef::Bytes(bytes) => Scalar::Bytes(bytes),
+        }
+    }
+}
+
 impl fmt::Display for Scalar<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         const SHOWN: usize = 40;

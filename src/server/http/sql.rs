@@ -17,7 +17,6 @@ use embergrid_base::{
     row::{Parameters, Scalar, tuple},
     types::{Result, shown_name},
 };
-use embergrid_core::catalog::Action;
 use embergrid_service::{RowLookup, SqlQuery, SqlResult, bounded_json::Object};
 
 #[derive(Deserialize, JsonSchema)]
@@ -42,12 +41,11 @@ struct Lookup {
 }
 
 impl Lookup {
-    /// Reads the key by its map's type. The grant is checked first, so that a caller without it does not learn whether the map exists.
+    /// Reads the key by its map's type.
     fn resolve(self, call: &Call, name: String) -> Result<RowLookup> {
         let key = call
-            .caller
-            .check("Grid/Sql", Action::Read(&self.map))
-            .and_then(|()| call.service.map(&self.map))
+            .service
+            .open_for_lookup(&call.caller, &self.map)
             .and_then(|view| decode::key(&view.map, self.key.to_string().as_bytes()))
             .map_err(|error| error.within(format_args!("lookup `{}`", shown_name(&name))))?;
         Ok(RowLookup { name, map: self.map, key })

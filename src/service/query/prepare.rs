@@ -13,7 +13,7 @@ use super::{
 use crate::{Caller, Service, offload::offload};
 use embergrid_base::{
     row::{Builder, Parameter, Parameters, RowRef, Scalar},
-    types::{Error, Key, KeyRef, Result, check_name, shown_name, unversioned},
+    types::{Error, Key, Result, check_name, shown_name, unversioned},
 };
 use embergrid_core::{
     catalog::{Action, Catalog, Map},
@@ -148,7 +148,6 @@ impl Service {
         mut parameters: Parameters,
         lookups: &[RowLookup],
     ) -> Result<Parameters> {
-        parameters.check()?;
         if lookups.is_empty() {
             return Ok(parameters);
         }
@@ -178,17 +177,13 @@ impl Service {
         RowLookup { name, map, key }: &RowLookup,
     ) -> Result<Vec<(String, Parameter)>> {
         check_name("lookup", name)?;
-        caller.check(CALL, Action::Read(map))?;
-        let map = self.map(map)?;
+        let map = self.open_for_lookup(caller, map)?;
         let record = self.get(caller, &map, key).await?;
         let map = &self.latest(&map).map;
         let parameter = |column: &str, value: Parameter| (format!("{name}_{column}"), value);
-        let key = match key.payload() {
-            KeyRef::I64(number) => Scalar::I64(number),
-            KeyRef::Str(text) => Scalar::Str(text),
-            KeyRef::Bytes(bytes) => Scalar::Bytes(bytes),
-        };
-        let mut values = Vec::from_iter(map.key_name.as_deref().map(|column| parameter(column, key.into())));
+        let mut values = Vec::from_iter(
+            map.key_name.as_deref().map(|column| parameter(column, Scalar::from(key.payload()).into())),
+        );
         let Some(schema) = map.schema() else {
             values.push(parameter("this", Parameter::Bytes(record.value().to_vec())));
             return Ok(values);

@@ -8,7 +8,7 @@ use futures_util::{
     stream::{BoxStream, empty},
 };
 
-use super::{merge, prepare::PreparedSelect};
+use super::{merge, prepare::PreparedSelect, task::within_time_limit};
 use crate::{Caller, Service};
 use embergrid_base::{
     row::{Column, Parameters},
@@ -29,7 +29,7 @@ pub(super) const CALL: &str = "Grid/Sql";
 pub struct SqlQuery {
     /// The text.
     pub statement: String,
-    /// The values of its placeholders.
+    /// The values of its placeholders, which the protocol's adapter has [checked](Parameters::check).
     pub parameters: Parameters,
     /// The rows whose columns are further parameters.
     pub lookups: Vec<RowLookup>,
@@ -94,18 +94,19 @@ impl Service {
     /// memory; `unavailable` if a partition is lost; `deadline` at the time limit. The stream may end with these too, and when the
     /// caller's token is revoked or the node shuts down.
     pub async fn sql(&self, caller: &Caller, query: SqlQuery) -> Result<SqlResult> {
-        self.run_sql(caller, self.prepare_sql(caller, query).await?).await
+        let statement = self.parse_sql(caller, &query)?;
+        self.run_sql(caller, self.prepare_sql(caller, &statement, query).await?).await
     }
 
     /// Like [`sql`](Self::sql), but `None` unless the statement reads its rows by their keys or by an index, or reads none. Then
     /// it has scanned nothing.
     pub async fn sql_if_short(&self, caller: &Caller, query: SqlQuery) -> Result<Option<SqlResult>> {
+        let statement = self.parse_sql(caller, &query)?;
         // Known before the lookups and the models have run.
-        if matches!(&*self.scans.statements.parse(&query.statement)?, Statement::Select(select) if select.is_full_scan())
-        {
+        if matches!(&*statement, Statement::Select(select) if select.is_full_scan()) {
             return Ok(None);
         }
-        let prepared = self.prepare_sql(caller, query).await?;
+        let prepared = self.prepare_sql(caller, &statement, query).await?;
         if let Prepared::Select(select) = &prepared
             && let PreparedSelect::Scan(map, scan) = &**select
             && !scan.access.is_lookup(&map.map)
@@ -117,7 +118,8 @@ impl Service {
 
     /// The columns that [`sql`](Self::sql) would return. It makes the same checks, and reads only the rows of the lookups.
     pub async fn sql_columns(&self, caller: &Caller, query: SqlQuery) -> Result<Vec<Column>> {
-        self.prepare_sql(caller, query).await.map(|prepared| prepared.columns())
+        let statement = self.parse_sql(caller, &query)?;
+        self.prepare_sql(caller, &statement, query).await.map(|prepared| prepared.columns())
     }
 
     async fn run_sql(&self, caller: &Caller, prepared: Prepared) -> Result<SqlResult> {
@@ -139,10 +141,13 @@ impl Service {
         Ok(SqlResult { columns, models, first, rest })
     }
 
-    async fn prepare_sql(&self, caller: &Caller, query: SqlQuery) -> Result<Prepared> {
+    fn parse_sql(&self, caller: &Caller, query: &SqlQuery) -> Result<Arc<Statement>> {
         caller.check(CALL, Action::Connect)?;
-        let statement = self.scans.statements.parse(&query.statement)?;
-        let parsed = match &*statement {
+        self.scans.statements.parse(&query.statement)
+    }
+
+    async fn prepare_sql(&self, caller: &Caller, statement: &Statement, query: SqlQuery) -> Result<Prepared> {
+        let parsed = match statement {
             Statement::Select(parsed) | Statement::Explain(parsed) => parsed.clone(),
             Statement::Describe(name) => {
                 return Ok(Prepared::done(
@@ -153,14 +158,22 @@ impl Service {
             Statement::ShowTables => return Ok(Prepared::done(self.readable_maps(caller), Vec::new())),
         };
         let map = parsed.map.as_deref().map(|name| self.open(caller, name, Action::Read)).transpose()?;
-        let select = self.prepare_select(caller, parsed, map, query).await?;
-        Ok(match *statement {
+        let select = within_time_limit(self.limits, self.prepare_select(caller, parsed, map, query)).await?;
+        Ok(match statement {
             Statement::Explain(_) => Prepared::done(
                 explain(select.plan(), select.map(), self.grid.partition_count()),
                 select.models(),
             ),
             _ => Prepared::Select(select.into()),
         })
+    }
+
+    /// The map of a lookup. The grant is checked first, so that a caller without it does not learn whether the map exists.
+    ///
+    /// # Errors
+    /// `denied` without the grant `read`; `not_found` without the map.
+    pub fn open_for_lookup(&self, caller: &Caller, name: &str) -> Result<Arc<MapView>> {
+        self.open(caller, name, Action::Read)
     }
 
     fn open<'n>(
