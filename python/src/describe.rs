@@ -83,11 +83,7 @@ pub(crate) fn key_kind<'a>(map: &Description, keys: impl Iterator<Item = &'a Key
         ))
         .hint("read its values with `get_all` or `subscribe`"));
     }
-    Ok(match first {
-        KeyKind::I64 => Kind::I64,
-        KeyKind::Str => Kind::Str,
-        KeyKind::Bytes => Kind::Bytes,
-    })
+    Ok(Kind::of_key(Some(first)))
 }
 
 #[derive(IntoPyObject)]

@@ -327,7 +327,7 @@ fn same_key(key: &Key, repeated: Scalar<'_>) -> Result<()> {
     if value::key(repeated, Scalar::Null)?.payload() == key.payload() {
         return Ok(());
     }
-    Err(Error::invalid(format!("{repeated} is not the key, {}", value::payload(key)))
+    Err(Error::invalid(format!("{repeated} is not the key, {}", Scalar::from(key.payload())))
         .hint("leave the column out"))
 }
 

@@ -138,14 +138,6 @@ pub(crate) fn key(payload: Scalar<'_>, affinity: Scalar<'_>) -> Result<Key> {
     }?)
 }
 
-pub(crate) fn payload(key: &Key) -> Scalar<'_> {
-    match key.payload() {
-        KeyRef::I64(number) => Scalar::I64(number),
-        KeyRef::Str(text) => Scalar::Str(text),
-        KeyRef::Bytes(bytes) => Scalar::Bytes(bytes),
-    }
-}
-
 /// A key, which in Python is `(key, affinity)`.
 pub(crate) struct PyKey(pub(crate) Key);
 

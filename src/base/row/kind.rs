@@ -4,7 +4,7 @@ use std::{fmt, str::FromStr};
 
 use serde::{Deserialize, Serialize};
 
-use crate::types::{Error, nearest};
+use crate::types::{Error, KeyKind, nearest};
 
 /// The most elements of a vector column.
 pub(super) const MAX_VECTOR: u32 = 65_536;
@@ -34,6 +34,15 @@ pub enum Kind {
 }
 
 impl Kind {
+    /// The type of the column that holds a map's keys. Keys of an undeclared kind are written as text, as in a CSV file.
+    pub fn of_key(kind: Option<KeyKind>) -> Kind {
+        match kind {
+            Some(KeyKind::I64) => Kind::I64,
+            Some(KeyKind::Bytes) => Kind::Bytes,
+            Some(KeyKind::Str) | None => Kind::Str,
+        }
+    }
+
     /// Its width in the row's fixed section, in bytes; `None` for types that are stored in the variable section.
     pub fn fixed_bytes(self) -> Option<usize> {
         match self {

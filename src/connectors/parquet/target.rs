@@ -18,7 +18,7 @@ use embergrid_base::{
     types::{Error, KeyRef, Result},
 };
 use embergrid_core::catalog::{Checkpoint, Pattern};
-use embergrid_service::row_files::parquet::{Writer, key_column};
+use embergrid_service::row_files::parquet::Writer;
 
 /// The key in a footer of the sink's external name.
 const OWNER: &str = "embergrid.sink";
@@ -40,7 +40,7 @@ pub(crate) async fn open_target(
     let map = &sink.map.map;
     let schema =
         map.schema().ok_or_else(|| Error::invalid(format!("the map `{}` has no schema", map.name)))?;
-    let key = (map.key_name.as_deref().unwrap_or("__key").to_owned(), key_column(map.key_kind));
+    let key = (map.key_name.as_deref().unwrap_or("__key").to_owned(), Kind::of_key(map.key_kind));
     Ok(Box::new(Files {
         directory: Directory::open(sink)?,
         layout: Arc::new(Layout { key, schema: schema.clone() }),

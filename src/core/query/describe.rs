@@ -2,10 +2,7 @@
 
 use super::Batch;
 use crate::catalog::Map;
-use embergrid_base::{
-    row::{Column, Kind},
-    types::KeyKind,
-};
+use embergrid_base::row::{Column, Kind};
 
 /// The result of `SHOW TABLES`: the column `name`, in ascending order.
 pub fn show_tables(mut names: Vec<&str>) -> (Vec<Column>, Batch) {
@@ -15,13 +12,8 @@ pub fn show_tables(mut names: Vec<&str>) -> (Vec<Column>, Batch) {
 
 /// The result of `DESCRIBE`: a row for each column of `SELECT *`, with the first four columns that DuckDB gives.
 pub fn describe(map: &Map) -> (Vec<Column>, Batch) {
-    let key_kind = match map.key_kind {
-        Some(KeyKind::I64) => Kind::I64,
-        Some(KeyKind::Bytes) => Kind::Bytes,
-        Some(KeyKind::Str) | None => Kind::Str,
-    };
     let (key, this) = (
-        Column::new(map.key_name.as_deref().unwrap_or("__key"), key_kind),
+        Column::new(map.key_name.as_deref().unwrap_or("__key"), Kind::of_key(map.key_kind)),
         [Column::new("this", Kind::Bytes)],
     );
     let others = map

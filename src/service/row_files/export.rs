@@ -45,7 +45,7 @@ impl Exporter {
         let schema = map.require_schema()?.clone();
         let bindings: Vec<String> = map.scoring_bindings().map(|binding| binding.name.clone()).collect();
         let models: Vec<String> = bindings.iter().map(|name| format!("{MODEL}{name}")).collect();
-        let key = (map.key_name.as_deref().unwrap_or("__key"), parquet::key_column(map.key_kind));
+        let key = (map.key_name.as_deref().unwrap_or("__key"), Kind::of_key(map.key_kind));
         let mut columns = vec![key, (AFFINITY, Kind::Str)];
         columns.extend(exported(&schema).map(|column| (column.name.as_str(), column.kind)));
         columns.push((VERSION, Kind::I64));

@@ -68,11 +68,7 @@ impl Layout {
             is_key,
             origin,
         };
-        let key_kind = match map.key_kind {
-            Some(KeyKind::I64) => Kind::I64,
-            Some(KeyKind::Bytes) => Kind::Bytes,
-            Some(KeyKind::Str) | None => Kind::Str,
-        };
+        let key_kind = Kind::of_key(map.key_kind);
         let mut columns =
             vec![output(map.key_name.as_deref().unwrap_or("__key"), key_kind, true, Origin::Key)];
         let Some(schema) = map.schema() else {
@@ -137,11 +133,7 @@ impl Layout {
 
     /// The cells of a row of the map.
     pub(super) fn cells<'a>(&self, map: &'a Map, record: &'a Record) -> Result<Cells<'a>> {
-        let key = match KeyRef::from_packed(record.key())? {
-            KeyRef::I64(number) => Scalar::I64(number),
-            KeyRef::Str(text) => Scalar::Str(text),
-            KeyRef::Bytes(bytes) => Scalar::Bytes(bytes),
-        };
+        let key = Scalar::from(KeyRef::from_packed(record.key())?);
         let row = map.schema().map(|schema| RowRef::trusted(schema, record.value())).transpose()?;
         let cell = |column: &Output| {
             let value = match column.origin {

@@ -36,7 +36,7 @@ use embergrid_base::types::{Error, Result};
 pub(super) use lines::Lines;
 pub use path::Place;
 pub use reader::{Batch, Footer, RandomAccess, Reader};
-pub use writer::{Writer, key_column};
+pub use writer::Writer;
 
 fn corrupt(why: impl std::fmt::Display) -> Error {
     Error::invalid(format!("not a valid Parquet file: {why}"))

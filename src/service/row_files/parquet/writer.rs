@@ -14,20 +14,11 @@ use base64::{Engine as _, engine::general_purpose::STANDARD};
 
 use embergrid_base::{
     row::{Kind, Scalar},
-    types::{Error, KeyKind, KeyRef, Result},
+    types::{Error, KeyRef, Result},
 };
 
 /// A row group is encoded once its buffered values have this size.
 const ROW_GROUP_BYTES: usize = 16 << 20;
-
-/// The type of the column for keys of this kind. Keys of any kind are written as text, as in a CSV file.
-pub fn key_column(kind: Option<KeyKind>) -> Kind {
-    match kind {
-        Some(KeyKind::I64) => Kind::I64,
-        Some(KeyKind::Bytes) => Kind::Bytes,
-        Some(KeyKind::Str) | None => Kind::Str,
-    }
-}
 
 /// Writes one file, whose first column is a key. All columns are optional. It must be dropped after an error.
 pub struct Writer {
@@ -55,7 +46,7 @@ struct Values {
 }
 
 impl Writer {
-    /// Begins a file with columns of these names and types. The first is a [`key_column`].
+    /// Begins a file with columns of these names and types. The first is [the key](Kind::of_key).
     pub fn new(columns: &[(&str, Kind)]) -> Result<Self> {
         let fields = columns.iter().map(|(name, kind)| field(name, *kind).map(Arc::new));
         let fields = fields.collect::<std::result::Result<_, _>>().map_err(failed)?;
