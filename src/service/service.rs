@@ -7,7 +7,7 @@ use super::{
     access::{Access, Caller},
     connectors::ConnectorHost,
     pipeline::{WindowTurns, WriteOptions, read_row, write_row},
-    query::{Lookups, Scans},
+    query::{KeyScans, Scans},
     rates::RecentTraffic,
     throttle::Throttle,
 };
@@ -32,7 +32,7 @@ pub struct Service {
     pub(super) limits: Limits,
     pub(super) access: Access,
     pub(super) scans: Scans,
-    pub(super) lookups: Lookups,
+    pub(super) key_scans: KeyScans,
     pub(super) window_turns: WindowTurns,
     pub(super) throttle: Arc<Throttle>,
     pub(super) traffic: RecentTraffic,

@@ -11,7 +11,7 @@ use crate::{
     audit::Audit,
     connectors::{self, ConnectorHost},
     guards, peers,
-    query::{Lookups, Scans},
+    query::{KeyScans, Scans},
     rates::RecentTraffic,
     revision_sweep,
 };
@@ -67,7 +67,7 @@ impl Service {
             limits,
             access,
             scans: Scans::default(),
-            lookups: Lookups::default(),
+            key_scans: KeyScans::default(),
             traffic,
             audit_file,
             window_turns: Default::default(),

@@ -55,11 +55,7 @@ impl Service {
             without_score: None,
         };
         let compiled = CompiledScan::<Count>::compile(self.node(), map, spec)?;
-        let scanning = async {
-            let mut scan = DistributedScan::new(self, caller, compiled)?;
-            while scan.next(u64::MAX).await?.is_some() {}
-            Ok::<_, Error>(())
-        };
+        let scanning = async { DistributedScan::new(self, caller, compiled)?.sum(|| Ok(())).await };
         match tokio::time::timeout(TRIAL_TIME, scanning).await {
             Ok(Err(error)) if error.class == Class::Invalid => Err(error.within("no row was updated")),
             _ => Ok(()),
@@ -82,16 +78,21 @@ impl Service {
         if condition.is_some() {
             caller.note_scan("Grid/Size", &map.name, || detail::rows(condition));
         }
-        let (mut scan, mut total) = (DistributedScan::new(self, caller, compiled)?, 0);
-        let counting = async {
-            while let Some(rows) = scan.next(u64::MAX).await? {
-                // The token may have been revoked meanwhile.
-                caller.check("Grid/Size", Action::Read(&map.name))?;
-                total += rows;
-            }
-            Ok(total)
-        };
-        within_time_limit(self.limits, counting).await
+        // The token may be revoked meanwhile.
+        let check_grant = || caller.check("Grid/Size", Action::Read(&map.name));
+        within_time_limit(self.limits, DistributedScan::new(self, caller, compiled)?.sum(check_grant)).await
+    }
+}
+
+impl<S: Scanner<Page = u64>> DistributedScan<S> {
+    /// Adds up the counts of all pages. `check` runs after each page, and may end the scan.
+    pub(super) async fn sum(mut self, check: impl Fn() -> Result<()>) -> Result<u64> {
+        let mut total = 0;
+        while let Some(rows) = self.next(u64::MAX).await? {
+            check()?;
+            total += rows;
+        }
+        Ok(total)
     }
 }
 

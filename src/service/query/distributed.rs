@@ -120,18 +120,20 @@ impl<S: Scanner> DistributedScan<S> {
 
     /// Returns the next page, or `None` at the end or if no rows are wanted. A page may be empty, or have more rows than are wanted.
     pub(super) async fn next(&mut self, rows_wanted: u64) -> Result<Option<S::Page>> {
-        self.open.stopwatch.resume(self.open.running.age());
+        self.set_working(true);
         let page = self.running().unless_cancelled(self.next_page(rows_wanted)).await?;
-        if self.is_streaming || page.is_none() {
-            // Rows now wait for the client.
-            self.open.stopwatch.pause(self.open.running.age());
-        }
+        self.set_working(!self.is_streaming && page.is_some());
         Ok(page)
     }
 
-    /// Adds the time of work after the last page to that of the query.
-    pub(super) fn note_work(&mut self, work: Duration) {
-        self.open.stopwatch.add(work);
+    /// Counts the time from now on as the query's work, or as its wait for the client.
+    pub(super) fn set_working(&mut self, is_working: bool) {
+        let now = self.open.running.age();
+        if is_working {
+            self.open.stopwatch.resume(now);
+        } else {
+            self.open.stopwatch.pause(now);
+        }
     }
 
     async fn next_page(&mut self, rows_wanted: u64) -> Result<Option<S::Page>> {

@@ -10,21 +10,21 @@ use embergrid_base::{
 };
 use embergrid_core::partition::MapView;
 
-/// The time limit for a lookup to wait for admission.
+/// The time limit for a scan to wait for admission.
 const MAX_WAIT: Duration = Duration::from_secs(10);
 
 impl Service {
     /// Scans the map, and offers every key to the lookup.
     ///
     /// # Errors
-    /// `overloaded` if it has waited too long for other lookups.
+    /// `overloaded` if it has waited too long for other key scans.
     pub(crate) async fn find_keys(
         &self,
         caller: &Caller,
         map: &Arc<MapView>,
         lookup: &mut KeyLookup,
     ) -> Result<()> {
-        let _permit = self.lookups.admit(MAX_WAIT).await?;
+        let _permit = self.key_scans.admit(MAX_WAIT).await?;
         let query =
             Query { map: map.clone(), condition: String::new(), limit: u64::MAX, form: RowForm::Keys };
         let mut scan = self.scan(caller, query)?;

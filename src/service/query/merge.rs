@@ -118,10 +118,9 @@ impl Merge {
             return Ok(None);
         }
         let (work, max_bytes) = (self.merger()?.bytes(), self.scan.page_bytes());
-        let running = self.scan.running();
-        let start = running.age();
+        self.scan.set_working(true);
         let batch = self.step(work, move |merger| merger.drain(max_bytes)).await;
-        self.scan.note_work(running.age() - start);
+        self.scan.set_working(false);
         batch.map(Some)
     }
 

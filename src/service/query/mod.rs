@@ -7,8 +7,8 @@ mod control;
 mod count;
 mod cursors;
 mod distributed;
+mod key_scans;
 mod keys;
-mod lookups;
 mod merge;
 mod open;
 mod page;
@@ -28,8 +28,8 @@ use std::sync::Arc;
 
 use futures_util::stream::BoxStream;
 
+pub(super) use self::key_scans::KeyScans;
 pub(crate) use self::keys::complete_key;
-pub(super) use self::lookups::Lookups;
 pub use self::{
     selection::RowForm,
     sql::{RowLookup, SqlQuery, SqlResult},

@@ -66,11 +66,7 @@ impl RankingLimit {
         let compiled =
             CompiledScan::<Candidates>::compile_offloaded(self.service.node(), scan.map, scan.spec.clone())
                 .await?;
-        let (mut scan, mut total) = (DistributedScan::new(&self.service, &self.caller, compiled)?, 0);
-        while let Some(rows) = scan.next(u64::MAX).await? {
-            total += rows;
-        }
-        Ok(total)
+        DistributedScan::new(&self.service, &self.caller, compiled)?.sum(|| Ok(())).await
     }
 }
 

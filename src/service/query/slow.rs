@@ -22,11 +22,6 @@ impl Stopwatch {
         self.since.get_or_insert(now);
     }
 
-    /// Adds work that was done during a pause.
-    pub(super) fn add(&mut self, work: Duration) {
-        self.worked += work;
-    }
-
     /// Pauses, and returns the time so far.
     pub(super) fn pause(&mut self, now: Duration) -> Duration {
         self.worked += self.since.take().map_or(Duration::ZERO, |since| now - since);
