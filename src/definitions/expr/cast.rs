@@ -197,11 +197,13 @@ fn float(value: &Value<'_>) -> Result<f64, Fault> {
     }
 }
 
+/// The nearest `f32`; none if it overflows.
+pub(super) fn narrow(number: f64) -> Option<f32> {
+    Some(number as f32).filter(|single| single.is_finite() == number.is_finite())
+}
+
 fn single(value: &Value<'_>) -> Result<f32, Fault> {
-    let number = float(value)?;
-    Some(number as f32)
-        .filter(|single| single.is_finite() == number.is_finite())
-        .ok_or(Fault::Cast("within the range of REAL"))
+    narrow(float(value)?).ok_or(Fault::Cast("within the range of REAL"))
 }
 
 fn text(value: Value<'_>, from: Type) -> Result<Cow<'_, str>, Fault> {

@@ -4,7 +4,8 @@ use std::{borrow::Cow, cmp::Ordering};
 
 use super::{
     arithmetic::arithmetic,
-    function::{Function, epoch_function},
+    function::Function,
+    function_table::epoch_function,
     missing,
     node::{Comparand, Comparison, Node},
     scope::{Source, Stored, check_length},

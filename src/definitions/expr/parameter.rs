@@ -68,7 +68,7 @@ pub(super) fn float_literal(number: f64) -> String {
 pub(super) fn vector_of(parameter: &Parameter) -> Result<Vec<u8>> {
     let element = |value: &Parameter| match *value {
         Parameter::Int(number) => Some(number as f32),
-        Parameter::Float(number) => super::vector::element(number),
+        Parameter::Float(number) => super::cast::narrow(number),
         _ => None,
     };
     let bytes = |elements: &[f32]| Vec::from_iter(elements.iter().flat_map(|element| element.to_le_bytes()));

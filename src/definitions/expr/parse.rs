@@ -10,7 +10,7 @@ use sqlparser::{
     tokenizer::{Location, Token, TokenWithSpan, Tokenizer, TokenizerError, Word},
 };
 
-use super::function::{Callee, Entry};
+use super::function_table::{Callee, Entry};
 use embergrid_base::types::{Error, Result, check_expression_length};
 
 /// The most tokens, spaces included: it bounds the tree, and with it the stack that dropping one takes.

@@ -5,6 +5,7 @@
 use pulp::{Arch, Simd, WithSimd, bytemuck::pod_read_unaligned};
 
 use super::{
+    cast::narrow,
     eval::Fault,
     scope::Source,
     value::{Type, Value},
@@ -42,11 +43,6 @@ pub(super) fn constant(bytes: Vec<u8>) -> (Value<'static>, Type) {
     (Value::Vector(bytes.into()), Type::Vector(len))
 }
 
-/// A number as an element; none if it overflows.
-pub(super) fn element(number: f64) -> Option<f32> {
-    Some(number as f32).filter(|single| single.is_finite() == number.is_finite())
-}
-
 impl VectorFunction {
     pub(super) fn call(self, arguments: &[Value<'_>], source: &Source<'_>) -> Result<Value<'static>, Fault> {
         Ok(match (self, arguments) {
@@ -63,7 +59,7 @@ impl VectorFunction {
                 let mut bytes = Vec::with_capacity(size_of::<f32>() * numbers.len());
                 for number in numbers {
                     let Some(number) = number.as_f64() else { return Ok(Value::Null) };
-                    bytes.extend(element(number).ok_or(BEYOND_F32)?.to_le_bytes());
+                    bytes.extend(narrow(number).ok_or(BEYOND_F32)?.to_le_bytes());
                 }
                 Value::Vector(bytes.into())
             }

@@ -4,13 +4,10 @@ use std::{cell::RefCell, collections::BTreeMap};
 
 use sqlparser::ast::{self, FunctionArg, FunctionArgExpr, Ident};
 
-use super::{Compiler, Typed, operand::argument};
+use super::{Compiler, Typed, constant_text, operand::argument};
 use crate::expr::{
-    Attachment, CallSite, Expr, Prediction, SelectContext,
-    node::Node,
-    parameter,
-    parse::position,
-    value::{Type, Value},
+    Attachment, CallSite, Expr, Prediction, SelectContext, node::Node, parameter, parse::position,
+    value::Type,
 };
 use embergrid_base::types::{Error, Result, SchemaId, nearest, shown_name};
 
@@ -152,11 +149,10 @@ impl Compiler<'_> {
     }
 
     fn text_argument(&self, text: &FunctionArg, depth: usize) -> Result<String> {
-        match self.expr(argument(text).map_err(|error| error.hint(USAGE))?, depth)? {
-            (Node::Constant(Value::Str(text)), _) => Ok(text.into_owned()),
-            _ => Err(Error::invalid("the model and the output are texts in single quotes, or parameters")
-                .hint(USAGE)),
-        }
+        let text = self.expr(argument(text).map_err(|error| error.hint(USAGE))?, depth)?;
+        constant_text(&text).map(str::to_owned).ok_or_else(|| {
+            Error::invalid("the model and the output are texts in single quotes, or parameters").hint(USAGE)
+        })
     }
 
     /// The value of each of a model's features.

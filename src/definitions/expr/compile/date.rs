@@ -2,15 +2,10 @@
 
 use sqlparser::ast::Expr;
 
-use super::{Compiler, Typed, at, converted, time};
+use super::{Compiler, Typed, at, constant_text, converted, exactly, time};
 use crate::expr::{
-    calendar::Field,
-    cast::Target,
-    function::{DateCall, Function},
-    node::Node,
-    time_printer::TimePrinter,
-    truncate::Unit,
-    value::{Type, Value},
+    calendar::Field, cast::Target, function::Function, function_table::DateCall, time_printer::TimePrinter,
+    truncate::Unit, value::Type,
 };
 use embergrid_base::types::{Error, Result};
 
@@ -48,14 +43,6 @@ impl Compiler<'_> {
             }
         }
     }
-}
-
-fn exactly<const N: usize>(arguments: Vec<(Typed, &Expr)>) -> Option<[Typed; N]> {
-    Some(<[_; N]>::try_from(arguments).ok()?.map(|(typed, _)| typed))
-}
-
-fn constant_text((node, _): &Typed) -> Option<&str> {
-    if let Node::Constant(Value::Str(text)) = node { Some(text) } else { None }
 }
 
 fn difference(arguments: Vec<(Typed, &Expr)>) -> Option<Typed> {

@@ -394,6 +394,16 @@ fn at(tree: &Expr) -> String {
     position(start(tree))
 }
 
+/// The arguments of a call, if there are `N`.
+fn exactly<const N: usize>(arguments: Vec<(Typed, &Expr)>) -> Option<[Typed; N]> {
+    Some(<[_; N]>::try_from(arguments).ok()?.map(|(typed, _)| typed))
+}
+
+/// The value of a text that is a literal or a parameter.
+fn constant_text((node, _): &Typed) -> Option<&str> {
+    if let Node::Constant(Value::Str(text)) = node { Some(text) } else { None }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -17,7 +17,8 @@ use crate::expr::{
     aggregate,
     cast::Target,
     eval::Fault,
-    function::{self, Callee, Entry, Function},
+    function::Function,
+    function_table::{self, Callee, Entry},
     json::Output,
     math::Math,
     node::{Comparison, Node, Operator},
@@ -179,8 +180,7 @@ impl Compiler<'_> {
         for tree in arguments {
             typed.push((self.expr(tree, depth)?, *tree));
         }
-        let entry =
-            Entry::named(name).ok_or_else(|| unknown(name, position, self.aggregates.get().is_some()))?;
+        let entry = Entry::named(name).ok_or_else(|| unknown(name, position, self.statement.is_some()))?;
         let mut typed = Vec::from_iter(
             typed
                 .into_iter()
@@ -325,11 +325,11 @@ pub(super) fn argument(argument: &FunctionArg) -> Result<&Expr> {
     }
 }
 
-fn unknown(name: &str, position: &str, with_aggregates: bool) -> Error {
-    let names = || function::names().chain(aggregate::names().filter(|_| with_aggregates));
+fn unknown(name: &str, position: &str, in_statement: bool) -> Error {
+    let names = || function_table::names().chain(aggregate::names().filter(|_| in_statement));
     let error = Error::invalid(format!("there is no function `{}`{position}", shown_name(name)));
     match nearest(name, names()) {
-        _ if with_aggregates && name.contains("distinct") => error.hint("write `count(DISTINCT x)`"),
+        _ if in_statement && name.contains("distinct") => error.hint("write `count(DISTINCT x)`"),
         _ if name == "from_unixtime" => error.hint("write `to_timestamp(seconds)`"),
         _ if name == "to_char" => error.hint("write `strftime(time, '%Y-%m-%d')`"),
         _ if name == "position" => error.hint("write `POSITION(part IN text)`"),
@@ -337,7 +337,7 @@ fn unknown(name: &str, position: &str, with_aggregates: bool) -> Error {
         _ if name == "time_bucket" => {
             error.hint("write `date_trunc('hour', time)`, or use `grid.duckdb()` in Python")
         }
-        _ if with_aggregates && LEFT_TO_DUCKDB.contains(&name) => error.hint(
+        _ if in_statement && LEFT_TO_DUCKDB.contains(&name) => error.hint(
             "DuckDB has it: in Python, `grid.duckdb()` gives a connection in which every map is a table",
         ),
         Some(near) => error.hint(format!("did you mean `{near}`?")),

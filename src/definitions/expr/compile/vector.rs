@@ -2,7 +2,7 @@
 
 use sqlparser::ast::{AccessExpr, Expr, Subscript};
 
-use super::{Compiler, Typed, at, unsupported};
+use super::{Compiler, Typed, at, exactly, unsupported};
 use crate::expr::{
     function::Function,
     node::Node,
@@ -62,7 +62,7 @@ pub(super) fn distance(
     distance: Distance,
     arguments: Vec<(Typed, &Expr)>,
 ) -> std::result::Result<Typed, String> {
-    let [((a, a_type), _), ((b, b_type), _)] = <[_; 2]>::try_from(arguments).map_err(|_| "two vectors")?;
+    let [(a, a_type), (b, b_type)] = exactly(arguments).ok_or("two vectors")?;
     let has_nan = |node: &Node| matches!(node, Node::Constant(Value::Vector(bytes)) if VectorRef::from_le_bytes(bytes).iter().any(f32::is_nan));
     match (a_type, b_type) {
         // Every distance would be null, and a search would return any rows.
@@ -79,7 +79,7 @@ pub(super) fn distance(
 
 /// `TO_VECTOR`; `None` unless the argument is a constant of whole elements.
 pub(super) fn from_bytes(arguments: Vec<(Typed, &Expr)>) -> Option<Typed> {
-    let [((Node::Constant(Value::Bytes(bytes)), _), _)] = <[_; 1]>::try_from(arguments).ok()? else {
+    let [(Node::Constant(Value::Bytes(bytes)), _)] = exactly(arguments)? else {
         return None;
     };
     (!bytes.is_empty() && bytes.len().is_multiple_of(size_of::<f32>())).then(|| {

@@ -4,7 +4,7 @@ use std::fmt::Write as _;
 
 use expect_test::expect_file;
 
-use crate::expr::{aggregate, function::TABLE};
+use crate::expr::{aggregate, function_table::TABLE};
 
 #[test]
 fn reference_of_expressions() {

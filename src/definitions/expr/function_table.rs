@@ -1,0 +1,401 @@
+//! The function table: the names and the usage of each function, and what the compiler calls for it.
+
+use super::{calendar::Field, json::Output, math::Math, record::Demand, text::Text, vector::Distance};
+use embergrid_base::types::TimeUnit;
+
+/// The implementation that a function name resolves to.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Callee {
+    /// The first argument that is not null.
+    Coalesce,
+    /// The texts of the arguments that are not null.
+    Concat,
+    /// A measure of two vectors.
+    Distance(Distance),
+    /// A function of the calendar.
+    Date(DateCall),
+    /// The time of a number of these units since 1970.
+    Epoch(TimeUnit),
+    /// The greatest or the least argument that is not null.
+    Extreme { greatest: bool },
+    /// A field of JSON.
+    Json(Output),
+    /// Whether the argument is missing.
+    Missing,
+    /// The time of the query or operation.
+    Now,
+    /// Null if two arguments are equal.
+    NullIf,
+    /// The constant.
+    Pi,
+    /// A search for a regular expression.
+    Regex,
+    /// A part of a text that a regular expression finds.
+    RegexExtract,
+    /// The time in a text of some format.
+    Strptime { or_null: bool },
+    /// The vector of some bytes.
+    ToVector,
+    /// Null if the argument fails.
+    Try,
+    /// A function of numbers.
+    Math(Math),
+    /// A function of a text.
+    Text(Text),
+}
+
+/// A function of the calendar.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum DateCall {
+    Date,
+    Difference,
+    Field(Field),
+    /// The field that its first argument names.
+    Part,
+    Strftime,
+    Today,
+    Truncate,
+}
+
+impl Callee {
+    /// The type that a field takes as the argument with this index; none if that depends on the other arguments.
+    pub(super) fn demand(self, index: usize) -> Option<Demand> {
+        Some(match self {
+            Callee::Concat | Callee::Regex | Callee::RegexExtract | Callee::Strptime { .. } => Demand::Text,
+            Callee::Json(_) => Demand::Text,
+            Callee::Date(DateCall::Truncate) if index == 2 => Demand::Text,
+            Callee::Date(_) => Demand::Time,
+            Callee::Math(Math::Round) if index == 1 => Demand::Integer,
+            Callee::Math(_) | Callee::Epoch(_) => Demand::Number,
+            Callee::Text(function) => function.demand(index),
+            Callee::Coalesce
+            | Callee::Distance(_)
+            | Callee::Extreme { .. }
+            | Callee::Missing
+            | Callee::Now
+            | Callee::NullIf
+            | Callee::Pi
+            | Callee::ToVector
+            | Callee::Try => return None,
+        })
+    }
+}
+
+/// A row of the function table.
+#[derive(Debug)]
+pub(super) struct Entry {
+    /// The usual name first.
+    pub(super) names: &'static [&'static str],
+    pub(super) callee: Callee,
+    /// A call, as documentation writes it.
+    pub(super) usage: &'static str,
+    /// A description of the result.
+    pub(super) gives: &'static str,
+}
+
+/// Every function. The reference of expressions lists it.
+pub(super) const TABLE: &[Entry] = &[
+    entry(&["abs"], Callee::Math(Math::Abs), "ABS(x)", "the absolute value"),
+    entry(&["acos"], Callee::Math(Math::Acos), "ACOS(x)", "the inverse cosine, in radians"),
+    entry(&["acosh"], Callee::Math(Math::Acosh), "ACOSH(x)", "the inverse hyperbolic cosine"),
+    entry(&["asin"], Callee::Math(Math::Asin), "ASIN(x)", "the inverse sine, in radians"),
+    entry(&["asinh"], Callee::Math(Math::Asinh), "ASINH(x)", "the inverse hyperbolic sine"),
+    entry(&["atan"], Callee::Math(Math::Atan), "ATAN(x)", "the inverse tangent, in radians"),
+    entry(&["atan2"], Callee::Math(Math::Atan2), "ATAN2(y, x)", "the angle of a point, in radians"),
+    entry(&["atanh"], Callee::Math(Math::Atanh), "ATANH(x)", "the inverse hyperbolic tangent"),
+    entry(&["ceil", "ceiling"], Callee::Math(Math::Ceil), "CEIL(x)", "the next integer that is not less"),
+    entry(&["coalesce"], Callee::Coalesce, "COALESCE(x, ..)", "the first argument that is not null"),
+    entry(&["concat"], Callee::Concat, "CONCAT(x, ..)", "the arguments that are not null, joined as text"),
+    entry(&["cos"], Callee::Math(Math::Cos), "COS(x)", "the cosine of an angle in radians"),
+    entry(&["cosh"], Callee::Math(Math::Cosh), "COSH(x)", "the hyperbolic cosine"),
+    entry(
+        &["cosine_distance", "array_cosine_distance"],
+        Callee::Distance(Distance::Cosine),
+        "COSINE_DISTANCE(a, b)",
+        "1 minus the cosine of the angle between two vectors, from 0 to 2; null if one has only zeros",
+    ),
+    entry(&["cot"], Callee::Math(Math::Cot), "COT(x)", "the cotangent of an angle in radians"),
+    entry(
+        &["current_date", "today"],
+        Callee::Date(DateCall::Today),
+        "CURRENT_DATE",
+        "the date of `NOW()` in UTC",
+    ),
+    entry(
+        &["date"],
+        Callee::Date(DateCall::Date),
+        "DATE(x)",
+        "the date of a timestamp or a text, as `x::DATE`",
+    ),
+    entry(
+        &["date_diff", "datediff"],
+        Callee::Date(DateCall::Difference),
+        "DATE_DIFF('unit', start, end)",
+        "how many seconds, minutes, hours, days, months, quarters or years begin after start and up to end, in UTC; a week is seven such days",
+    ),
+    entry(
+        &["date_part"],
+        Callee::Date(DateCall::Part),
+        "DATE_PART('part', timestamp)",
+        "the same as `EXTRACT(part FROM timestamp)`",
+    ),
+    entry(
+        &["date_trunc"],
+        Callee::Date(DateCall::Truncate),
+        "DATE_TRUNC('unit', timestamp [, zone])",
+        "the start of the second, minute, hour, day, week (Monday), month, quarter or year, in UTC or in the zone",
+    ),
+    entry(
+        &["day"],
+        Callee::Date(DateCall::Field(Field::Day)),
+        "DAY(timestamp)",
+        "the day of the month, from 1",
+    ),
+    entry(&["degrees"], Callee::Math(Math::Degrees), "DEGREES(x)", "radians as degrees"),
+    entry(
+        &["dot", "inner_product", "array_inner_product"],
+        Callee::Distance(Distance::Dot),
+        "DOT(a, b)",
+        "the dot product of two vectors",
+    ),
+    entry(
+        &["epoch_ms"],
+        Callee::Epoch(TimeUnit::Milliseconds),
+        "EPOCH_MS(x)",
+        "the `TIMESTAMP` x milliseconds after 1970; of a timestamp, its milliseconds",
+    ),
+    entry(&["exp"], Callee::Math(Math::Exp), "EXP(x)", "e to the power of x"),
+    entry(&["floor"], Callee::Math(Math::Floor), "FLOOR(x)", "the next integer that is not greater"),
+    entry(
+        &["greatest"],
+        Callee::Extreme { greatest: true },
+        "GREATEST(x, ..)",
+        "the greatest argument that is not null",
+    ),
+    entry(
+        &["hash"],
+        Callee::Text(Text::Hash),
+        "HASH(x)",
+        "an integer from 0 that never changes: the upper 63 bits of XXH3 of a text, bytes or an integer's digits. `HASH(card) % 100 < 5` samples 5 % of cards",
+    ),
+    entry(&["hour"], Callee::Date(DateCall::Field(Field::Hour)), "HOUR(timestamp)", "the hour, from 0 to 23"),
+    entry(
+        &["in_network"],
+        Callee::Text(Text::InNetwork),
+        "IN_NETWORK(address, network)",
+        "whether an IP address is within a network such as '10.0.0.0/8'",
+    ),
+    entry(
+        &["ip_network"],
+        Callee::Text(Text::Network),
+        "IP_NETWORK(address, bits)",
+        "the network of an IP address: '192.0.2.0/24' for '192.0.2.7' and 24",
+    ),
+    entry(
+        &["json_array_length"],
+        Callee::Json(Output::Length),
+        "JSON_ARRAY_LENGTH(text [, 'path'])",
+        "the number of elements of a JSON array",
+    ),
+    entry(
+        &["json_extract"],
+        Callee::Json(Output::Json),
+        "JSON_EXTRACT(text, 'path')",
+        "the JSON at a path such as '$.reasons[0]'; also written `text -> 'path'`",
+    ),
+    entry(
+        &["json_extract_string"],
+        Callee::Json(Output::Text),
+        "JSON_EXTRACT_STRING(text, 'path')",
+        "the value at a path as text, without the quotes of a string; also written `text ->> 'path'`",
+    ),
+    entry(
+        &["l2_distance", "array_distance"],
+        Callee::Distance(Distance::L2),
+        "L2_DISTANCE(a, b)",
+        "the Euclidean distance of two vectors",
+    ),
+    entry(
+        &["least"],
+        Callee::Extreme { greatest: false },
+        "LEAST(x, ..)",
+        "the least argument that is not null",
+    ),
+    entry(
+        &["left"],
+        Callee::Text(Text::Left),
+        "LEFT(text, n)",
+        "the first n characters; with a negative n, all but the last -n",
+    ),
+    entry(&["length"], Callee::Text(Text::Length), "LENGTH(text)", "the number of characters, or of bytes"),
+    entry(&["ln"], Callee::Math(Math::Ln), "LN(x)", "the natural logarithm"),
+    entry(&["log10", "log"], Callee::Math(Math::Log10), "LOG10(x)", "the logarithm to base 10"),
+    entry(&["log2"], Callee::Math(Math::Log2), "LOG2(x)", "the logarithm to base 2"),
+    entry(&["lower"], Callee::Text(Text::Lower), "LOWER(text)", "the text in lower case"),
+    entry(
+        &["ltrim"],
+        Callee::Text(Text::Ltrim),
+        "LTRIM(text [, characters])",
+        "the text without spaces, or these characters, at its start",
+    ),
+    entry(
+        &["make_timestamp"],
+        Callee::Epoch(TimeUnit::Microseconds),
+        "MAKE_TIMESTAMP(x)",
+        "the `TIMESTAMP` x microseconds after 1970",
+    ),
+    entry(
+        &["make_timestamp_ns"],
+        Callee::Epoch(TimeUnit::Nanoseconds),
+        "MAKE_TIMESTAMP_NS(x)",
+        "the `TIMESTAMP` x nanoseconds after 1970",
+    ),
+    entry(&["md5"], Callee::Text(Text::Md5), "MD5(text)", "the MD5 hash, in hexadecimal"),
+    entry(
+        &["missing"],
+        Callee::Missing,
+        "MISSING(x)",
+        "whether x should have a value that could not be had, such as a late score; false for an ordinary null",
+    ),
+    entry(&["month"], Callee::Date(DateCall::Field(Field::Month)), "MONTH(timestamp)", "the month, from 1"),
+    entry(
+        &["now", "current_timestamp"],
+        Callee::Now,
+        "NOW()",
+        "the time at which the query, update or job began",
+    ),
+    entry(&["nullif"], Callee::NullIf, "NULLIF(x, y)", "null if x equals y, otherwise x"),
+    entry(&["pi"], Callee::Pi, "PI()", "3.14159.."),
+    entry(&["power", "pow"], Callee::Math(Math::Power), "POWER(x, y)", "x to the power of y"),
+    entry(&["radians"], Callee::Math(Math::Radians), "RADIANS(x)", "degrees as radians"),
+    entry(
+        &["regexp_extract"],
+        Callee::RegexExtract,
+        "REGEXP_EXTRACT(text, 'pattern' [, group])",
+        "the first match of a regular expression, or a group of it, from 1; '' without a match",
+    ),
+    entry(
+        &["regexp_like", "regexp_matches"],
+        Callee::Regex,
+        "REGEXP_LIKE(text, 'pattern')",
+        "whether a part of the text matches a regular expression",
+    ),
+    entry(
+        &["replace"],
+        Callee::Text(Text::Replace),
+        "REPLACE(text, from, to)",
+        "the text with each occurrence replaced",
+    ),
+    entry(
+        &["right"],
+        Callee::Text(Text::Right),
+        "RIGHT(text, n)",
+        "the last n characters; with a negative n, all but the first -n",
+    ),
+    entry(
+        &["round"],
+        Callee::Math(Math::Round),
+        "ROUND(x [, decimals])",
+        "x rounded, half away from zero; negative decimals round to tens, hundreds and so on",
+    ),
+    entry(
+        &["rtrim"],
+        Callee::Text(Text::Rtrim),
+        "RTRIM(text [, characters])",
+        "the text without spaces, or these characters, at its end",
+    ),
+    entry(&["sign"], Callee::Math(Math::Sign), "SIGN(x)", "-1, 0 or 1"),
+    entry(&["sin"], Callee::Math(Math::Sin), "SIN(x)", "the sine of an angle in radians"),
+    entry(&["sinh"], Callee::Math(Math::Sinh), "SINH(x)", "the hyperbolic sine"),
+    entry(
+        &["split_part"],
+        Callee::Text(Text::SplitPart),
+        "SPLIT_PART(text, delimiter, n)",
+        "part n, from 1, or from the end if n is negative; '' if there are fewer",
+    ),
+    entry(&["sqrt"], Callee::Math(Math::Sqrt), "SQRT(x)", "the square root"),
+    entry(
+        &["strftime"],
+        Callee::Date(DateCall::Strftime),
+        "STRFTIME(timestamp, 'format')",
+        "the time as a text of a format such as '%Y-%m'",
+    ),
+    entry(
+        &["strpos"],
+        Callee::Text(Text::Position),
+        "STRPOS(text, part)",
+        "the position of the part, from 1, or 0 if it is absent; also written `POSITION(part IN text)`",
+    ),
+    entry(
+        &["strptime"],
+        Callee::Strptime { or_null: false },
+        "STRPTIME(text, 'format')",
+        "the time in a text of a format such as '%d/%m/%Y %H:%M:%S'",
+    ),
+    entry(
+        &["substr", "substring"],
+        Callee::Text(Text::Substr),
+        "SUBSTR(text, start [, count])",
+        "the characters from a position on; the first is 1",
+    ),
+    entry(&["tan"], Callee::Math(Math::Tan), "TAN(x)", "the tangent of an angle in radians"),
+    entry(&["tanh"], Callee::Math(Math::Tanh), "TANH(x)", "the hyperbolic tangent"),
+    entry(
+        &["to_timestamp"],
+        Callee::Epoch(TimeUnit::Seconds),
+        "TO_TIMESTAMP(x)",
+        "the instant x seconds after 1970",
+    ),
+    entry(
+        &["to_vector"],
+        Callee::ToVector,
+        "TO_VECTOR(X'0000803f')",
+        "the vector whose little-endian `f32` elements are these constant bytes",
+    ),
+    entry(
+        &["trim"],
+        Callee::Text(Text::Trim),
+        "TRIM(text [, characters])",
+        "the text without spaces, or these characters, at both ends",
+    ),
+    entry(&["trunc"], Callee::Math(Math::Trunc), "TRUNC(x)", "x without its fraction"),
+    entry(
+        &["try"],
+        Callee::Try,
+        "TRY(x)",
+        "x, or null if x fails on the values of the row; a missing value stays missing, and the limit of work stays an error",
+    ),
+    entry(
+        &["try_strptime"],
+        Callee::Strptime { or_null: true },
+        "TRY_STRPTIME(text, 'format')",
+        "as `STRPTIME`, or null for a text of another format",
+    ),
+    entry(&["upper"], Callee::Text(Text::Upper), "UPPER(text)", "the text in upper case"),
+    entry(&["year"], Callee::Date(DateCall::Field(Field::Year)), "YEAR(timestamp)", "the year"),
+];
+
+const fn entry(
+    names: &'static [&'static str],
+    callee: Callee,
+    usage: &'static str,
+    gives: &'static str,
+) -> Entry {
+    Entry { names, callee, usage, gives }
+}
+
+/// Every name, for suggestions.
+pub(super) fn names() -> impl Iterator<Item = &'static str> {
+    TABLE.iter().flat_map(|entry| entry.names).copied()
+}
+
+/// The name of the function that makes a time of a number in this unit, for hints.
+pub fn epoch_function(unit: TimeUnit) -> &'static str {
+    TABLE.iter().find(|entry| entry.callee == Callee::Epoch(unit)).map_or("", |entry| entry.names[0])
+}
+
+impl Entry {
+    pub(super) fn named(name: &str) -> Option<&'static Entry> {
+        TABLE.iter().find(|entry| entry.names.contains(&name))
+    }
+}
