@@ -65,13 +65,14 @@ class AsyncGrid:
         model: Any,
         *,
         sample: Any,
+        features: Sequence[str] | None = None,
         reference: Any = None,
         alias: str | None = None,
         trained_until: date | str | None = None,
         classes: Sequence[Any] | None = None,
         converters: Mapping[type, tuple[Any, ...]] | None = None,
         nulls: Literal["auto", "reject"] = "auto",
-        tolerance: float = 1e-5,
+        tolerance: float | None = None,
         backend: Literal["native", "ndarray", "wgpu"] | None = None,
     ) -> Deployed:
         """See `Grid.deploy`."""
@@ -79,17 +80,16 @@ class AsyncGrid:
         from ._export.reference import Reference
         from ._export.upload import upload
 
-        exported = await self._session.compute(lambda: export(model, sample, converters or {}, nulls))
+        exported = await self._session.compute(lambda: export(model, sample, features, converters or {}, nulls))
         if classes is not None:
             exported = exported.with_classes(classes)
         if trained_until is not None:
             until = trained_until.isoformat() if isinstance(trained_until, date) else trained_until
             exported = replace(exported, trained_until=until)
-        features = [feature for each in exported.inputs for feature in each.features]
-        maps = [each for each in await self.resources("map") if _schema.has_columns(each, features)]
-        _label_columns.refuse_as_inputs(features, maps)
-        rows = sample if reference is None else reference
-        file = await self._session.compute(lambda: Reference.of(rows, exported, is_optional=reference is None))
+        maps = [each for each in await self.resources("map") if _schema.has_columns(each, exported.features)]
+        _label_columns.refuse_as_inputs(exported.features, maps)
+        file = await self._session.compute(lambda: Reference.choose(reference, sample, exported))
+        tolerance = exported.default_tolerance if tolerance is None else tolerance
         version, drift = await upload(self._session, name, replace(exported, backend=backend), file, alias, tolerance)
         return Deployed(name, version.version, alias, list(version.features), list(version.columns()), drift)
 

@@ -85,25 +85,33 @@ class Grid:
         model: Any,
         *,
         sample: Any,
+        features: Sequence[str] | None = None,
         reference: Any = None,
         alias: str | None = None,
         trained_until: date | str | None = None,
         classes: Sequence[Any] | None = None,
         converters: Mapping[type, tuple[Any, ...]] | None = None,
         nulls: Literal["auto", "reject"] = "auto",
-        tolerance: float = 1e-5,
+        tolerance: float | None = None,
         backend: Literal["native", "ndarray", "wgpu"] | None = None,
     ) -> Deployed:
         """Deploys a trained model as the next version of `name`, if the grid's predictions match its library's.
 
         Args:
-            model: An estimator or pipeline of scikit-learn; a model of XGBoost, LightGBM or CatBoost; or a PyTorch
-                module that takes one tensor of shape (rows, features). Or the MLflow URI or directory of one, such as
-                `models:/fraud@champion`: loading it may run its code in this process.
+            model: An estimator or pipeline of scikit-learn; a model of XGBoost, LightGBM or CatBoost; a PyTorch
+                module that takes one tensor of shape (rows, numbers). Or the MLflow URI or directory of one of these,
+                such as `models:/fraud@champion`: loading it may run its code in this process. Or a Keras model or an
+                `ExportedProgram` of PyTorch with one input of any shape; a `SentenceTransformer` or a `CrossEncoder`;
+                a model of timm; a pipeline of transformers for `text-classification`, `image-classification` or
+                `feature-extraction`, which gives the mean of its tokens' vectors.
             sample: Rows as the model takes them. They name the features. The first 1,000 are compared, and so are rows
-                that are generated from them. The columns of an array are called `x0`, `x1`, ..
+                that are generated from them. The columns of an array are called `x0`, `x1`, .. Of texts the first
+                32 rows are compared, and of images, which are the bytes of JPEG or PNG files, the first 16.
+            features: The sample's columns that the model reads, in its order; by default all that it knows. They fill
+                a network's input in row-major order, and a column of vectors gives all its elements.
             reference: At least 1,000 rows that drift is measured against and explanations compare with, such as the
                 training data. By default the sample; a smaller one gives no drift report, as `Deployed.drift` says.
+                A model of texts or images has no default.
             alias: An alias to move to the new version. Maps that are bound to it switch at once.
             trained_until: The end of the training data: a date, or a time with its zone. Backtests leave out the
                 rows before it.
@@ -113,7 +121,7 @@ class Grid:
                 as an optional third.
             nulls: `auto`: a feature may be null if the library accepts that. `reject`: none may be.
             tolerance: How far predictions may differ, times the largest in the sample if that is above 1. Generated
-                rows may differ ten times as far.
+                rows may differ ten times as far. By default 0.00001, and 0.02 for images, because JPEG decoders differ.
             backend: What runs the model on every node: `native` (the grid's own kernels), `ndarray` (burn on the CPU)
                 or `wgpu` (burn on a GPU). By default the node's `scoring.backend`, or else `native`.
 
@@ -133,6 +141,7 @@ class Grid:
                 name,
                 model,
                 sample=sample,
+                features=features,
                 reference=reference,
                 alias=alias,
                 trained_until=trained_until,
@@ -217,6 +226,9 @@ class Grid:
         Among other texts, `score` must choose. With more classes there is a column `model_class` for each.
         A column keeps its class in later versions and later calls, unless `score` names another.
 
+        An embedding gets one column of vectors. A classifier of texts or images gets one with its best class, and
+        `model_confidence` with the probability of that class. A model may read the scores of other models.
+
         A later call changes only what its arguments say: the binding keeps its features, rules and settings. Each
         change comes as a warning and in the map's `defined`, also a `model` that undoes a promotion or a rollback.
         The expression of a feature goes when the version no longer reads it.
@@ -225,7 +237,8 @@ class Grid:
             key: The sample's column or index that identifies a row.
             model: `name@alias` follows the alias. `name@2` stays with that version, `name` with the current highest.
             sample: Rows as they will be written, for their names and types. They are not stored.
-            score: Another name for the scores, or the class for each column: `{"risk": "malignant"}`.
+            score: Another name for the scores, or the class for each column: `{"risk": "malignant"}`. The name
+                of an output gives a vector of all its elements: `{"code": "prediction"}`.
             deadline: Seconds that a write waits for its score. At first 0.05 by default, or more for a slow model.
             timezone: The zone of times that have none, in all writes through the returned map.
             force: Accepts a change after which a binding cannot be rolled back, which is otherwise a `ConflictError`.

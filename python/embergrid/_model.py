@@ -9,6 +9,7 @@ from contextlib import suppress
 from dataclasses import dataclass
 from typing import Any, NamedTuple
 
+import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
@@ -19,28 +20,45 @@ from ._session import Session
 from ._values import Zone
 from .errors import DeniedError, InvalidError, NotFoundError
 
+#: The name of an output that is stored as one vector by default.
+EMBEDDING = "embedding"
+#: The name of an output that has the probability of the class in the output `label`.
+CONFIDENCE = "confidence"
+#: With more classes than this, a classifier's default is one column with its label.
+MAX_CLASS_COLUMNS = 100
+
 
 class Score(NamedTuple):
     #: As a binding names it and the grid reports it: `probabilities.fraud`, `prediction`.
     selector: str
     kind: str
-    #: The column of `ModelVersion.predict` that it is read from: `output[index]`.
-    element: str
-    #: Whether it is one minus that element: the first class of a classifier that gives the second alone.
-    is_complement: bool
+    #: The columns of `ModelVersion.predict` that it is read from: `output[index]`. Only a vector has several.
+    elements: tuple[str, ...]
+    #: Whether it is one minus its element: the first class of a classifier that gives the second alone.
+    is_complement: bool = False
 
     @staticmethod
     def of(output: _native.OutputInfo, at: int) -> Score:
         """The score for the label at this position."""
         element = at - (len(output["labels"]) - output["width"])
-        return Score(output["selectors"][at], output["kind"], f"{output['name']}[{max(element, 0)}]", element < 0)
+        return Score(output["selectors"][at], output["kind"], (f"{output['name']}[{max(element, 0)}]",), element < 0)
+
+    @staticmethod
+    def whole(output: _native.OutputInfo) -> Score:
+        """The score for all elements: a vector if there are several."""
+        elements = tuple(f"{output['name']}[{at}]" for at in range(output["width"]))
+        kind = f"vector<f32,{len(elements)}>" if len(elements) > 1 else output["kind"]
+        return Score(output["selector"], kind, elements)
 
     def matches(self, selector: str) -> bool:
         """Whether a selector names it, in any spelling of its label."""
         return _canonical(self.selector) == _canonical(selector)
 
-    def read(self, elements: pa.Table) -> pa.ChunkedArray:
-        values = elements[self.element]
+    def read(self, elements: pa.Table) -> pa.Array | pa.ChunkedArray:
+        if len(self.elements) > 1:
+            matrix = np.column_stack([elements[name].to_numpy() for name in self.elements])
+            return pa.FixedSizeListArray.from_arrays(matrix.astype(np.float32).ravel(), len(self.elements))
+        values = elements[self.elements[0]]
         return pc.subtract(pa.scalar(1, values.type), values) if self.is_complement else values
 
 
@@ -75,7 +93,18 @@ class ModelVersion:
 
     @property
     def _scored_outputs(self) -> list[_native.OutputInfo]:
-        return [output for output in self.outputs if output["kind"] in ("f32", "f64")] or self.outputs
+        floats = [output for output in self.outputs if output["kind"] in ("f32", "f64")]
+        return [output for output in floats if output["name"] != CONFIDENCE] or floats or self.outputs
+
+    @property
+    def _whole_outputs(self) -> dict[str, Score]:
+        """The outputs that fit one column, by their names in the graph and their standard names."""
+        fitting = [each for each in self.outputs if len(each["labels"]) == 1 or each in self._vectors]
+        return {name: Score.whole(each) for each in fitting for name in (each["name"], each["selector"])}
+
+    @property
+    def _vectors(self) -> list[_native.OutputInfo]:
+        return [each for each in self.outputs if each["kind"] in ("f32", "f64") and each["width"] > 1]
 
     def scores(self, wanted: str | Mapping[str, str] | None, bindings: list[_native.BindingInfo]) -> dict[str, Score]:
         """Score columns by name. One that the bindings write keeps its class, unless `wanted` names another."""
@@ -95,7 +124,7 @@ class ModelVersion:
     def columns(self, wanted: str | Mapping[str, str] | None = None) -> Mapping[str, Score | None]:
         """The default of each score column; None if it is open which of two classes it holds.
 
-        `wanted` is the stem of their names, or gives the label of the element for each.
+        `wanted` is the stem of their names, or gives for each the label of an element or the name of an output.
         """
         outputs = self._scored_outputs
         stem = wanted if wanted and isinstance(wanted, str) else _identifier(self.name)
@@ -105,17 +134,29 @@ class ModelVersion:
             for at, (label, word) in enumerate(zip(output["labels"], output["words"], strict=True)):
                 labelled[prefix + label] = named[f"{stem}_{_identifier(prefix)}{word}"] = Score.of(output, at)
         if isinstance(wanted, Mapping):
+            labelled |= {name: score for name, score in self._whole_outputs.items() if name not in labelled}
             if unknown := [label for label in wanted.values() if str(label) not in labelled]:
                 raise InvalidError(
                     f"the model `{self.name}` gives no {listed(unknown)}", f"it gives {listed(labelled)}"
                 )
             return {column: labelled[str(label)] for column, label in wanted.items()}
+        if summary := self._summary(stem, len(named)):
+            return summary
         if len(outputs) == 1 and outputs[0]["is_classifier"] and len(named) == 2:
             positive = _native.positive_class(outputs[0]["labels"], stem)
             return {stem: None if positive is None else Score.of(outputs[0], positive)}
         if len(named) == 1 and self._is_doubtful_margin(stem):
             return {stem: None}
         return {stem: [*named.values()][0]} if len(named) == 1 else named
+
+    def _summary(self, stem: str, elements: int) -> dict[str, Score]:
+        """The columns of a model whose `elements` should not get one each: its embedding, or its best class."""
+        whole = self._whole_outputs
+        if EMBEDDING in whole:
+            return {stem: whole[EMBEDDING]}
+        if "label" in whole and CONFIDENCE in whole:
+            return {stem: whole["label"], f"{stem}_{CONFIDENCE}": whole[CONFIDENCE]}
+        return {stem: whole["label"]} if "label" in whole and elements > MAX_CLASS_COLUMNS else {}
 
     def _is_doubtful_margin(self, column: str) -> bool:
         """Whether the only score is the margin of a class among texts, which the column may not mean."""
@@ -135,7 +176,7 @@ class ModelVersion:
         if len({_canonical(selector) for selector in selectors}) > 1:
             raise InvalidError(f"the columns `{column}` of several maps hold {listed(selectors)}", hint)
         given = [Score.of(output, at) for output in self.outputs for at in range(len(output["labels"]))]
-        same = [each for each in given if each.matches(selectors[0])]
+        same = [each for each in [*given, *map(Score.whole, self._vectors)] if each.matches(selectors[0])]
         if not same:
             raise InvalidError(f"the column `{column}` holds `{selectors[0]}`, which `{self.pinned}` lacks", hint)
         return next((each for each in same if each.selector == selectors[0]), same[0])

@@ -42,6 +42,7 @@ class MapInfo(TypedDict):
 class OutputInfo(TypedDict):
     name: str
     kind: str
+    selector: str
     is_classifier: bool
     labels: list[str]
     words: list[str]
@@ -136,7 +137,12 @@ class Client:
     def bindings(self) -> Call[list[BindingInfo]]: ...
     def model(self, name: str) -> Call[ModelInfo]: ...
     def deploy(
-        self, name: str, manifest: str, model_file: str, files: list[tuple[str, bytes]], reference: tuple[str, bool]
+        self,
+        name: str,
+        manifest: str,
+        model_file: str,
+        files: list[tuple[str, bytes]],
+        reference: tuple[str, bool] | None,
     ) -> Call[str]: ...
     def set_alias(self, name: str, alias: str, version: int) -> Call[list[str]]: ...
     def deploy_processor(self, name: str, module: bytes, alias: str | None) -> Call[int]: ...

@@ -156,25 +156,25 @@ impl Client {
         Call::new(async move { client.model(&name).await.map(ModelInfo::from) })
     }
 
-    /// `reference` is a path among the files, and whether its rows are optional. Gives the sentence about drift.
+    /// `reference` is a path among the files, and whether its rows are optional. Gives the sentence about drift, or an empty one.
     fn deploy(
         &self,
         name: String,
         manifest: String,
         model_file: String,
         files: Vec<(String, Vec<u8>)>,
-        reference: (String, bool),
+        reference: Option<(String, bool)>,
     ) -> Call {
         let client = self.0.clone();
         let files = files.into_iter().map(|(path, content)| (path, content.into())).collect();
-        let (reference, is_reference_optional) = (Some(reference.0), reference.1);
+        let (reference, is_reference_optional) = reference.unzip();
         let model = Deployment {
             name,
             manifest: Some(manifest),
             model_file,
             files,
             reference,
-            is_reference_optional,
+            is_reference_optional: is_reference_optional.unwrap_or_default(),
             ..Deployment::default()
         };
         Call::new(

@@ -104,6 +104,8 @@ struct VersionInfo {
 struct OutputInfo {
     name: String,
     kind: String,
+    /// The text that the grid reports for a column that is bound to the whole output.
+    selector: String,
     is_classifier: bool,
     /// The classes of a classifier; otherwise the labels of the elements.
     labels: Vec<String>,
@@ -134,6 +136,7 @@ impl From<OutputStatus> for OutputInfo {
             is_classifier,
             words: label_words(&labels),
             selectors: labels.iter().map(selector).collect(),
+            selector: stem,
             labels,
             width,
         }

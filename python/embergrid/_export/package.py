@@ -2,30 +2,48 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field, replace
 from typing import Any
 
 import numpy as np
 import pandas as pd
-from onnx import numpy_helper
+from onnx import ModelProto, numpy_helper
 
 from .._frames import listed
+from .._model import CONFIDENCE, EMBEDDING
 from .._native import canonical_label
 from .._resources import to_json
 from ..errors import InvalidError
-from .sample import Golden
+from .probes import Probes, generate
+from .sample import Golden, Predict, Sample
 
 #: Stands for a null text in the graphs that are written here.
 NULL_TEXT = "\u2400null"
 FILES = {"onnx": "model.onnx", "xgboost": "model.ubj", "lightgbm": "model.txt"}
 GOLDEN = "test_data_set_0"
-DTYPES = {"f32": np.float32, "f64": np.float64, "i64": np.int64, "str": object}
+DTYPES = {"f32": np.float32, "f64": np.float64, "i64": np.int64, "str": object, "bytes": object}
+TOLERANCE = 1e-5
+
+
+def to_matrix(rows: pd.DataFrame, kind: str) -> Any:
+    """Shape (rows, numbers). A column of vectors gives a number for each element."""
+    return np.hstack([_numbers(name, values) for name, values in rows.items()]).astype(DTYPES[kind], order="C")
+
+
+def _numbers(name: str, values: pd.Series) -> Any:
+    try:
+        return np.array([np.nan if each is pd.NA else each for each in values], np.float64).reshape(len(values), -1)
+    except (TypeError, ValueError):
+        raise InvalidError(
+            f"the column `{name}` holds neither numbers nor vectors of one length",
+            "leave out the rows in which a vector is null, or choose other columns with `features=`",
+        ) from None
 
 
 @dataclass(frozen=True)
 class Input:
-    """A tensor of shape (rows, features)."""
+    """A tensor of shape (rows, features), or (rows, *shape)."""
 
     name: str
     kind: str
@@ -33,12 +51,17 @@ class Input:
     nullable: bool
     #: For features that the model takes as codes, the value of each code.
     categories: dict[str, list[Any]] = field(default_factory=dict)
+    #: The dimensions of one row of a network's input.
+    shape: list[int] | None = None
 
     def manifest(self) -> dict[str, Any]:
         policy = {"missing": NULL_TEXT} if self.kind == "str" else {"null": "nan"}
-        return {"name": self.name, "type": self.kind, "features": self.features} | (policy if self.nullable else {})
+        entry = {"name": self.name, "type": self.kind, "features": self.features, "shape": self.shape}
+        return entry | (policy if self.nullable else {})
 
     def tensor(self, rows: pd.DataFrame) -> Any:
+        if self.shape:
+            return to_matrix(rows[self.features], self.kind).reshape(-1, *self.shape)
         return np.array([self._column(name, rows[name]) for name in self.features], DTYPES[self.kind]).T
 
     def _column(self, name: str, values: pd.Series) -> list[Any]:
@@ -51,11 +74,52 @@ class Input:
 
 
 @dataclass(frozen=True)
+class Media:
+    """Texts or images. The node writes the tokenizer or the decoder into the graph, which then has this `input`."""
+
+    #: It is named like its section of the manifest.
+    input: Input
+    #: The keys of that section.
+    settings: dict[str, Any]
+    #: The files that the section names.
+    files: dict[str, bytes] = field(default_factory=dict)
+    probes: Callable[[Golden], list[Probes]] = lambda _: []
+    tolerance: float = TOLERANCE
+
+
+@dataclass(frozen=True)
 class Output:
+    """The output of the exported graph that is compared with the library."""
+
     name: str
     kind: str
     #: Empty: the elements are numbered. Two for one element: it is the probability of the second.
     labels: list[str]
+    #: The keys of the manifest that make the node replace it.
+    pooling: str | None = None
+    activation: str | None = None
+
+    @property
+    def served_name(self) -> str:
+        """Its name in the deployed version."""
+        return EMBEDDING if self.pooling else "probabilities" if self.activation else self.name
+
+    def manifest(self) -> list[dict[str, Any]]:
+        entry = {"name": self.name, "labels": self.labels, "pooling": self.pooling, "activation": self.activation}
+        return [entry, {"name": CONFIDENCE}] if self.activation == "softmax" else [entry]
+
+    def golden(self, expected: Any) -> list[Any]:
+        """The values of all outputs of the deployed version, given those of this one."""
+        if self.activation != "softmax":
+            return [expected]
+        return [expected, np.array(self.labels, object)[expected.argmax(axis=1)], expected.max(axis=1, keepdims=True)]
+
+    def decided_rows(self, expected: Any, atol: float) -> Any:
+        """The positions of the rows whose label, if there is one, is the same for all values within `atol`."""
+        if self.activation != "softmax":
+            return np.arange(len(expected))
+        best = np.sort(expected, axis=1)[:, -2:]
+        return np.flatnonzero(best[:, -1] - best[:, 0] > 2 * atol)
 
 
 @dataclass(frozen=True)
@@ -75,6 +139,26 @@ class Package:
     backend: str | None = None
     #: Further keys of the manifest's `[training]`.
     provenance: dict[str, str | None] = field(default_factory=dict)
+    media: Media | None = None
+
+    @staticmethod
+    def of_media(
+        graph: ModelProto, media: Media, output: Output, sample: Sample, predict: Predict, library: str
+    ) -> Package:
+        """A network that reads texts or images."""
+        golden = Golden(sample, predict)
+        return Package("onnx", graph.SerializeToString(), [media.input], output, golden, library, media=media)
+
+    @property
+    def features(self) -> list[str]:
+        return [feature for each in self.inputs for feature in each.features]
+
+    @property
+    def default_tolerance(self) -> float:
+        return self.media.tolerance if self.media else TOLERANCE
+
+    def probes(self) -> list[Probes]:
+        return self.media.probes(self.golden) if self.media else generate(self.golden, self.features)
 
     def with_classes(self, classes: Sequence[Any]) -> Package:
         """Names numbered classes, or renames all. Labels that partly match the model's own are a conflict."""
@@ -89,6 +173,8 @@ class Package:
         return replace(self, output=replace(self.output, labels=labels))
 
     def manifest(self, name: str, version: int, atol: float) -> str:
+        inputs = {"inputs": [each.manifest() for each in self.inputs]}
+        has_golden = len(self.golden_rows(atol)) > 0
         return to_json(
             {
                 "format": 1,
@@ -97,9 +183,9 @@ class Package:
                 "file": FILES[self.kind],
                 "kind": self.kind,
                 "backend": self.backend,
-                "inputs": [each.manifest() for each in self.inputs],
-                "outputs": [{"name": self.output.name, "labels": self.output.labels}],
-                "golden": {"dirs": [GOLDEN], "rtol": 0.0, "atol": atol},
+                **({self.media.input.name: self.media.settings} if self.media else inputs),
+                "outputs": self.output.manifest(),
+                "golden": {"dirs": [GOLDEN], "rtol": 0.0, "atol": atol} if has_golden else None,
                 "training": {"library": self.library, "trained_until": self.trained_until, **self.provenance},
             }
         )
@@ -108,12 +194,18 @@ class Package:
         """Shape (rows, elements)."""
         return self.golden.predictions().astype(DTYPES[self.output.kind])
 
-    def files(self) -> list[tuple[str, bytes]]:
-        rows, expected = self.golden.rows(), self.expected()
+    def golden_rows(self, atol: float) -> Any:
+        """The positions of the rows that every node must reproduce."""
+        return self.output.decided_rows(self.expected(), atol)
+
+    def files(self, atol: float) -> list[tuple[str, bytes]]:
+        kept = self.golden_rows(atol)
+        rows, expected = self.golden.rows().iloc[kept], self.expected()[kept]
         tensors = {f"input_{at}": each.tensor(rows) for at, each in enumerate(self.inputs)}
         # Boosters return a vector if there is one prediction per row.
-        tensors["output_0"] = expected.ravel() if self.kind != "onnx" and expected.shape[1] == 1 else expected
+        outputs = [expected.ravel()] if self.kind != "onnx" and expected.shape[1] == 1 else self.output.golden(expected)
+        tensors |= {f"output_{at}": values for at, values in enumerate(outputs)}
         golden = [
             (f"{GOLDEN}/{name}.pb", numpy_helper.from_array(data).SerializeToString()) for name, data in tensors.items()
         ]
-        return [(FILES[self.kind], self.content), *golden]
+        return [(FILES[self.kind], self.content), *(self.media.files.items() if self.media else ()), *golden]

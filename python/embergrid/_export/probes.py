@@ -80,17 +80,22 @@ def generate(golden: Golden, features: list[str]) -> list[Probes]:
 
     def vary(values: dict[str, list[Any]]) -> tuple[pd.DataFrame, list[str]]:
         changes = [Change(random.randint(len(frame)), name, each) for name in values for each in values[name]]
-        return _described(frame, [changes[at] for at in np.sort(random.permutation(len(changes))[:MAX_ROWS])])
+        return described(frame, [changes[at] for at in np.sort(random.permutation(len(changes))[:MAX_ROWS])])
 
     kinds = [
         vary({name: _above(values) for name, values in numbers.items()}),
         vary({name: _below(values) for name, values in numbers.items()}),
         vary({name: _categories(frame[name]) for name in features}),
         vary({name: _texts(frame[name], random) for name in features}),
-        _described(frame, _split_points(golden, numbers, random)),
+        described(frame, _split_points(golden, numbers, random)),
         _recombined(frame, random),
         _several_nulls(golden, random),
     ]
+    return answered(golden, kinds)
+
+
+def answered(golden: Golden, kinds: list[tuple[pd.DataFrame, list[str]]]) -> list[Probes]:
+    """Asks the library for each kind of rows, which come with their origins."""
     answers = ((rows, origins, *_ask(golden, rows)) for rows, origins in kinds)
     return [
         Probes(golden.plain(rows[taken]), predictions[taken], list(itertools.compress(origins, taken)))
@@ -130,7 +135,8 @@ def _changed(frame: pd.DataFrame, changes: list[Change]) -> pd.DataFrame:
     return pd.DataFrame(columns)
 
 
-def _described(frame: pd.DataFrame, changes: list[Change]) -> tuple[pd.DataFrame, list[str]]:
+def described(frame: pd.DataFrame, changes: list[Change]) -> tuple[pd.DataFrame, list[str]]:
+    """A row for each change, and its origin."""
     origins = [f"row {row} of the sample with `{name}` set to {value!r:.80}" for row, name, value in changes]
     return _changed(frame, changes), origins
 

@@ -26,11 +26,18 @@ class Reference:
     is_optional: bool
 
     @staticmethod
+    def choose(reference: Any, sample: Any, package: Package) -> Reference | None:
+        """The user's reference, else the sample. Texts and images take too long to score unless they are asked for."""
+        if reference is not None:
+            return Reference.of(reference, package, is_optional=False)
+        return None if package.media else Reference.of(sample, package, is_optional=True)
+
+    @staticmethod
     def of(rows: Any, package: Package, is_optional: bool) -> Reference:
         frame, columns = wrap(rows), list(package.golden.sample.frame)
         if isinstance(frame, NumpyFrame) and len(frame.names) == len(columns):
             frame.names = columns
-        names = [feature for each in package.inputs for feature in each.features]
+        names = package.features
         try:
             table = pa.table({name: _array(frame.feature(name)) for name in names})
         except InvalidError as error:

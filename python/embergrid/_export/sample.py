@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import sys
 import warnings
-from collections.abc import Callable, Container, Sequence
+from collections.abc import Callable, Collection, Container, Sequence
 from dataclasses import dataclass, replace
 from typing import Any
 
@@ -44,6 +44,21 @@ class Sample:
         if lacking := [name for name in features if name not in self.frame]:
             raise InvalidError(f"the sample lacks {listed(lacking)}", "include the columns of the training data")
         return replace(self, frame=self.frame[list(features)])
+
+    def of_media(self, kind: type, widths: Collection[int], rows: int) -> Sample:
+        """The first `rows` for a model that reads values of `kind`, from as many columns as one of `widths` says."""
+        frame, wanted = self.frame.head(rows).astype(object), "texts" if kind is str else "the bytes of image files"
+        if frame.shape[1] not in widths:
+            raise InvalidError(
+                f"the model reads {wanted} from {' or '.join(map(str, widths))} of the columns {listed(frame)}",
+                "say which with `features=[..]`",
+            )
+        for name, values in frame.items():
+            if (at := next((at for at, value in enumerate(values) if not isinstance(value, kind)), None)) is not None:
+                raise InvalidError(
+                    f"the model reads {wanted}, and `{name}` is {values[at]!r:.40} in row {at} of the sample"
+                )
+        return replace(self, frame=frame)
 
     def as_given(self, frame: pd.DataFrame) -> Any:
         """Rows for the library, which treats polars and pandas frames differently."""

@@ -9,41 +9,45 @@ import math
 from typing import Any
 
 import numpy as np
+import pandas as pd
 
 from .._frames import PandasFrame, listed
 from .._model import ModelVersion, move_alias
 from .._session import Session
 from ..errors import Error, ExportError, InvalidError, NotFoundError
 from .package import DTYPES, FILES, Package
-from .probes import Halving, Probes, generate
+from .probes import Halving, Probes
 from .reference import FILE, Reference
 
 #: Probes lie up to ten times the sample's range outside it, and rounding errors grow with the values.
 PROBE_TOLERANCE = 10
+#: Smaller probabilities count as 0: a sigmoid may be approximated to this precision.
+SMALLEST_PROBABILITY = 3e-7
 
 
 async def upload(
-    session: Session, name: str, package: Package, reference: Reference, alias: str | None, tolerance: float
+    session: Session, name: str, package: Package, reference: Reference | None, alias: str | None, tolerance: float
 ) -> tuple[ModelVersion, str]:
     """Returns the version, and the sentence that says whether it has a drift report."""
     atol = _absolute(tolerance, package)
-    client, files = await session.client(), await session.compute(package.files)
-    features = [feature for each in package.inputs for feature in each.features]
-    probes = await session.compute(lambda: generate(package.golden, features))
+    client, files = await session.client(), await session.compute(lambda: package.files(atol))
+    probes = await session.compute(package.probes)
     try:
         number = (await session.run(client.model(name)))["next_version"]
     except NotFoundError:
         number = 1
-    manifest, files = package.manifest(name, number, atol), [*files, (FILE, reference.content)]
+    manifest = package.manifest(name, number, atol)
+    if reference:
+        files.append((FILE, reference.content))
     try:
-        drift = await session.run(
-            client.deploy(name, manifest, FILES[package.kind], files, (FILE, reference.is_optional))
-        )
+        declared = (FILE, reference.is_optional) if reference else None
+        drift = await session.run(client.deploy(name, manifest, FILES[package.kind], files, declared))
     except InvalidError as error:
         if "reference" in error._detail:
             raise
         if found := error._detail.get("mismatch"):
-            raise _golden_difference(package, found["element"], found["given"]) from None
+            row, element = divmod(found["element"], package.expected().shape[1])
+            raise _golden_difference(package, package.golden_rows(atol)[row], element, found["given"]) from None
         raise ExportError(error.message, error.hint) from None
     try:
         version = await ModelVersion.resolve(session, f"{name}@{number}")
@@ -62,7 +66,7 @@ async def upload(
         with contextlib.suppress(Error):
             await session.call("RemoveModel", model=name, version=number)
         raise
-    return version, drift
+    return version, drift or "no drift report: it needs a `reference` of 1,000 rows"
 
 
 def _absolute(tolerance: float, package: Package) -> float:
@@ -76,14 +80,13 @@ def _absolute(tolerance: float, package: Package) -> float:
 
 async def _compare(session: Session, version: ModelVersion, package: Package, atol: float) -> None:
     try:
-        table = await version.predict(session, PandasFrame(package.golden.rows()), None)
+        given = await _predict(session, version, package, package.golden.rows())
     except InvalidError as error:
         raise ExportError(f"the grid cannot score the sample: {error}", "nothing was deployed") from None
-    given, expected = table.to_pandas().to_numpy(), package.expected()
-    same = _agree(given, expected, 0, atol)
+    same = _agree(given, package.expected(), 0, atol)
     if not same.all():
-        element = int(np.argmin(same))
-        raise _golden_difference(package, element, given.flat[element])
+        row, element = np.argwhere(~same)[0]
+        raise _golden_difference(package, row, element, given[row, element])
 
 
 async def _compare_probes(
@@ -93,15 +96,25 @@ async def _compare_probes(
     batches, dtype = Halving(len(probes.rows)), DTYPES[package.output.kind]
     for batch in batches:
         try:
-            table = await version.predict(session, PandasFrame(probes.rows.iloc[batch]), None)
+            given = await _predict(session, version, package, probes.rows.iloc[batch])
         except InvalidError:
             batches.refuse(batch)
             continue
-        given, expected = table.to_pandas().to_numpy(), probes.predictions[batch].astype(dtype)
+        expected = probes.predictions[batch].astype(dtype)
         same = _agree(given, expected, rtol, atol)
+        if package.output.activation:
+            # A confident classifier shows a wrong token only in the ratio of its small probabilities.
+            same &= _agree(given, expected, PROBE_TOLERANCE * rtol, SMALLEST_PROBABILITY)
         if not same.all():
             row, element = np.argwhere(~same)[0]
             raise _difference(package, probes.origins[batch[row]], expected[row, element], given[row, element])
+
+
+async def _predict(session: Session, version: ModelVersion, package: Package, rows: pd.DataFrame) -> Any:
+    """The grid's values of the output that is compared. Shape (rows, elements)."""
+    table = await version.predict(session, PandasFrame(rows), None)
+    elements = [name for name in table.column_names if name.startswith(f"{package.output.served_name}[")]
+    return table.select(elements).to_pandas().to_numpy()
 
 
 def _agree(given: Any, expected: Any, rtol: float, atol: float) -> Any:
@@ -109,9 +122,8 @@ def _agree(given: Any, expected: Any, rtol: float, atol: float) -> Any:
     return np.isclose(given, expected, rtol, atol) if expected.dtype.kind == "f" else given == expected
 
 
-def _golden_difference(package: Package, element: int, given: object) -> ExportError:
-    expected = package.expected()
-    return _difference(package, package.golden.origins[element // expected.shape[1]], expected.flat[element], given)
+def _golden_difference(package: Package, row: int, element: int, given: object) -> ExportError:
+    return _difference(package, package.golden.origins[row], package.expected()[row, element], given)
 
 
 def _difference(package: Package, origin: str, expected: Any, given: object) -> ExportError:
