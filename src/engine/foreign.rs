@@ -7,19 +7,31 @@ pub(super) fn recognize(bytes: &[u8]) -> Option<&'static str> {
     let known: [(&[&[u8]], &str); 11] = [
         (
             &[b"\x80\x02", b"\x80\x03", b"\x80\x04", b"\x80\x05"],
-            "it is a pickle, which only Python can load: export the model to ONNX, or save it with its library's `save_model`",
+            "it is a pickle, which only Python can load: load it there, and pass the model to `grid.deploy`",
         ),
-        (&[b"PK\x03\x04"], "it is a zip archive, as `torch.save` and Keras write: export the model to ONNX"),
-        (&[b"\x89HDF"], "it is HDF5, as Keras writes: export the model to ONNX"),
+        (
+            &[b"PK\x03\x04"],
+            "it is a zip archive, as PyTorch and Keras write: load it in Python, and pass the model to `grid.deploy`",
+        ),
+        (
+            &[b"\x89HDF"],
+            "it is HDF5, as Keras writes: load it in Python, and pass the model to `grid.deploy`",
+        ),
         (
             &[b"x\x01", b"x\x5e", b"x\x9c", b"x\xda", b"BZh", b"\xfd7zXZ", b"\x04\x22\x4d\x18"],
-            "it is compressed, as joblib's pickles are: unpack it, or export the model to ONNX",
+            "it is compressed, as joblib's pickles are: unpack it, or load it in Python and pass the model to `grid.deploy`",
         ),
-        (&[b"CBM1"], "it is in CatBoost's native format: save it with `save_model(.., format=\"onnx\")`"),
+        (
+            &[b"CBM1"],
+            "it is in CatBoost's native format: save it with `save_model(.., format=\"onnx\")`, which takes only models without categorical features",
+        ),
         (&[b"\x1f\x8b"], "it is compressed by gzip: unpack it"),
         (&[b"version https://git-lfs"], "it is a Git LFS pointer, not the file itself: run `git lfs pull`"),
         (&[b"<!doctype html", b"<html"], "it is a web page (HTML): was it downloaded without signing in?"),
-        (&[b"<?xml", b"<pmml"], "it is XML, perhaps PMML: export the model to ONNX"),
+        (
+            &[b"<?xml", b"<pmml"],
+            "it is XML, perhaps PMML, which cannot be deployed: deploy the model that it was written from",
+        ),
         (
             &[b"binf"],
             "it is in XGBoost's old binary format: load it with XGBoost 3.0 or older, and save it as model.json",
