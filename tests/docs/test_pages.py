@@ -16,8 +16,10 @@ from workspace import Workspace
 
 #: tests/feast runs this one, because it needs Feast and the Python package.
 FEAST_GUIDE = ROOT / "src/docs/guides/feast.md"
-PAGES = [ROOT / "README.md", *sorted(ROOT.glob("src/docs/start/*.md")), *sorted(ROOT.glob("src/docs/guides/*.md"))]
-PAGES.remove(FEAST_GUIDE)
+#: tests/networks runs these, because they need PyTorch or TensorFlow.
+NETWORK_GUIDES = [ROOT / f"src/docs/guides/{name}.md" for name in ("texts", "images", "sensors")]
+GUIDES = sorted({*ROOT.glob("src/docs/guides/*.md")} - {FEAST_GUIDE, *NETWORK_GUIDES})
+PAGES = [ROOT / "README.md", *sorted(ROOT.glob("src/docs/start/*.md")), *GUIDES]
 IS_UPDATE = os.environ.get("UPDATE_EXPECT") == "1"
 #: An update cannot know the right output of a command with `eventually`, so it takes the one after this time.
 SETTLE_S = 10

@@ -8,11 +8,13 @@ import socket
 import sys
 from pathlib import Path
 
-from harness import BINARY, PASSWORD, ROOT, Server, probe_ports
+from harness import BINARY, PASSWORD, ROOT, Server, free_port, probe_ports
 from terminal import Terminal
 
 NODE_PORTS = (7700, 7701, 7710, 7711, 7720, 7721)
 SERVER_PORTS = {"kafka": "9092", "postgres": "5432"}
+#: A page starts this server itself.
+MQTT_PORT = "1883"
 
 
 def free_node_ports(stack):
@@ -42,6 +44,8 @@ class Workspace:
                 server = Server(name)
                 stack.callback(server.close)
                 self.replacements[port] = str(server.port)
+        if any(MQTT_PORT in command for command in commands):
+            self.replacements[MQTT_PORT] = str(free_port())
         self._copy_repository()
         self.terminal, self.other_terminal = self._open_terminal(), None
         if "embergrid node" not in commands[0]:
