@@ -65,3 +65,8 @@ def test_only_volatile_differences_are_ignored():
         assert not is_same("3 rows in 0.2 s\na 0.912345", printed)
     assert is_same("1: version 4", "1: version 9") and not is_same("`risk@live`, version 1", "`risk@live`, version 2")
     assert not is_same("3.7033616643362963", "3.1033616643362963")
+
+
+def test_the_guides_of_long_steps_are_well_formed():
+    for path in FEAST_GUIDE, *NETWORK_GUIDES:
+        assert read_steps(path.read_text())

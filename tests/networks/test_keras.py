@@ -40,3 +40,8 @@ def test_an_open_dimension_follows_from_the_sample(grid, name, readings, sequenc
     model = keras.Sequential([keras.Input((None, 3)), layers.Dense(1), layers.GlobalMaxPooling1D()])
     grid.deploy(name, model, sample=readings)
     assert_allclose(grid.predict(name, readings), np.asarray(keras.ops.convert_to_numpy(model(sequences))), atol=1e-5)
+
+
+def test_an_hdf5_file_is_loaded_by_keras(grid, name, readings, tmp_path):
+    keras.Sequential([keras.Input((48,)), layers.Dense(1)]).save(tmp_path / "model.h5")
+    assert grid.deploy(name, keras.saving.load_model(tmp_path / "model.h5"), sample=readings).scores == [name]

@@ -1,0 +1,67 @@
+"""Outputs that fill one column, and models that read them. tests/networks has the libraries that give such outputs."""
+
+import numpy as np
+import onnx
+import pandas as pd
+import pytest
+from numpy.testing import assert_allclose
+from sklearn.linear_model import LinearRegression
+from test_onnx_files import FEATURES, command, rows
+
+
+def deploy(address, directory, name, outputs, body, manifest=""):
+    graph = f'<ir_version: 8, opset_import: ["": 17]> g (float[N, 6] x) => ({outputs}) {{ {body} }}'
+    (directory := directory / "1").mkdir()
+    onnx.save(onnx.parser.parse_model(graph), directory / "model.onnx")
+    (directory / "manifest.toml").write_text(
+        f'format = 1\nname = "{name}"\nversion = 1\nfile = "model.onnx"\nkind = "onnx"\n'
+        f'[[inputs]]\nname = "x"\ntype = "f32"\nfeatures = {FEATURES}\n{manifest}'
+    )
+    assert "error" not in command(address, "model", "deploy", name, directory)
+
+
+def test_an_embedding_is_one_column(grid, address, name, tmp_path):
+    deploy(address, tmp_path, name, "float[N, 6] embedding", "embedding = Neg(x)")
+    frame = rows(3)
+    stored = grid.score_on_write(name, key="id", model=name, sample=frame, deadline=60)
+    assert grid.get("map", name)["spec"]["scores"] == [{"name": name, "type": "vector<f32,6>"}]
+    for scores in stored.put_all(frame), grid.predict(name, frame):
+        assert_allclose(np.stack(scores[name]), -frame[FEATURES])
+    assert grid.score_on_write(name, key="id", model=name, sample=frame).defined.outcome == "unchanged"
+
+
+def test_a_classifier_with_a_confidence_gives_its_label(grid, address, name, tmp_path):
+    body = "logits = Identity(x) p = Softmax(x) confidence = ReduceMax<axes = [1]>(p)"
+    head = f'[[outputs]]\nname = "logits"\nactivation = "softmax"\nlabels = {list("abcdef")}\n'
+    deploy(address, tmp_path, name, "float[N, 6] logits, float[N, 1] confidence", body, head)
+    frame = pd.DataFrame(np.log([[1, 1, 5, 1, 1, 1]]), columns=FEATURES).assign(id=1)
+    stored = grid.score_on_write(name, key="id", model=name, sample=frame, deadline=60)
+    for scores in stored.put_all(frame), grid.predict(name, frame):
+        assert scores.to_dict("records") == [{name: "c", f"{name}_confidence": pytest.approx(0.5)}]
+    assert grid.predict(name, frame, score={"first": "a"})["first"][0] == pytest.approx(0.1)
+
+
+def test_a_device_is_scored_by_two_models_in_a_row(grid, name):
+    features = [
+        {"name": "window", "agg": "sequence", "of": ["temp"], "n": 2, "over": "1h", "pad": 0},
+        {"name": "level", "agg": "sum", "of": "temp", "half_life": "1m", "over": "1h"},
+        {"name": "median", "agg": "quantile", "of": "temp", "q": 0.5, "over": "1h"},
+    ]
+    times = pd.date_range("2025-03-01", periods=3, freq="min", tz="UTC")
+    frame = pd.DataFrame({"id": range(3), "device": "d", "time": times, "temp": [4.0, 8.0, 1.0]})
+    latest = {"map": f"{name}-devices", "columns": ["alarm"], "silent_after": "1h"}
+    grid.create_map(
+        name,
+        key={"name": "id", "type": "i64", "affinity": "device"},
+        sample=frame,
+        scores=[{"name": "alarm", "type": "f64"}],
+        rolling={"entity": "device", "time": "time", "features": features, "latest": latest},
+    )
+    for model, feature, score in (f"{name}-a", "temp", "doubled"), (f"{name}-b", "doubled", "alarm"):
+        sample = pd.DataFrame({feature: [0.0, 1.0]})
+        grid.deploy(model, LinearRegression().fit(sample, [0, 2]), sample=sample)
+        readings = grid.score_on_write(name, key="id", model=model, sample=frame, score=score, deadline=60)
+    assert_allclose(readings.put_all(frame)["alarm"], 4 * frame["temp"])
+    last = readings.get(2, affinity="d")
+    assert (list(last["window"]), last["level"], last["median"]) == ([4, 8], pytest.approx(5), pytest.approx(6, abs=2))
+    assert grid.map(latest["map"]).get("d") == {"time": times[2], "alarm": pytest.approx(4), "silent": False}
