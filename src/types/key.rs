@@ -124,7 +124,7 @@ impl Key {
             head[3..].copy_from_slice(bytes);
         }
         match payload {
-            KeyRef::I64(number) => rest.copy_from_slice(&((number as u64) ^ (1 << 63)).to_be_bytes()),
+            KeyRef::I64(number) => rest.copy_from_slice(&pack_integer(number)),
             KeyRef::Str(text) => rest.copy_from_slice(text.as_bytes()),
             KeyRef::Bytes(bytes) => rest.copy_from_slice(bytes),
         }
@@ -162,8 +162,9 @@ impl Key {
         affinity_of(&self.0)
     }
 
-    /// The hash that selects the partition: XXH3-64 of the affinity, or of the `{tag}` inside a string key, or of the
-    /// payload's bytes.
+    /// The hash that selects the partition: XXH3-64 of the affinity, or else of the payload. Of a text or of bytes only the
+    /// `{tag}` counts, if there is one, and an integer in decimal counts as that integer. So a value has the same hash as an
+    /// affinity and as a key of any type.
     pub fn placement_hash(&self) -> u64 {
         placement_hash(&self.0)
     }
@@ -196,11 +197,30 @@ pub fn affinity_of(packed: &[u8]) -> Option<&[u8]> {
 /// [`Key::placement_hash`] of a packed key that has not been validated. It is defined for any bytes.
 pub fn placement_hash(packed: &[u8]) -> u64 {
     match split(packed) {
-        Some(Sections { affinity: Some(affinity), .. }) => xxh3_64(affinity),
-        Some(Sections { kind: 1, payload, .. }) => xxh3_64(hash_tag(payload).unwrap_or(payload)),
-        Some(Sections { payload, .. }) => xxh3_64(payload),
+        Some(Sections { affinity: Some(affinity), .. }) => hash_text(affinity),
+        Some(Sections { kind: 0, payload, .. }) => xxh3_64(payload),
+        Some(Sections { payload, .. }) => hash_text(payload),
         None => xxh3_64(packed),
     }
+}
+
+fn hash_text(text: &[u8]) -> u64 {
+    let text = hash_tag(text).unwrap_or(text);
+    decimal(text).map_or_else(|| xxh3_64(text), |number| xxh3_64(&pack_integer(number)))
+}
+
+/// The integer that a text spells as `Display` does: without a plus sign or leading zeros.
+fn decimal(text: &[u8]) -> Option<i64> {
+    match text {
+        [b'0'] | [b'1'..=b'9', ..] | [b'-', b'1'..=b'9', ..] => str::from_utf8(text).ok()?.parse().ok(),
+        _ => None,
+    }
+}
+
+/// The payload of an integer key.
+#[inline]
+fn pack_integer(number: i64) -> [u8; 8] {
+    (number.cast_unsigned() ^ (1 << 63)).to_be_bytes()
 }
 
 /// The bytes between the first `{` and the next `}`, if there are any (Redis Cluster specification, hash tags).
@@ -243,7 +263,7 @@ impl From<i64> for Key {
     fn from(number: i64) -> Self {
         let mut packed = SmallVec::new();
         packed.push(KeyKind::I64 as u8);
-        packed.extend_from_slice(&((number as u64) ^ (1 << 63)).to_be_bytes());
+        packed.extend_from_slice(&pack_integer(number));
         Key(packed)
     }
 }
@@ -309,6 +329,19 @@ mod tests {
             key(KeyRef::Str("a{}b"), None).placement_hash(),
             key(KeyRef::Str("{}"), None).placement_hash()
         );
+    }
+
+    #[test]
+    fn a_value_has_one_placement_as_an_affinity_and_as_a_key() {
+        for text in ["pump", "", "17", "-17", "017", "0", "-0", "site{7}", "{a}{b}", "9223372036854775808"] {
+            let placed = key(KeyRef::I64(9), Some(text.as_bytes())).placement_hash();
+            assert_eq!(key(KeyRef::Str(text), None).placement_hash(), placed, "{text}");
+            assert_eq!(key(KeyRef::Bytes(text.as_bytes()), None).placement_hash(), placed, "{text}");
+        }
+        for number in [i64::MIN, -17, 0, 17, i64::MAX] {
+            let by_affinity = key(KeyRef::I64(9), Some(number.to_string().as_bytes()));
+            assert_eq!(Key::from(number).placement_hash(), by_affinity.placement_hash(), "{number}");
+        }
     }
 
     #[test]
