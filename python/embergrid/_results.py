@@ -196,6 +196,7 @@ class Event:
         old: The row before the change, if there was one.
         version: The row's version.
         affinity: The key's affinity, if it has one.
+        cause: For `removed`: `expired` or `evicted` if the grid has removed the row by itself, else None.
     """
 
     kind: EventKind | Literal["overrun"]
@@ -204,6 +205,7 @@ class Event:
     old: Stored | None
     version: int
     affinity: bytes | None
+    cause: Literal["expired", "evicted"] | None
 
 
 class Rows:

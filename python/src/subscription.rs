@@ -2,7 +2,7 @@
 
 use std::{sync::Arc, time::Duration};
 
-use embergrid_client::{Event, Result, Scalar};
+use embergrid_client::{Event, RemovalCause, Result, Scalar};
 use parking_lot::Mutex;
 use pyo3::{IntoPyObjectExt, prelude::*};
 use tokio::sync::{Notify, mpsc};
@@ -79,8 +79,8 @@ impl Subscription {
         let Delivery { event, token } = next.map_err(exception)?;
         let key = value::to_python(py, event.key.as_ref().map_or(Scalar::Null, value::payload))?;
         let affinity = event.key.as_ref().and_then(|key| key.affinity());
-        let fields =
-            (event.kind.name(), key, event.row.map(PyRow), event.old.map(PyRow), event.version.0, affinity);
+        let (row, old, cause) = (event.row.map(PyRow), event.old.map(PyRow), event.cause.map(RemovalCause::name));
+        let fields = (event.kind.name(), key, row, old, event.version.0, affinity, cause);
         Ok(Some((token, fields.into_py_any(py)?)))
     }
 

@@ -123,12 +123,14 @@ fn print(env: &CommandEnv, event: &Event) -> Result {
 
 fn print_change(env: &CommandEnv, key: &Key, event: &Event) -> Result {
     let name = event.kind.name();
-    let text = match &event.row {
-        Some(row) => format!("{name} {key} {}", row_text::line(row)?),
-        None => format!("{name} {key}"),
+    let text = match (&event.row, event.cause) {
+        (Some(row), _) => format!("{name} {key} {}", row_text::line(row)?),
+        (None, Some(cause)) => format!("{name} {key} cause={}", cause.name()),
+        (None, None) => format!("{name} {key}"),
     };
     let new = event.row.as_ref().map(Stored::of_row).transpose()?;
-    let change = Change::new(event.partition, event.version, new, Old::of_row(event.old.as_ref())?);
+    let change =
+        Change::new(event.partition, event.version, new, Old::of_row(event.old.as_ref())?, event.cause);
     let object = RowEvent { event: name, change: keyed(key, change), token: event.token.as_deref() };
     Ok(env.output.answer(&object, text)?)
 }

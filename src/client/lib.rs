@@ -92,7 +92,10 @@ pub use embergrid_api::{admin, report, resource};
 pub use embergrid_base::{
     load::{Fault, LoadInput, LoadMode, LoadOptions, LoadPlan, LoadReport, RowOutcome},
     row::{Column, Expiry, Kind, Parameter, Parameters, Patch, Patcher, RowRef, Scalar, Schema},
-    types::{AccessToken, Backoff, Class, Error, Key, KeyKind, Result, RowVersion, TimeUnit, Timestamp},
+    types::{
+        AccessToken, Backoff, Class, Error, Key, KeyKind, RemovalCause, Result, RowVersion, TimeUnit,
+        Timestamp,
+    },
 };
 pub use key::IntoKey;
 pub use load::{LoadAnswer, LoadValue, Loaded, Loader, Updated};

@@ -14,7 +14,8 @@ use super::{
 };
 use crate::wire::{encode_parameters, event_kind, from_status, v1};
 use embergrid_base::types::{
-    Class, Epoch, Error, Generation, Key, PartitionId, Position, Result, ResumeToken, RowVersion, Seq,
+    Class, Epoch, Error, Generation, Key, PartitionId, Position, RemovalCause, Result, ResumeToken,
+    RowVersion, Seq,
 };
 
 /// The options of a subscription.
@@ -94,6 +95,8 @@ pub struct Event {
     pub row: Option<Row>,
     /// The previous row.
     pub old: Option<Row>,
+    /// With [`EventKind::Removed`]: the cause, if the grid has removed the row by itself.
+    pub cause: Option<RemovalCause>,
     /// Resumes after this event. Snapshot ends and bookmarks have one, and with [`Subscribe::token_each`] the last event of a
     /// batch, which covers all of it.
     pub token: Option<Arc<str>>,
@@ -306,7 +309,7 @@ impl Subscription {
     }
 
     async fn event(&self, wire: v1::Event, partition: PartitionId) -> Result<Event> {
-        let kind = kind(wire.kind())?;
+        let (kind, cause) = (kind(wire.kind())?, cause(wire.cause()));
         let row = match wire.row {
             Some(v1::event::Row::Stored(stored)) => Some(self.map.row(stored).await?),
             _ => None,
@@ -316,7 +319,7 @@ impl Subscription {
             _ => None,
         };
         let (key, version) = (Some(map::key(wire.key)?), RowVersion(wire.version));
-        Ok(Event { kind, partition, key, version, row, old, token: None })
+        Ok(Event { kind, partition, key, version, row, old, cause, token: None })
     }
 }
 
@@ -333,10 +336,27 @@ fn kind(wire: v1::EventKind) -> Result<EventKind> {
     }
 }
 
+fn cause(wire: v1::RemovalCause) -> Option<RemovalCause> {
+    match wire {
+        v1::RemovalCause::Unspecified => None,
+        v1::RemovalCause::Expired => Some(RemovalCause::Expired),
+        v1::RemovalCause::Evicted => Some(RemovalCause::Evicted),
+    }
+}
+
 fn position(wire: &v1::Position) -> Position {
     Position { generation: Generation(wire.generation), epoch: Epoch(wire.epoch), seq: Seq(wire.seq) }
 }
 
 fn marker(kind: EventKind, partition: PartitionId, token: Option<Arc<str>>) -> Event {
-    Event { kind, partition, key: None, version: RowVersion::default(), row: None, old: None, token }
+    Event {
+        kind,
+        partition,
+        key: None,
+        version: RowVersion::default(),
+        row: None,
+        old: None,
+        cause: None,
+        token,
+    }
 }

@@ -13,7 +13,7 @@ use serde_json::{Value, value::RawValue};
 use super::rows::{names, score_values};
 use embergrid_base::{
     row::{RowRef, Scalar},
-    types::{Error, Key, KeyRef, PartitionId, Result, RowVersion},
+    types::{Error, Key, KeyRef, PartitionId, RemovalCause, Result, RowVersion},
 };
 use embergrid_client::{self as client, Put, Row};
 use embergrid_core::{
@@ -308,14 +308,23 @@ pub struct Change<'a> {
     unscored: Vec<Unscored<'a>>,
     #[serde(flatten)]
     old: Old<'a>,
+    /// Only in a `removed` event, if the grid has removed the row by itself.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    cause: Option<RemovalCause>,
 }
 
 impl<'a> Change<'a> {
     /// `new` is `None` if the row was removed.
-    pub fn new(partition: PartitionId, version: RowVersion, new: Option<Stored<'a>>, old: Old<'a>) -> Self {
+    pub fn new(
+        partition: PartitionId,
+        version: RowVersion,
+        new: Option<Stored<'a>>,
+        old: Old<'a>,
+        cause: Option<RemovalCause>,
+    ) -> Self {
         let (row, lineage, unscored) =
             new.map(|new| (Some(new.row), new.lineage, new.unscored)).unwrap_or_default();
-        Change { partition, version, row, lineage, unscored, old }
+        Change { partition, version, row, lineage, unscored, old, cause }
     }
 }
 

@@ -95,6 +95,9 @@ impl Encoder {
         if let Some(position) = change.shown_position() {
             headers = headers.insert(Header { key: "position", value: Some(&position) });
         }
+        if let Some(cause) = change.cause {
+            headers = headers.insert(Header { key: "cause", value: Some(cause.name()) });
+        }
         Ok(Message { key: &self.key, value: has_value.then_some(&self.value[..]), headers })
     }
 

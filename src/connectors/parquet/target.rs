@@ -114,7 +114,7 @@ impl Layout {
         let stored = self.schema.columns().iter().filter(|column| !column.is_internal());
         let mut columns = vec![(self.key.0.as_str(), self.key.1)];
         columns.extend(stored.map(|column| (column.name.as_str(), column.kind)));
-        columns.extend([(OP, Kind::Str), ("__position", Kind::Str)]);
+        columns.extend([(OP, Kind::Str), ("__position", Kind::Str), ("__cause", Kind::Str)]);
         Writer::new(&columns)
     }
 
@@ -124,6 +124,7 @@ impl Layout {
         let stored = self.schema.columns().iter().enumerate().filter(|(_, column)| !column.is_internal());
         let mut values: Vec<_> = stored.map(|(at, _)| row.value(at)).collect();
         values.extend([Scalar::Str(change.op.name()), position.as_deref().map_or(Scalar::Null, Scalar::Str)]);
+        values.push(change.cause.map_or(Scalar::Null, |cause| Scalar::Str(cause.name())));
         writer.push(KeyRef::from_packed(change.row.key())?, &values)
     }
 }

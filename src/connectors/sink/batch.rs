@@ -29,14 +29,14 @@ impl Batch {
         for event in events {
             *cost = cost.saturating_add(event.cost());
             let bytes = event.row_bytes();
-            let Event { kind, row, version, at: position, failure, .. } = event;
+            let Event { kind, row, version, at: position, cause, failure, .. } = event;
             let op = match kind {
                 EventKind::Snapshot => Op::Snapshot,
                 EventKind::Added => Op::Insert,
                 EventKind::Updated => Op::Update,
                 EventKind::Removed => Op::Delete,
             };
-            let change = Change { op, row, version, partition, position };
+            let change = Change { op, row, version, partition, position, cause };
             if let Some(error) = failure {
                 self.failed_bytes += bytes;
                 self.failed.push(Rejected { change, error: error.within("`where`") });

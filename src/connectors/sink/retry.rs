@@ -122,6 +122,7 @@ impl Resend {
                         row,
                         partition: grid.partition_of(&key),
                         position: None,
+                        cause: None,
                     };
                     resend.waiting.insert(key.packed().to_vec(), change);
                 }

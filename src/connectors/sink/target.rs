@@ -5,7 +5,7 @@ use std::time::Duration;
 use futures_util::future::BoxFuture;
 
 use crate::fault::Fallible;
-use embergrid_base::types::{Error, Key, PartitionId, Position, RowVersion};
+use embergrid_base::types::{Error, Key, PartitionId, Position, RemovalCause, RowVersion};
 use embergrid_core::{catalog::Checkpoint, store::Record};
 
 /// A connection to the target of a sink.
@@ -116,6 +116,8 @@ pub(crate) struct Change {
     pub(crate) partition: PartitionId,
     /// The entry that has made the change; none for a row of a snapshot.
     pub(crate) position: Option<Position>,
+    /// The cause of a deletion, if the grid has removed the row by itself.
+    pub(crate) cause: Option<RemovalCause>,
 }
 
 impl Change {

@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 
 use crate::store::Record;
-use embergrid_base::types::{Error, Position, RowVersion};
+use embergrid_base::types::{Error, Position, RemovalCause, RowVersion};
 
 /// The kind of change to a row, as seen through the subscription's predicate.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -54,6 +54,8 @@ pub struct Event {
     pub version: RowVersion,
     /// The entry that changed it; none in a snapshot. To resume there is to miss nothing after this event.
     pub at: Option<Position>,
+    /// With [`EventKind::Removed`]: the cause, if the grid has removed the row by itself.
+    pub cause: Option<RemovalCause>,
     /// The error of the predicate on this row. Such an event is only a report, sent whatever its kind: the row is not selected.
     pub failure: Option<Box<Error>>,
 }

@@ -79,6 +79,7 @@ impl RowFilter {
             (Some(old), new) => emit(Event {
                 old: Some(old.clone()),
                 version: new.map_or(RowVersion(at.seq.0), Record::row_version),
+                cause: change.cause(),
                 ..event(EventKind::Removed, old, Some(at))
             }),
             (None, _) => {}
@@ -91,5 +92,5 @@ impl RowFilter {
 }
 
 fn event(kind: EventKind, row: &Record, at: Option<Position>) -> Event {
-    Event { kind, row: row.clone(), old: None, version: row.row_version(), at, failure: None }
+    Event { kind, row: row.clone(), old: None, version: row.row_version(), at, cause: None, failure: None }
 }

@@ -3,7 +3,7 @@
 use tonic::codegen::BoxStream;
 
 use super::{grid::open_map, streaming};
-use embergrid_base::types::{Key, Position, Result};
+use embergrid_base::types::{Key, Position, RemovalCause, Result};
 use embergrid_client::wire::v1::{self, event};
 use embergrid_core::{
     catalog::Action,
@@ -74,7 +74,17 @@ impl Form {
             EventKind::Updated => v1::EventKind::Updated,
             EventKind::Removed => v1::EventKind::Removed,
         };
-        let mut wire = v1::Event { kind: kind.into(), version: event.version.0, ..Default::default() };
+        let cause = match event.cause {
+            None => v1::RemovalCause::Unspecified,
+            Some(RemovalCause::Expired) => v1::RemovalCause::Expired,
+            Some(RemovalCause::Evicted) => v1::RemovalCause::Evicted,
+        };
+        let mut wire = v1::Event {
+            kind: kind.into(),
+            version: event.version.0,
+            cause: cause.into(),
+            ..Default::default()
+        };
         // The record of a removed row is its last state, which is sent as `old`.
         let row = (event.kind != EventKind::Removed).then_some(&event.row);
         let old = event.old.as_ref();

@@ -78,7 +78,8 @@ fn change(map: &MapView, partition: PartitionId, event: &Event) -> Result<sse::E
         EventKind::Removed => ("removed", None),
     };
     let new = row.map(|row| Stored::of_record(map, row)).transpose()?;
-    let change = Change::new(partition, event.version, new, Old::of_record(map, event.old.as_ref())?);
+    let change =
+        Change::new(partition, event.version, new, Old::of_record(map, event.old.as_ref())?, event.cause);
     let encoded =
         sse::Event::default().event(name).json_data(keyed(&Key::from_packed(event.row.key())?, change));
     encoded.map_err(|error| Error::internal(format!("failed to encode an event: {error}")))

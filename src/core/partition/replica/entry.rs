@@ -3,7 +3,8 @@
 use std::sync::Arc;
 
 use embergrid_base::types::{
-    CatalogVersion, Error, Fingerprint, MapId, Position, RequestId, RowVersion, SessionId, Timestamp,
+    CatalogVersion, Error, Fingerprint, MapId, Position, RemovalCause, RequestId, RowVersion, SessionId,
+    Timestamp,
 };
 use serde::{Deserialize, Serialize};
 use smallvec::SmallVec;
@@ -104,6 +105,13 @@ pub enum Change {
         /// The row before.
         old: Record,
     },
+    /// A row of a cache is evicted.
+    Evict {
+        /// The map.
+        map: MapId,
+        /// The row before.
+        old: Record,
+    },
     /// The cut-over to a version of the catalog (rule 9).
     Catalog(Arc<Cutover>),
     /// The answers that are kept for these sessions are evicted (rule 11).
@@ -145,7 +153,9 @@ impl Change {
             Change::Scored { map, old, new } | Change::Ttl { map, old, new } => {
                 Some((*map, Some(old), Some(new)))
             }
-            Change::Remove { map, old } | Change::Expire { map, old } => Some((*map, Some(old), None)),
+            Change::Remove { map, old } | Change::Expire { map, old } | Change::Evict { map, old } => {
+                Some((*map, Some(old), None))
+            }
             Change::Catalog(_)
             | Change::EvictSessions(_)
             | Change::EndSession(_)
@@ -153,6 +163,15 @@ impl Change {
             | Change::Trim { .. }
             | Change::Define { .. }
             | Change::Window { .. } => None,
+        }
+    }
+
+    /// The cause of a removal that nobody has asked for.
+    pub fn cause(&self) -> Option<RemovalCause> {
+        match self {
+            Change::Expire { .. } => Some(RemovalCause::Expired),
+            Change::Evict { .. } => Some(RemovalCause::Evicted),
+            _ => None,
         }
     }
 

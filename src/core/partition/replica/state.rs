@@ -251,7 +251,7 @@ impl ReplicaState {
                     let hash = self.store.hash(new.key());
                     self.store.put_ref(*map, hash, new.into(), |_| ());
                 }
-                Change::Remove { map, old } | Change::Expire { map, old } => {
+                Change::Remove { map, old } | Change::Expire { map, old } | Change::Evict { map, old } => {
                     let hash = self.store.hash(old.key());
                     self.store.remove(*map, hash, old.key());
                 }

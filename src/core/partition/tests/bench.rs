@@ -437,6 +437,7 @@ fn change_line(change: &Change) -> String {
         Change::Ttl { .. } => "ttl",
         Change::Remove { .. } => "remove",
         Change::Expire { .. } => "expire",
+        Change::Evict { .. } => "evict",
         Change::Catalog(view) => return format!("catalog {}", view.version),
         Change::EvictSessions(evicted) => {
             let evicted: Vec<_> =

@@ -121,6 +121,6 @@ fn rows_whose_removal_is_yet_to_commit_are_not_evicted_again() {
     let evicted: usize =
         (0..20).map(|_| bench.core.evict(Now::default(), eviction, &mut Vec::new()).rows).sum();
     let lines = acknowledge_all(&mut bench, 2);
-    let removed = lines.iter().filter(|line| line.contains("remove k00")).count();
+    let removed = lines.iter().filter(|line| line.contains("evict k00")).count();
     assert!(removed == evicted && (1..=2).contains(&evicted), "{evicted}: {lines:?}");
 }

@@ -1,4 +1,4 @@
-//! Eviction: a primary removes rows of a cache to free memory on a full node. Backups get ordinary removals.
+//! Eviction: a primary removes rows of a cache to free memory on a full node. Backups get them through the log.
 //!
 //! The [worker](crate::worker) chooses how much is evicted, and in which partitions.
 
@@ -51,7 +51,7 @@ impl WritePath<'_> {
         let evicted =
             Evicted { rows: victims.len(), bytes: victims.iter().map(|row| row.size() as u64).sum() };
         if !victims.is_empty() {
-            let changes = victims.into_iter().map(|old| Change::Remove { map, old }).collect();
+            let changes = victims.into_iter().map(|old| Change::Evict { map, old }).collect();
             self.log.append(NewEntry { changes, ..NewEntry::default() }, effects);
         }
         evicted

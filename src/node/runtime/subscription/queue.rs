@@ -275,6 +275,7 @@ mod tests {
             old: None,
             version: RowVersion(1),
             at: None,
+            cause: None,
             failure: None,
         };
         Item::Message(Message::Snapshot { events: vec![event; count] })

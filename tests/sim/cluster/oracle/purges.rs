@@ -20,6 +20,7 @@ pub(crate) fn dead_rows(
     changes.filter_map(move |(view, change)| match change {
         Change::Put { map, old: Some(old), .. }
         | Change::Remove { map, old }
+        | Change::Evict { map, old }
         | Change::Expire { map, old } => (*map < MapId::HIDDEN && is_purged(*map, view)).then(|| old.bytes()),
         _ => None,
     })

@@ -49,7 +49,8 @@ mod kind {
     pub(super) const EXPIRE: u8 = 6;
     pub(super) const EVENT: u8 = 7;
     pub(super) const EVENTS: u8 = 8;
-    pub(super) const OTHER: u8 = 9;
+    pub(super) const EVICT: u8 = 9;
+    pub(super) const OTHER: u8 = 10;
 }
 
 /// The flags of an answer.

@@ -154,6 +154,7 @@ impl<'a> EntryRef<'a> {
             kind::TTL => Change::Ttl { map, new: row, old: self.row()? },
             kind::REMOVE => Change::Remove { map, old: row },
             kind::EXPIRE => Change::Expire { map, old: row },
+            kind::EVICT => Change::Evict { map, old: row },
             kind::EVENT => Change::Window { map, change: WindowChange::Event(row) },
             kind::EVENTS => Change::Window { map, change: WindowChange::Events(row) },
             _ => return None,

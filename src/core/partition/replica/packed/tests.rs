@@ -25,6 +25,7 @@ fn change() -> impl Strategy<Value = Change> {
         6 => Change::Window { map, change: WindowChange::Drop(new) },
         7 => Change::EndSession(SessionId(3)),
         8 => Change::Put { map, old: None, new },
+        9 => Change::Evict { map, old },
         _ => Change::Put { map, old: Some(old), new },
     })
 }

@@ -66,6 +66,7 @@ impl<'a> Packer<'a> {
             Change::Ttl { map, old, new } => (kind::TTL, map, Some(new), Some(old)),
             Change::Remove { map, old } => (kind::REMOVE, map, None, Some(old)),
             Change::Expire { map, old } => (kind::EXPIRE, map, None, Some(old)),
+            Change::Evict { map, old } => (kind::EVICT, map, None, Some(old)),
             Change::Window { map, change: WindowChange::Event(event) } => {
                 (kind::EVENT, map, None, Some(event))
             }

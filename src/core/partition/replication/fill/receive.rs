@@ -112,7 +112,8 @@ impl Receiver {
                 let point = self.trimmed.entry(outbox).or_insert(upto);
                 *point = upto.max(*point);
             }
-            if let Change::Remove { map, old } | Change::Expire { map, old } = change
+            if let Change::Remove { map, old } | Change::Expire { map, old } | Change::Evict { map, old } =
+                change
                 && !self.is_left_to_log(*map, old)
                 && let Ok(key) = Key::from_packed(old.key())
             {

@@ -27,6 +27,14 @@ public final class Event {
         RESTART
     }
 
+    /** The causes of a removal that nobody has asked for. */
+    public enum Cause {
+        /** The row has reached its time to live, or its map's {@code max_idle}. */
+        EXPIRED,
+        /** The row was in a cache, and a node needed its memory. */
+        EVICTED
+    }
+
     private final Kind kind;
     private final MapDescription map;
     private final JsonNode data;
@@ -62,6 +70,15 @@ public final class Event {
     public <T> Optional<T> old(Class<T> type) {
         return key().filter(key -> data.hasNonNull("old"))
                 .map(key -> map.mapper().convert(map.withKeyColumn(data.get("old"), key), type, "the previous row " + key));
+    }
+
+    /** {@return the cause of a removal, if the grid has removed the row by itself} */
+    public Optional<Cause> cause() {
+        return switch (data.path("cause").asText()) {
+            case "expired" -> Optional.of(Cause.EXPIRED);
+            case "evicted" -> Optional.of(Cause.EVICTED);
+            default -> Optional.empty();
+        };
     }
 
     /** {@return the partition of the row or of the overrun; the events of one partition are in the order of its commits} */
