@@ -469,6 +469,12 @@ mutants! {
     /// Rule 95: a job that has read rows before their erasure still stores its results.
     ReplaysErasedRows,
 
+    // Latest maps.
+    /// Rule 101: an event replaces the latest row of its entity, even if it is older.
+    LatestTakesOlderEvents,
+    /// Rule 101: a row that is flagged as silent keeps its expiry time, and is flagged again.
+    RepeatsSilence,
+
     // Time.
     /// Rule 55: a node trusts its own wall clock, even if the others disagree.
     TrustsOwnClock,

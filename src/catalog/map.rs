@@ -9,6 +9,7 @@ use embergrid_base::{
     row::{
         Expiry, Kind, Schema,
         enrichment::{Enrichment, Lookup, Windows},
+        latest::Latest,
         rolling_file::{Feature, Rolling},
     },
     types::{Digest, Error, KeyKind, MapId, Result, SchemaId, Timestamp},
@@ -49,6 +50,8 @@ pub struct Map {
     /// A fencing token that rises when an erasure has removed its rows. Partitions refuse the results of jobs that know another
     /// definition of the map, so none brings an erased value back (protocol rule 95).
     pub erasures: u32,
+    /// For a latest map: its parent, whose `[rolling.latest]` defines it (protocol rule 101).
+    pub latest_of: Option<MapId>,
 }
 
 /// The type of a map's values.
@@ -69,6 +72,25 @@ impl Map {
     pub fn features(&self) -> impl Iterator<Item = &Feature> {
         let others = self.enrichment.windows().flat_map(Windows::active);
         self.rolling.iter().flat_map(Rolling::active).chain(others)
+    }
+
+    /// Its `[rolling.latest]`.
+    pub fn latest(&self) -> Option<&Latest> {
+        self.rolling.as_ref()?.latest.as_ref()
+    }
+
+    /// Refuses a latest map as the target of a write, a job, a binding or a source. The error does not name the parent, which the
+    /// user may have no grant for.
+    #[inline]
+    pub fn check_writable(&self) -> Result<()> {
+        if self.latest_of.is_none() {
+            return Ok(());
+        }
+        Err(Error::invalid(format!(
+            "the map `{}` is read-only: it has the latest rows of another map",
+            self.name
+        ))
+        .hint("write, score or erase in the map that names it under [rolling.latest]"))
     }
 
     /// The names of the derived columns that are neither hidden nor retired.

@@ -30,6 +30,7 @@ mod idempotency;
 mod identity;
 mod jobs;
 mod jobs_failover;
+mod latest;
 mod lineage;
 mod lost;
 mod models;

@@ -51,7 +51,7 @@ const LINKS: [(&str, u64); 7] = [
 ];
 
 /// The same where clients write events.
-pub(crate) const ROLLING: [(&str, u64); 13] = [
+pub(crate) const ROLLING: [(&str, u64); 14] = [
     ("promotions", 250),
     ("handed_over", 400),
     ("fills", 1_000),
@@ -65,6 +65,7 @@ pub(crate) const ROLLING: [(&str, u64); 13] = [
     ("backfills", 300),
     ("backfills_cut", 100),
     ("backfilled", 15_000),
+    ("silences", 1_000),
 ];
 
 /// The same with rollouts.

@@ -177,6 +177,9 @@ fn plans_for(mutant: Mutant) -> fn(u64) -> Plan {
     if (97..=100).any(breaks) {
         return connectors;
     }
+    if breaks(101) {
+        return rolling;
+    }
     if breaks(90) {
         return processors;
     }

@@ -17,6 +17,7 @@ mod expressions;
 mod file;
 pub mod grant;
 mod json;
+pub mod latest;
 pub mod map;
 pub mod model;
 mod print;

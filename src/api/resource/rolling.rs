@@ -3,7 +3,7 @@
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::SpecError;
+use super::{SpecError, latest::LatestSpec};
 use embergrid_base::{
     row::{
         Column, Kind, Schema, duration,
@@ -35,6 +35,9 @@ pub struct RollingSpec {
     /// The features. One that is left out is retired: stored rows keep its values, and new rows have null.
     #[serde(default)]
     pub features: Vec<FeatureSpec>,
+    /// A second map with the newest event of each entity.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub latest: Option<LatestSpec>,
 }
 
 fn default_lateness() -> String {
@@ -83,6 +86,7 @@ impl RollingSpec {
             keep: rolling.keep.into(),
             future: rolling.future,
             features: rolling.active().map(FeatureSpec::of).collect(),
+            latest: rolling.latest.as_ref().map(LatestSpec::of),
         }
     }
 
@@ -99,7 +103,8 @@ impl RollingSpec {
                 .map_err(|error| error.within(format_args!("feature `{}`", shown_name(&spec.name))))
                 .map_err(SpecError::at(format!("rolling.features.{at}")))?;
         }
-        Ok(Rolling { time: self.time.clone(), lateness_ms, keep, future: self.future, features })
+        let latest = self.latest.as_ref().map(|latest| latest.check(self)).transpose()?;
+        Ok(Rolling { time: self.time.clone(), lateness_ms, keep, future: self.future, features, latest })
     }
 }
 

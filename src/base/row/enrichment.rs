@@ -251,7 +251,7 @@ impl Windows {
 
     /// Its features with the settings of the map's own.
     pub fn rolling(&self, own: &Rolling) -> Rolling {
-        Rolling { time: own.time.clone(), features: self.features.clone(), ..*own }
+        Rolling { time: own.time.clone(), features: self.features.clone(), latest: None, ..*own }
     }
 }
 

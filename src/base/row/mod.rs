@@ -25,6 +25,7 @@ mod json_reader;
 mod json_text;
 mod kind;
 pub mod label;
+pub mod latest;
 mod layout;
 mod lookup;
 mod packed;

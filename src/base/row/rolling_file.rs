@@ -5,7 +5,7 @@ use std::fmt;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::Schema;
+use super::{Schema, latest::Latest};
 use crate::types::SchemaId;
 
 /// The most rolling features of a map.
@@ -30,6 +30,8 @@ pub struct Rolling {
     pub future: FutureEvents,
     /// The features, one for each window, in the order in which they were added to the map. Retired ones keep their places.
     pub features: Vec<Feature>,
+    /// The map with one row for each entity.
+    pub latest: Option<Latest>,
 }
 
 /// One aggregate over one window: a column that the grid fills.

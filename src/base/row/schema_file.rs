@@ -3,7 +3,7 @@
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::{Column, Expiry, Schema, enrichment::Enrichment, rolling_file::Rolling};
+use super::{Column, Expiry, Schema, enrichment::Enrichment, latest::Latest, rolling_file::Rolling};
 use crate::types::{Error, KeyKind, Result, SchemaId, is_deceptive, shown_name};
 
 /// The definition of a map, as its spec or its schema file gives it.
@@ -59,6 +59,11 @@ impl MapFile {
             enrichment: Enrichment::default(),
             expiry: Expiry::default(),
         }
+    }
+
+    /// Its `[rolling.latest]`.
+    pub fn latest(&self) -> Option<&Latest> {
+        self.rolling.as_ref()?.latest.as_ref()
     }
 }
 

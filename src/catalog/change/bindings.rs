@@ -45,6 +45,7 @@ pub(super) fn define(
     template: Option<&Binding>,
 ) -> Result<Binding> {
     let map = catalog.map(&file.spec.map)?;
+    map.check_writable()?;
     let version = file.spec.model.as_ref().map(|model| resolve(catalog, model)).transpose()?;
     let version = version.as_deref();
     check_outputs(map, &file.spec)?;

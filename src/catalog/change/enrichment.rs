@@ -141,6 +141,11 @@ pub(super) fn check_labels_not_copied(catalog: &Catalog, map: &Map) -> Result<()
 pub(super) fn check_no_cycle(catalog: &Catalog, map: &Map) -> Result<()> {
     let (mut seen, mut open) = (BTreeSet::new(), vec![map]);
     while let Some(next) = open.pop() {
+        if next.latest_of == Some(map.id) {
+            return Err(Error::conflict("its lookups lead to its own latest map")
+                .hint("a rolling feature with `agg = \"last\"` has the values of the previous event"));
+        }
+        open.extend(next.latest_of.and_then(|id| catalog.map_by_id(id)).map(|parent| &**parent));
         for lookup in next.enrichment.lookups() {
             if lookup.map == map.name {
                 return Err(Error::conflict(

@@ -16,6 +16,7 @@ use embergrid_definitions::expr::is_same_sql;
 
 pub(crate) fn start(catalog: &mut Catalog, mut new: NewJob) -> Change {
     let map = catalog.map(&new.map)?.clone();
+    map.check_writable()?;
     let is_repeat = |job: &&Arc<Job>| (job.map, job.request_id) == (map.id, new.request_id);
     if let Some(first) = new.request_id.and_then(|_| catalog.jobs.values().find(is_repeat)) {
         return jobs::answer(first.id, first.state);

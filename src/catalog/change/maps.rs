@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeSet, sync::Arc};
 
-use super::{check_limit, enrichment, features, jobs, take};
+use super::{check_limit, enrichment, features, jobs, latest, take};
 use crate::{Catalog, Job, JobTask, MAX_MAPS, Map, MapFile, MapKind};
 use embergrid_base::{
     row::{Column, Expiry, MAX_NAME_BYTES, Schema},
@@ -27,9 +27,14 @@ pub(crate) fn apply(catalog: &mut Catalog, mut file: MapFile) -> Result<()> {
         })?;
     }
     match catalog.stored.map_ids.get(&file.map).and_then(|id| catalog.stored.maps.get(id)).cloned() {
-        Some(map) => evolve(catalog, &map, &file),
-        None => add(catalog, &file),
+        Some(map) if map.latest_of.is_some() => return latest::check_restated(&map, &file),
+        Some(map) => {
+            latest::check_kept(&map, &file)?;
+            evolve(catalog, &map, &file)?;
+        }
+        None => add(catalog, &file, None)?,
     }
+    latest::define(catalog, &file.map)
 }
 
 /// Checks the columns that a map's definition reads, and the rules that span maps.
@@ -41,7 +46,7 @@ pub(crate) fn check(catalog: &Catalog, name: &str) -> Result<()> {
         .map(|_| ())
 }
 
-fn add(catalog: &mut Catalog, file: &MapFile) -> Result<()> {
+pub(super) fn add(catalog: &mut Catalog, file: &MapFile, latest_of: Option<MapId>) -> Result<()> {
     check_limit("maps", catalog.stored.maps.len(), MAX_MAPS)?;
     check_limit("map ids", catalog.next.map as usize, MapId::MAX_MAPS as usize)?;
     if file.key_name.as_ref().is_some_and(|name| name.is_empty() || name.len() > MAX_NAME_BYTES) {
@@ -72,6 +77,7 @@ fn add(catalog: &mut Catalog, file: &MapFile) -> Result<()> {
         was_rebuilt: false,
         had_expiry: false,
         erasures: 0,
+        latest_of,
     };
     map.enrichment.ready = map.level();
     catalog.stored.map_ids.insert(map.name.clone(), id);
@@ -91,7 +97,7 @@ fn check_key_name(key: Option<&str>, schema: &Schema) -> Result<()> {
 
 /// Applies a file to an existing map: it may add columns and labels, add or retire derived columns, and change settings of expiry,
 /// `[rolling]` and `[context]`. Anything else is a conflict.
-fn evolve(catalog: &mut Catalog, map: &Map, file: &MapFile) -> Result<()> {
+pub(super) fn evolve(catalog: &mut Catalog, map: &Map, file: &MapFile) -> Result<()> {
     let place = format!("map `{}`", map.name);
     check_same_key(map, file).map_err(|error| error.within(&place))?;
     if map.has_affinity_index != file.has_affinity_index {
@@ -233,7 +239,7 @@ fn difference(present: &Schema, asked: &Schema) -> Result<usize> {
 }
 
 /// Describes the difference between two definitions of a column.
-fn changed(old: &Column, new: &Column) -> Option<String> {
+pub(super) fn changed(old: &Column, new: &Column) -> Option<String> {
     if old.kind != new.kind {
         return Some(format!("is {}, not {}", old.kind, new.kind));
     }
@@ -255,7 +261,9 @@ fn changed(old: &Column, new: &Column) -> Option<String> {
 }
 
 pub(crate) fn drop(catalog: &mut Catalog, name: &str) -> Result<()> {
-    let id = catalog.map(name)?.id;
+    let map = catalog.map(name)?.clone();
+    let id = map.id;
+    latest::undeclare(catalog, &map);
     catalog.stored.map_ids.remove(name);
     catalog.stored.maps.remove(&id);
     let is_erasure = |job: &Job| job.map == id && job.erasure().is_some();

@@ -13,6 +13,7 @@ mod features;
 mod forget;
 pub(super) mod job_start;
 mod jobs;
+pub(super) mod latest;
 pub(super) mod maps;
 pub(super) mod models;
 mod nodes;

@@ -211,11 +211,18 @@ impl Command {
     }
 }
 
-/// Moves each definition behind its prerequisites. The definitions are of one kind, and sorted by name.
+/// Moves each definition behind its prerequisites, and behind those that create it or them. The definitions are of one kind, and sorted by name.
 fn sort_topologically(definitions: &mut [Definition]) -> Result<()> {
     let index = |name: &String| definitions.binary_search_by(|other| other.name.cmp(name)).ok();
+    let mut creators = BTreeMap::new();
+    for (at, definition) in definitions.iter().enumerate() {
+        let companion = kind_named(&definition.kind)?.companion(definition);
+        creators.extend(companion.filter(|name| *name != definition.name).map(|name| (name, at)));
+    }
     let prerequisites = |definition: &Definition| {
-        Ok(kind_named(&definition.kind)?.prerequisites(definition)?.iter().filter_map(index).collect())
+        let names = kind_named(&definition.kind)?.prerequisites(definition)?;
+        let created = names.iter().chain([&definition.name]).filter_map(|name| creators.get(name).copied());
+        Ok(names.iter().filter_map(index).chain(created).collect())
     };
     let graph = definitions.iter().map(prerequisites).collect::<Result<Vec<_>>>()?;
     let depths = depths(&graph).map_err(|cycle| {

@@ -91,6 +91,7 @@ const EXPRESSIONS: &[Sample] = &[
 #[rustfmt::skip]
 const REFERENCES: &[Sample] = &[
     ("map.context.lookups.map map.context.lookups.columns map.context.lookups.static", MAP, "context.lookups = [{ name = 'l', map = 'other', key = 'card', columns = ['income'], static = true }]", "admin:m read:m read:other"),
+    ("map.rolling.latest.map map.rolling.latest.columns map.rolling.latest.silent_after", MAP, "rolling.latest = { map = 'cards', columns = ['radius'], silent_after = '5m' }", "admin:m read:m admin:cards"),
     ("binding.map binding.model", BINDING, "", "admin:m read:m predict:cancer"),
     ("source.map source.connection", SOURCE, "connection = 'bus'\ntopic = 't'", "admin:m connect:bus"),
     ("source.topic", SOURCE, "connection = 'bus'\ntopic = 'out'", "admin:m connect:bus read:other"),
@@ -160,7 +161,7 @@ fn every_field_of_every_kind_declares_its_grants() {
 
 /// All grants that do not include `missing`.
 fn all_but(missing: &str) -> String {
-    let names = ["m", "other", "cancer", "p", "lake", "bus", "db", "c"];
+    let names = ["m", "other", "cards", "cancer", "p", "lake", "bus", "db", "c"];
     let verbs = ["read", "write", "admin", "predict", "deploy", "code", "connect"];
     let named = verbs.iter().flat_map(|verb| names.map(|name| format!("{verb}:{name}")));
     let all = named.chain(["operate", "monitor"].map(String::from));

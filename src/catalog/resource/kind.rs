@@ -47,6 +47,11 @@ pub(super) trait Kind: Spec + 'static {
         Vec::new()
     }
 
+    /// The name of another resource of its own kind that a spec creates. The specs of the same set that name it are applied later.
+    fn companion(_checked: &Self::Checked) -> Option<&str> {
+        None
+    }
+
     /// The grant to get the resource, or to find it in a list.
     fn to_see<'a>(name: &'a str, entry: Option<&'a Self::Entry>) -> Need<'a>;
 
@@ -217,6 +222,9 @@ pub trait ResourceKind: Sync {
     /// The names of the resources of this kind that a definition refers to.
     fn prerequisites(&self, definition: &Definition) -> Result<Vec<String>>;
 
+    /// The name of another resource of this kind that a definition creates.
+    fn companion(&self, definition: &Definition) -> Option<String>;
+
     /// The part of a definition that belongs in the audit log.
     fn audit_detail(&self, definition: &Definition) -> Option<String>;
 
@@ -330,6 +338,10 @@ impl<K: Kind> ResourceKind for Erased<K> {
 
     fn prerequisites(&self, definition: &Definition) -> Result<Vec<String>> {
         Ok(K::prerequisites(&definition.checked::<K>()?).into_iter().map(str::to_owned).collect())
+    }
+
+    fn companion(&self, definition: &Definition) -> Option<String> {
+        K::companion(&definition.checked::<K>().ok()?).map(str::to_owned)
     }
 
     fn audit_detail(&self, definition: &Definition) -> Option<String> {

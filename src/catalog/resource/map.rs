@@ -5,7 +5,7 @@ use std::{collections::BTreeSet, sync::Arc};
 use super::{ChangeSet, Definition, KindInfo, Need, connector, kind::Kind, neighbours};
 use crate::{
     Action, Catalog, Command, JobTask, Map, MapFile, NewJob,
-    change::{alterations, job_start, maps},
+    change::{alterations, job_start, latest, maps},
 };
 use embergrid_api::resource::{
     Spec, SpecError,
@@ -20,7 +20,7 @@ impl Kind for MapSpec {
     const INFO: KindInfo = KindInfo {
         owns: Some("all its rows"),
         ..KindInfo::new(
-            "Get: `read`, `write` or `admin` on the map; its expressions need `read`. Delete: `admin`. Apply: that, and `read` if it has or gets expressions, or gains features. To declare or extend a lookup: also `read` on the map that is looked up.",
+            "Get: `read`, `write` or `admin` on the map; its expressions need `read`. Delete: `admin`. Apply: that, and `read` if it has or gets expressions, or gains features. To declare or extend a lookup: also `read` on the map that is looked up. To declare or change `rolling.latest`: also `read`, and `admin` on the map that it names.",
         )
     };
 
@@ -64,8 +64,14 @@ impl Kind for MapSpec {
         }
     }
 
-    fn references<'a>(_: &'a Catalog, map: &'a Map) -> Vec<(&'static str, &'a str)> {
-        map.enrichment.lookups().map(|lookup| (Self::KIND, lookup.map.as_str())).collect()
+    fn references<'a>(catalog: &'a Catalog, map: &'a Map) -> Vec<(&'static str, &'a str)> {
+        let parent = map.latest_of.and_then(|id| catalog.map_by_id(id)).map(|parent| parent.name.as_str());
+        let looked_up = map.enrichment.lookups().map(|lookup| lookup.map.as_str());
+        looked_up.chain(parent).map(|name| (Self::KIND, name)).collect()
+    }
+
+    fn companion(file: &MapFile) -> Option<&str> {
+        file.latest().map(|latest| latest.map.as_str())
     }
 
     fn prerequisites(file: &MapFile) -> Vec<&str> {
@@ -85,20 +91,26 @@ impl Kind for MapSpec {
     }
 
     /// A lookup copies columns to every reader of the map. `admin` comes first, or a refusal would reveal which lookups the map has.
+    /// `[rolling.latest]` copies columns to every reader of another map.
     fn to_refer<'a>(_: &Catalog, file: &'a MapFile, map: Option<&Map>) -> Vec<Action<'a>> {
         let is_new = |lookup: &&Lookup| !map.is_some_and(|map| map.enrichment.has_lookup(lookup));
         let reads = file.enrichment.lookups().filter(is_new).map(|lookup| Action::Read(&lookup.map));
         let own = MapSpec::of(file).withhold_expressions().then_some(Action::Read(&file.map));
-        std::iter::once(Action::Define(&file.map)).chain(own).chain(reads).collect()
+        let copies = changed_latest(file, map).map(|name| [Action::Read(&file.map), Action::Define(name)]);
+        let copies = copies.into_iter().flatten();
+        std::iter::once(Action::Define(&file.map)).chain(own).chain(reads).chain(copies).collect()
     }
 
     fn to_affect<'a>(catalog: &'a Catalog, file: &MapFile, map: Option<&Map>) -> Vec<Need<'a>> {
         let neighbours = map.map(|map| neighbours::of_map(catalog, map)).unwrap_or_default();
-        if neighbours.is_empty() || keeps_columns(catalog, file) {
-            Vec::new()
-        } else {
-            neighbours::needs(neighbours)
+        let mut needs = match neighbours.is_empty() || keeps_columns(catalog, file) {
+            true => Vec::new(),
+            false => neighbours::needs(neighbours),
+        };
+        if let Some(latest) = changed_latest(file, map).and_then(|name| catalog.map(name).ok()) {
+            needs.extend(neighbours::needs(neighbours::of_map(catalog, latest)));
         }
+        needs
     }
 
     fn audit_detail(file: &MapFile) -> Option<String> {
@@ -127,7 +139,9 @@ impl Kind for MapSpec {
     /// Last, so that one set can retire a lookup, and make a label of the column that it has copied.
     fn finish(catalog: &mut Catalog, name: &str) -> Result<()> {
         maps::check(catalog, name)?;
-        connector::check_map(catalog, catalog.map(name)?)
+        let map = catalog.map(name)?;
+        connector::check_map(catalog, map)?;
+        map.latest().map_or(Ok(()), |latest| connector::check_map(catalog, catalog.map(&latest.map)?))
     }
 
     fn delete(catalog: &mut Catalog, name: &str) -> Result<()> {
@@ -135,11 +149,13 @@ impl Kind for MapSpec {
     }
 
     fn changes(before: Option<&Map>, after: &Map) -> Vec<String> {
-        match before {
+        let mut changes = match before {
             None => Vec::new(),
             Some(before) if before.id == after.id => alterations::describe(before, after),
             Some(_) => vec!["it was deleted with all its rows, and created again".to_owned()],
-        }
+        };
+        changes.extend(latest::describe(before, after));
+        changes
     }
 }
 
@@ -148,6 +164,11 @@ impl Command {
     pub fn apply_map(file: &MapFile) -> Command {
         Command::apply_one::<MapSpec>(&file.map, file)
     }
+}
+
+/// The name of the latest map that a file creates or changes.
+fn changed_latest<'a>(file: &'a MapFile, map: Option<&Map>) -> Option<&'a str> {
+    file.latest().filter(|asked| map.and_then(Map::latest) != Some(*asked)).map(|asked| asked.map.as_str())
 }
 
 /// Whether a file certainly adds no column to its map. Derived columns are known only once it is applied.

@@ -15,6 +15,8 @@ mod events;
 #[cfg(test)]
 mod grant_tests;
 mod kind;
+#[cfg(test)]
+mod latest_tests;
 mod map;
 mod model;
 mod neighbours;

@@ -105,6 +105,7 @@ impl Kind for SourceSpec {
         set: &ChangeSet,
     ) -> Result<()> {
         let spec = checked.spec;
+        catalog.map(&spec.map).ok().map_or(Ok(()), |map| map.check_writable())?;
         let source = match Self::entry(catalog, name).cloned() {
             Some(before) if before.spec == spec => return Ok(()),
             Some(before) => {

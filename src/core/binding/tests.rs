@@ -42,6 +42,7 @@ fn map() -> Map {
         was_rebuilt: false,
         had_expiry: false,
         erasures: 0,
+        latest_of: None,
     }
 }
 

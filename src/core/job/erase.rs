@@ -14,7 +14,7 @@ use crate::{
     catalog::{Erasure, JobPart},
     erasure::Eraser,
     expr::StepBudget,
-    partition::{Amendment, Barrier, EraseStep, JobWork, MapView, Mark, Rebase, retained_row},
+    partition::{Amendment, Barrier, EraseStep, JobWork, LatestPlan, MapView, Mark, Rebase, retained_row},
     rolling::WindowState,
     store::{NotServing, Record},
 };
@@ -35,6 +35,7 @@ pub(super) async fn rows(target: &Target<'_>) -> Result<JobPart> {
     while let Some(keys) = next_batch(&mut rows, target.pass.batch_rows, &mut select).await? {
         target.store(JobWork::Erase(eraser.clone(), EraseStep::Rows(keys))).await?;
     }
+    latest_rows(target, &eraser).await?;
     if target.map.map.schema().is_some_and(|schema| schema.column(AS_LABELLED).is_some()) {
         former_values(target, &eraser).await?;
     }
@@ -65,6 +66,21 @@ async fn retained_rows(target: &Target<'_>, eraser: &Arc<Eraser>) -> Result<()> 
         target.store(JobWork::Erase(eraser.clone(), EraseStep::RetainedRows(keys))).await?;
         // A write in flight may be restoring one of them.
         await_writes(target).await?;
+    }
+    Ok(())
+}
+
+/// Removes the latest rows of the entities (protocol rule 101). The rows of their events may have expired before.
+async fn latest_rows(target: &Target<'_>, eraser: &Arc<Eraser>) -> Result<()> {
+    let Some(plan) = &target.map.latest else { return Ok(()) };
+    let mut rows = target.records(plan.map)?.into_iter();
+    let select = |row: Record, _: &StepBudget| {
+        let entity = LatestPlan::entity_of(&Key::from_packed(row.key())?);
+        let erased = entity.filter(|entity| eraser.owns_window_state(target.map.map.id, entity.payload()));
+        Ok(erased.map(|entity| (row.size(), entity)))
+    };
+    while let Some(entities) = next_batch(&mut rows, target.pass.batch_rows, &select).await? {
+        target.submit(JobWork::Erase(eraser.clone(), EraseStep::LatestRows(entities))).await?;
     }
     Ok(())
 }

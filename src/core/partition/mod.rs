@@ -98,4 +98,4 @@ pub(crate) use scores::{
     backfilled::{ReplayMode, with_features},
     kept::{is_blank, is_settled},
 };
-pub(crate) use view::sources::SourceRules;
+pub(crate) use view::{latest::LatestPlan, sources::SourceRules};

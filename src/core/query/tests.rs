@@ -40,6 +40,7 @@ fn map(key: &str) -> Map {
         was_rebuilt: false,
         had_expiry: false,
         erasures: 0,
+        latest_of: None,
     }
 }
 

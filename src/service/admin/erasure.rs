@@ -69,6 +69,7 @@ pub(super) fn report(catalog: &Catalog, caller: &Caller, job: &catalog::Job) -> 
         places.add_connectors(map);
         places.add_stopped_sinks();
         places.add_lookups(map);
+        places.add_latest(map, subjects);
         places.add_records(map, job);
     }
     let note =
@@ -186,6 +187,24 @@ impl Places<'_> {
                 );
             }
         }
+    }
+
+    /// A latest row is found by its entity, or by the row of its event. Its own copies are beyond reach like those of the parent's rows.
+    fn add_latest(&mut self, parent: &Map, subjects: &Subjects) {
+        let catalog = self.catalog;
+        let Some(map) = parent.latest().and_then(|latest| catalog.map(&latest.map).ok()) else { return };
+        let is_own = parent.shape().affinity().is_some_and(|own| subjects.kinds.contains(own));
+        if !is_own || parent.enrichment.sections.iter().any(|section| section.windows().is_some()) {
+            let holds =
+                "keeps the newest event of each other entity, even if that row was removed or has expired";
+            self.add_map(UnreachedKind::UntracedValues, map, holds);
+        }
+        if self.caller.may(Action::Describe(&map.name)) {
+            self.add_connectors(map);
+        } else if catalog.sinks().values().any(|sink| sink.connector.map == map.id) {
+            self.add_map(UnreachedKind::Sink, map, "has sinks, whose targets may keep what they were sent");
+        }
+        self.add_lookups(map);
     }
 
     /// The records in the catalog that a purge keeps.

@@ -34,6 +34,8 @@ pub(crate) struct Seen {
     pub(crate) resumed_after_drain: u64,
     pub(crate) scored_late: u64,
     pub(crate) expired: u64,
+    /// Cards that were flagged as silent.
+    pub(crate) silences: u64,
     pub(crate) unserved: u64,
     pub(crate) upgrades: u64,
     pub(crate) erased_addresses: u64,
@@ -201,7 +203,7 @@ impl Seen {
     }
 
     /// All counts by name, without the trace.
-    pub(crate) fn each(&mut self) -> [(&'static str, &mut u64); 115] {
+    pub(crate) fn each(&mut self) -> [(&'static str, &mut u64); 116] {
         [
             ("steps", &mut self.steps),
             ("operations", &mut self.operations),
@@ -224,6 +226,7 @@ impl Seen {
             ("resumed_after_drain", &mut self.resumed_after_drain),
             ("scored_late", &mut self.scored_late),
             ("expired", &mut self.expired),
+            ("silences", &mut self.silences),
             ("unserved", &mut self.unserved),
             ("upgrades", &mut self.upgrades),
             ("erased_addresses", &mut self.erased_addresses),

@@ -23,6 +23,8 @@ pub enum EraseStep {
     RetainedRows(Vec<Key>),
     /// Removes rows.
     Rows(Vec<Key>),
+    /// Removes the latest rows of entities, which are given by the keys of their window states.
+    LatestRows(Vec<Key>),
     /// Drops pending events. A void one would show its values to other rows until it times out.
     PendingEvents,
     /// Drops window states of the map or of a [section](MapId::section), or erases values in them.
@@ -47,6 +49,9 @@ impl WritePath<'_> {
                 Ok(Stored::new(changes))
             }
             EraseStep::Rows(keys) => self.erase_rows(known, eraser, &keys),
+            EraseStep::LatestRows(entities) => Ok(Stored::new(
+                entities.iter().filter_map(|entity| self.log.remove_latest(known, entity)).collect(),
+            )),
             EraseStep::PendingEvents => {
                 for (id, plan) in known.plans() {
                     self.log.maintenance.in_flight.pending.erase(id, |key, event| {
@@ -62,6 +67,7 @@ impl WritePath<'_> {
 
     fn erase_rows(&self, view: &MapView, eraser: &Eraser, keys: &[Key]) -> Result<Stored> {
         let (map, mut changes, mut locked) = (view.map.id, SmallVec::new(), 0);
+        let mut latest_rows = Vec::new();
         for key in keys {
             let hash = self.log.state.store.hash(key.packed());
             let Some(old) = self.log.latest(map, hash, key.packed()) else { continue };
@@ -69,10 +75,12 @@ impl WritePath<'_> {
             if !self.table.locks.is_free(MapKeyHash::of(map, hash)) {
                 locked += 1;
             } else if view.is_erased(eraser, &old)? {
+                latest_rows.extend(self.log.remove_latest_showing(view, &old));
                 changes.push(Change::Remove { map, old });
             }
         }
         let obsolete = keys.len() - locked - changes.len();
+        changes.extend(latest_rows);
         Ok(Stored { reply: WorkReply::Amended { locked, obsolete }, ..Stored::new(changes) })
     }
 

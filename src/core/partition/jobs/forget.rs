@@ -15,6 +15,7 @@ use crate::{
 };
 
 /// The changes that drop the window states of these entities under all `ids`, unless an entity has an event after `idle_since`.
+/// Without that time, an entity loses its latest row too: idle entities are those that the latest map is there to report.
 pub(crate) fn forget(
     path: &mut WritePath<'_>,
     ids: &[MapId],
@@ -33,6 +34,9 @@ pub(crate) fn forget(
         for (id, definition) in ids.iter().zip(&definitions) {
             changes.extend(admit_drop(path, *id, definition, entity));
         }
+    }
+    if let Some(parent) = ids.iter().find_map(|id| path.view.maps.get(id)).filter(|_| idle_since.is_none()) {
+        changes.extend(entities.iter().filter_map(|entity| path.log.remove_latest(parent, entity)));
     }
     Ok(Stored { reply: WorkReply::Forgotten(changes.len()), ..Stored::new(changes) })
 }

@@ -32,6 +32,8 @@ use crate::{
 /// Appends entries to the partition's log and commits them once every replica that counts has acknowledged.
 pub(crate) struct LogWriter<'a> {
     pub(crate) env: &'a ReplicaEnv,
+    /// The catalog in effect at the end of the log.
+    pub(super) view: &'a View,
     pub(crate) state: &'a mut ReplicaState,
     pub(crate) phase: &'a Phase,
     pub(crate) peers: &'a mut Peers,
@@ -222,7 +224,8 @@ impl LogWriter<'_> {
         let position = self.next_position();
         self.head.seq = position.seq;
         self.head.time = self.partition_time();
-        let NewEntry { answered, changes, replies, cost, delivery_wait_us } = entry;
+        let NewEntry { answered, mut changes, replies, cost, delivery_wait_us } = entry;
+        self.add_latest_rows(&mut changes);
         for change in &changes {
             self.note_appended(change);
         }

@@ -11,6 +11,7 @@ pub(super) mod admission;
 mod cutover;
 pub(super) mod deferred;
 pub(super) mod entities;
+mod latest;
 pub(super) mod log_writer;
 pub(super) mod pending;
 
@@ -353,7 +354,7 @@ impl Primary<'_> {
             phase, peers, head, admission, score_requests, maintenance, operations, view, ..
         } = &mut *self.primary;
         let (env, state) = (self.env, &mut *self.state);
-        let log = LogWriter { env, state, phase, peers, head, admission, score_requests, maintenance };
+        let log = LogWriter { env, view, state, phase, peers, head, admission, score_requests, maintenance };
         WritePath { log, table: operations, view }
     }
 

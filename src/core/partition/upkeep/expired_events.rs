@@ -28,8 +28,11 @@ pub(crate) const FIRST_ID: u64 = 1 << 16;
 type Seconds = u64;
 
 impl WritePath<'_> {
-    /// Appends the expiry of a row. A tombstone outlives the row that it retains.
+    /// Appends the expiry of a row. A tombstone outlives the row that it retains, and a latest row turns silent instead.
     pub(super) fn append_expiry(&mut self, map: MapId, old: Record, effects: &mut Vec<Effect>) {
+        if let Some(flagged) = self.log.flag_silent(map, &old) {
+            return self.log.append(NewEntry::of(flagged), effects);
+        }
         if map == map.marks()
             && let Some((row, view)) = retained_row(&old).zip(self.view.maps.get(&map.owner()))
             && let Some(stripped) = (Tombstones { log: &self.log, map: view }).strip(row.key())

@@ -11,7 +11,7 @@ use crate::catalog::{Binding, Catalog, Map, ModelVersion};
 pub(super) struct Dependencies {
     /// The cluster, which also fixes the number of partitions.
     cluster: u64,
-    /// The map, and those that it looks up.
+    /// The map, those that it looks up, and its latest map.
     maps: Vec<Arc<Map>>,
     /// The map's bindings, with their candidates.
     bindings: Vec<Arc<Binding>>,
@@ -27,6 +27,7 @@ impl Dependencies {
             Section::Lookup(lookup) => catalog.map(&lookup.map).ok(),
             Section::Windows(_) => None,
         });
+        let latest = map.latest().and_then(|latest| catalog.map(&latest.map).ok());
         let bindings = Vec::from_iter(catalog.bindings_of(map.id).cloned());
         let mut models = Vec::new();
         for binding in &bindings {
@@ -37,7 +38,7 @@ impl Dependencies {
         }
         Ok(Dependencies {
             cluster: catalog.cluster,
-            maps: std::iter::once(map).chain(looked_up).cloned().collect(),
+            maps: std::iter::once(map).chain(looked_up).chain(latest).cloned().collect(),
             bindings,
             models,
             retired_outcomes: super::retired_outcomes(catalog, map),

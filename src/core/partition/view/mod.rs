@@ -3,6 +3,7 @@
 mod dependencies;
 pub(super) mod drift;
 pub(super) mod entities;
+pub(super) mod latest;
 mod loads;
 pub(super) mod redaction;
 pub(super) mod sources;
@@ -22,7 +23,7 @@ use embergrid_base::{
 use serde::{Deserialize, Serialize};
 
 use self::dependencies::Dependencies;
-use super::{CandidateView, SplitView, UpdateJob, UpdatePlan};
+use super::{CandidateView, LatestPlan, SplitView, UpdateJob, UpdatePlan};
 use crate::{
     binding::{Compiled, Decider, compile_all},
     catalog::{Catalog, Map, Processors, Purge, RESTORING, WHILE_RESTORING, WhenFull},
@@ -43,6 +44,8 @@ pub struct View {
     pub max_idle_ms: BTreeMap<MapId, u64>,
     /// The maps whose rows may be evicted.
     pub caches: Vec<MapId>,
+    /// Whether any map has `[rolling.latest]`.
+    pub has_latest_maps: bool,
     /// The open splits of all sources.
     pub splits: BTreeMap<SplitId, SplitView>,
     /// For each source, the stand-in for a split through which its dead letters are retried.
@@ -104,6 +107,8 @@ pub struct MapView {
     pub model_inputs: Vec<usize>,
     /// The candidate of one of its bindings.
     pub candidate: Option<CandidateView>,
+    /// Its `[rolling.latest]`.
+    pub(crate) latest: Option<LatestPlan>,
     /// The score columns of the type `str`, which may hold rules.
     pub(crate) text_scores: Vec<usize>,
     /// The columns that the grid no longer fills: retired features, and scores, decisions or reasons that no binding names.
@@ -142,6 +147,7 @@ impl MapView {
             window_inputs: WindowInputs::default(),
             model_inputs: Vec::new(),
             candidate: CandidateView::compile(catalog, map)?,
+            latest: LatestPlan::compile(catalog, map)?,
             text_scores,
             added_features: Vec::new(),
             retired: retired_columns(catalog, map),
@@ -167,9 +173,9 @@ impl MapView {
         self.rolling.iter().map(|plan| (self.map.id, plan)).chain(others)
     }
 
-    /// Whether the map has a rolling feature that is not retired.
+    /// Whether the map has a rolling feature that is not retired, or a latest map.
     pub(crate) fn counts_events(&self) -> bool {
-        self.plans().any(|(_, plan)| !plan.is_retired())
+        self.latest.is_some() || self.plans().any(|(_, plan)| !plan.is_retired())
     }
 
     /// The packed row with its computed columns, which follow all of its other columns; none if the map has none.
@@ -218,6 +224,7 @@ impl View {
             layouts,
             max_idle_ms,
             caches: catalog.maps().filter(|map| map.when_full == WhenFull::Evict).map(|map| map.id).collect(),
+            has_latest_maps: catalog.maps().any(|map| map.latest_of.is_some()),
             splits: catalog
                 .sources()
                 .values()

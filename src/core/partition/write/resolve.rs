@@ -62,6 +62,9 @@ impl WritePath<'_> {
             let (partition, version) = (log.env.partition, self.view.version);
             Error::not_found(format!("partition {partition} has no map {map} at catalog version {version}"))
         })?;
+        if op.policy.stores {
+            view.map.check_writable()?;
+        }
         self.table.ingestion.check_guard(op, log)?;
         let current = op.latest_row(log);
         if self.is_skipped_by_job(op, current.as_ref())? {

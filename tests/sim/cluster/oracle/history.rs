@@ -10,7 +10,7 @@ use embergrid_core::store::Record;
 
 use super::recoveries::OfferedLog;
 use super::{
-    Verdict, cutover, decisions, effects, ensure, once, processors, reasons, rolling, scores, sources,
+    Verdict, cutover, decisions, effects, ensure, latest, once, processors, reasons, rolling, scores, sources,
 };
 use crate::{payments, purchases, readings};
 
@@ -47,6 +47,7 @@ pub(crate) struct Timeline {
     pub(crate) scored_late: u64,
     pub(crate) expired: u64,
     pub(crate) ledger: rolling::Ledger,
+    pub(crate) latest: latest::Ledger,
     pub(crate) sources: sources::Ledger,
     pub(crate) updates: processors::Ledger,
 }
@@ -180,7 +181,11 @@ impl Timeline {
             let follows = last.position < entry.position && last.time <= entry.time;
             ensure(follows, || format!("{entry:?} after {last:?}"))?;
         }
+        self.latest.append(&self.view, entry)?;
+        let (whole, rest) = (entry, latest::without_latest(&self.view, entry));
+        let entry = &*rest;
         match &entry.answered {
+            None if entry.changes.is_empty() && !whole.changes.is_empty() => {}
             Some(answered) => {
                 let request = requests.get(&answered.id);
                 let request = request.ok_or_else(|| format!("nobody asked for {entry:?}"))?;
@@ -189,7 +194,7 @@ impl Timeline {
             }
             None => effects::spontaneous(self, entry)?,
         }
-        for change in &entry.changes {
+        for change in &whole.changes {
             self.change(change, entry, views)?;
         }
         ensure(entry.view == self.view.version, || format!("not at {}: {entry:?}", self.view.version))?;
@@ -197,7 +202,7 @@ impl Timeline {
         self.ledger.append(&self.view, entry, request)?;
         self.sources.append(&self.view, entry)?;
         self.updates.append(&self.view, &self.rows, entry)?;
-        self.entries.push(entry.clone());
+        self.entries.push(whole.clone());
         Ok(())
     }
 
@@ -217,7 +222,9 @@ impl Timeline {
                 *below = session.below.max(*below);
             }
         }
-        let may_score = !self.is_backfill(change) && !reasons::is_explanation(change);
+        let may_score = !self.is_backfill(change)
+            && !reasons::is_explanation(change)
+            && !latest::is_latest(&self.view, change);
         // A restored row keeps its score as if it were overwritten.
         let overwrite =
             self.sources.restored(change, entry).zip(change.row()).and_then(|(old, (map, _, new))| {

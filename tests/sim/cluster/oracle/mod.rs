@@ -15,6 +15,7 @@ pub(crate) mod expiry;
 pub(crate) mod feeds;
 pub(crate) mod heirs;
 mod history;
+mod latest;
 pub(crate) mod leases;
 pub(crate) mod links;
 pub(crate) mod lists;

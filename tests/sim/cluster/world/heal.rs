@@ -264,6 +264,7 @@ impl World {
                 self.seen.entries += timeline.entries.len() as u64;
                 self.seen.scored_late += timeline.scored_late;
                 self.seen.expired += timeline.expired;
+                self.seen.silences += timeline.latest.silences;
                 self.seen.canary_rows += timeline.canary_rows;
                 self.seen.add(&timeline.ledger.seen);
             }

@@ -203,6 +203,20 @@ fn a_full_node_erases_rows_values_and_copies_and_keeps_the_sums() {
 }
 
 #[test]
+fn a_latest_row_goes_with_its_entity_and_with_the_row_that_it_shows() {
+    let latest = "[rolling.latest]\nmap = 'cards'\ncolumns = ['amount']\n";
+    let mut map = Payments::new(&[ROLLING, latest, SALES]);
+    for (row, shop) in [("a1", "x"), ("b2", "y"), ("c3", "y"), ("c4", "x")] {
+        map.pay(row, &[("shop", Scalar::Str(shop))]);
+    }
+    map.write(about("a1", Op::Remove { expected: None, want_old: false }));
+    let left = |map: &Payments| ["a", "b", "c"].map(|card| map.bench.read(MapId(4), card).is_some());
+    let map = map.erase("card", "a");
+    assert_eq!(left(&map), [false, true, true]);
+    assert_eq!(left(&map.erase("shop", "y")), [false, false, true]);
+}
+
+#[test]
 fn values_are_found_without_their_rows_in_a_fallback_and_in_a_retired_series() {
     for is_retired in [false, true] {
         let (mut map, long_ago) = (Payments::new(&[ROLLING, FIRST_AMOUNT]), ("time", at(-40 * 86_400_000)));

@@ -5,6 +5,7 @@ mod changes;
 mod definitions;
 mod events;
 mod forget;
+mod latest;
 mod order;
 mod passes;
 mod precedence;

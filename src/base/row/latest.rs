@@ -1,0 +1,17 @@
+//! The checked definition of `[rolling.latest]`: a second map with one row for each entity.
+
+use serde::{Deserialize, Serialize};
+
+/// The column that says whether an entity has stopped sending events.
+pub const SILENT: &str = "silent";
+
+/// The definition of a *latest map*, which has the values of each entity's newest event.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Latest {
+    /// The name of the latest map.
+    pub map: String,
+    /// The columns that it copies. The first is that of the event time.
+    pub columns: Vec<String>,
+    /// The time without an event after which [`SILENT`] turns true, in milliseconds. Without it, the map lacks that column.
+    pub silent_after_ms: Option<u64>,
+}

@@ -1,0 +1,126 @@
+//! Latest maps (protocol rule 101). `[rolling.latest]` of another map, the *parent*, creates and extends one. Declaration and map
+//! exist together or not at all, so a latest map never misses an event.
+
+use std::sync::Arc;
+
+use embergrid_api::resource::{Spec, map::MapSpec};
+use embergrid_base::{
+    row::{
+        Column, Kind, Schema,
+        latest::{Latest, SILENT},
+        schema_file::MapFile,
+    },
+    types::{Error, KeyKind, Result, SchemaId},
+};
+
+use super::maps;
+use crate::{Catalog, Map};
+
+/// Refuses a definition of the parent that takes anything away from its latest map.
+pub(super) fn check_kept(parent: &Map, file: &MapFile) -> Result<()> {
+    let Some(present) = parent.latest() else { return Ok(()) };
+    let lost = match file.latest() {
+        None => "[rolling.latest] is missing".to_owned(),
+        Some(asked) if asked.map != present.map => "[rolling.latest] names another map".to_owned(),
+        Some(asked) if asked.silent_after_ms.is_none() && present.silent_after_ms.is_some() => {
+            "[rolling.latest] lacks `silent_after`".to_owned()
+        }
+        Some(asked) => match present.columns.iter().find(|name| !asked.columns.contains(name)) {
+            Some(name) => format!("[rolling.latest] lacks the column `{name}`"),
+            None => return Ok(()),
+        },
+    };
+    Err(Error::conflict(lost).hint(format!(
+        "put it back, or first run `embergrid delete map {}`, which deletes the latest rows",
+        present.map
+    )))
+}
+
+/// Creates or extends the latest map of the map `name`, if that declares one.
+pub(super) fn define(catalog: &mut Catalog, name: &str) -> Result<()> {
+    let parent = catalog.map(name)?.clone();
+    let Some(latest) = parent.latest() else { return Ok(()) };
+    let file = file_of(&parent, latest).map_err(|error| error.within("[rolling.latest]"))?;
+    let before = catalog.map(&latest.map).ok().cloned();
+    match &before {
+        None => maps::add(catalog, &file, Some(parent.id))?,
+        Some(map) if map.latest_of == Some(parent.id) => maps::evolve(catalog, map, &file)?,
+        Some(_) => {
+            return Err(Error::conflict(format!(
+                "[rolling.latest] names the map `{}`, which exists",
+                latest.map
+            ))
+            .hint("the grid creates that map: choose a name that no other map has"));
+        }
+    }
+    if before.as_ref() != Some(catalog.map(&latest.map)?) {
+        catalog.resource_versions.record(MapSpec::KIND, &latest.map, catalog.version);
+    }
+    Ok(())
+}
+
+/// The definition of a latest map. All its columns but the event time are nullable, so that any can be added later.
+fn file_of(parent: &Map, latest: &Latest) -> Result<MapFile> {
+    let missing = || Error::internal("a map with rolling features has no entity");
+    let schema = parent.schema().ok_or_else(missing)?;
+    let entity = &schema.columns()[schema.affinity().ok_or_else(missing)?];
+    let mut columns = Vec::new();
+    for name in &latest.columns {
+        let copy = Column::new(name, copied_kind(parent, schema, name)?);
+        columns.push(if columns.is_empty() { copy } else { copy.nullable() });
+    }
+    columns.extend(latest.silent_after_ms.map(|_| Column::new(SILENT, Kind::Bool).nullable()));
+    Ok(MapFile {
+        key_name: Some(entity.name.clone()),
+        key_kind: Some(if entity.kind == Kind::Str { KeyKind::Str } else { KeyKind::I64 }),
+        schema: Some(Schema::new(SchemaId(0), columns)?),
+        ..MapFile::plain(&latest.map)
+    })
+}
+
+fn copied_kind(parent: &Map, schema: &Schema, name: &str) -> Result<Kind> {
+    let column = &schema.columns()[schema.require(name)?];
+    if column.is_hidden() {
+        return Err(Error::invalid(format!("the column `{name}` is the grid's own")).hint("leave it out"));
+    }
+    // A lookup would carry it into the features of a model (protocol rule 66).
+    if parent.enrichment.label_of(schema, name).is_some() {
+        return Err(Error::invalid(format!("the column `{name}` is a label, or the time of one"))
+            .hint("only windows with `on` may read labels: leave it out"));
+    }
+    Ok(column.kind)
+}
+
+/// Accepts a definition of a latest map that adds nothing to it, so that the output of `embergrid get` can be applied.
+pub(super) fn check_restated(map: &Map, file: &MapFile) -> Result<()> {
+    let (key_name, key_kind) = (map.key_name.clone(), map.key_kind);
+    let bare = MapFile { key_name, key_kind, schema: file.schema.clone(), ..MapFile::plain(&map.name) };
+    let is_present = |asked: &Column| {
+        let present = map.schema().and_then(|schema| schema.named(&asked.name));
+        !asked.is_affinity && present.is_some_and(|present| maps::changed(present, asked).is_none())
+    };
+    if *file == bare && file.schema.as_ref().is_some_and(|schema| schema.columns().iter().all(is_present)) {
+        return Ok(());
+    }
+    Err(Error::conflict("it is defined by [rolling.latest] of another map")
+        .hint("change it there, and leave this definition out"))
+}
+
+/// Removes the declaration of a latest map that is dropped.
+pub(super) fn undeclare(catalog: &mut Catalog, dropped: &Map) {
+    let Some(parent) = dropped.latest_of.and_then(|id| catalog.stored.maps.get_mut(&id)) else { return };
+    let parent = Arc::make_mut(parent);
+    parent.rolling.iter_mut().for_each(|rolling| rolling.latest = None);
+    catalog.resource_versions.record(MapSpec::KIND, &parent.name, catalog.version);
+}
+
+/// One sentence on the latest map of a parent that was created or changed; none if that map is as it was.
+pub(crate) fn describe(before: Option<&Map>, after: &Map) -> Option<String> {
+    let (old, new) = (before.and_then(Map::latest), after.latest()?);
+    let effect = match old {
+        None => "was created: an entity gets its row there with its next event",
+        Some(old) if old == new => return None,
+        Some(_) => "has changed: each of its rows follows with its entity's next event",
+    };
+    Some(format!("the map `{}` {effect}", new.map))
+}

@@ -1,0 +1,102 @@
+//! The rows of latest maps (protocol rule 101): every change of one is made here.
+//!
+//! A latest row has the version with which its event was created, and so knows that event's row among the others of the entity. Its
+//! expiry time is the time at which the entity falls silent.
+
+use embergrid_base::{
+    mutant::Mutant,
+    row::{RowRef, Scalar, latest::SILENT, with_scores},
+    types::{Key, KeyRef, MapId, RowVersion, affinity_of},
+};
+
+use super::log_writer::LogWriter;
+use crate::{
+    partition::{Change, Changes, LatestPlan, MapView, WindowChange, created},
+    store::{Parts, Record},
+};
+
+impl LogWriter<'_> {
+    /// Adds the changes of latest rows that follow from the changes of an entry.
+    #[inline]
+    pub(super) fn add_latest_rows(&self, changes: &mut Changes) {
+        if !self.view.has_latest_maps {
+            return;
+        }
+        for at in 0..changes.len() {
+            let (Change::Put { map, new, .. } | Change::Scored { map, new, .. }) = &changes[at] else {
+                continue;
+            };
+            let Some(parent) = self.view.maps.get(map) else { continue };
+            let change = match changes.get(at + 1) {
+                Some(Change::Window { change: WindowChange::Event(_), .. }) => {
+                    self.advance_latest(parent, new)
+                }
+                _ => self.refresh_latest(parent, new),
+            };
+            changes.extend(change);
+        }
+    }
+
+    /// Replaces an entity's latest row by a new event, unless that is older.
+    fn advance_latest(&self, parent: &MapView, event: &Record) -> Option<Change> {
+        let plan = parent.latest.as_ref()?;
+        let key = plan.key_of(affinity_of(event.key())?)?;
+        let old = self.latest_by_key(plan.map, key.packed());
+        let value = project(parent, event, Scalar::Bool(false))?;
+        let is_older = old.as_ref().is_some_and(|old| plan.time(&value) < plan.time(old.value()));
+        if is_older && !Mutant::LatestTakesOlderEvents.is_on() {
+            return None;
+        }
+        let (row_version, expires_at) = (event.row_version(), self.expires_at(plan.silent_after));
+        let new = Record::new(&Parts { row_version, expires_at, ..Parts::of(key.packed(), &value) });
+        Some(Change::Put { map: plan.map, old, new })
+    }
+
+    /// Copies the new values of a stored row, if its entity's latest row shows it. That neither begins nor ends a silence.
+    fn refresh_latest(&self, parent: &MapView, row: &Record) -> Option<Change> {
+        let (plan, old) = self.latest_showing(parent, row)?;
+        let value = project(parent, row, plan.silent(old.value())).filter(|value| value != old.value())?;
+        let new = Record::new(&Parts { value: &value, ..old.parts() });
+        Some(Change::Scored { map: plan.map, old, new })
+    }
+
+    /// Flags a row whose expiry time has come as silent; none unless it is a latest row. It has no expiry time afterwards, so
+    /// no primary flags it again.
+    pub(crate) fn flag_silent(&self, map: MapId, old: &Record) -> Option<Change> {
+        let schema = self.view.maps.get(&map).filter(|view| view.map.latest_of.is_some())?.map.schema()?;
+        let value = with_scores(schema, old.value(), &[(schema.column(SILENT)?, Scalar::Bool(true))]).ok()?;
+        let expires_at = old.expires_at().filter(|_| Mutant::RepeatsSilence.is_on());
+        let new = Record::new(&Parts { value: &value, expires_at, ..old.parts() });
+        Some(Change::Scored { map, old: old.clone(), new })
+    }
+
+    /// Removes the latest row of an entity, which is given by the key of its window state; none if it has no such row.
+    pub(crate) fn remove_latest(&self, parent: &MapView, entity: &Key) -> Option<Change> {
+        let KeyRef::Bytes(entity) = entity.payload() else { return None };
+        let (plan, old) = self.latest_of(parent, entity)?;
+        Some(Change::Remove { map: plan.map, old })
+    }
+
+    /// Removes the latest row that shows a row of the parent; none if it shows another event.
+    pub(crate) fn remove_latest_showing(&self, parent: &MapView, row: &Record) -> Option<Change> {
+        let (plan, old) = self.latest_showing(parent, row)?;
+        Some(Change::Remove { map: plan.map, old })
+    }
+
+    fn latest_of<'v>(&self, parent: &'v MapView, entity: &[u8]) -> Option<(&'v LatestPlan, Record)> {
+        let plan = parent.latest.as_ref()?;
+        Some((plan, self.latest_by_key(plan.map, plan.key_of(entity)?.packed())?))
+    }
+
+    fn latest_showing<'v>(&self, parent: &'v MapView, row: &Record) -> Option<(&'v LatestPlan, Record)> {
+        let (plan, latest) = self.latest_of(parent, affinity_of(row.key())?)?;
+        let version = RowVersion(created(parent.rolling.as_ref()?, row).cast_unsigned());
+        (latest.row_version() == version).then_some((plan, latest))
+    }
+}
+
+/// The packed latest row of a stored row. It is shorter than that, and so always fits.
+fn project(parent: &MapView, row: &Record, silent: Scalar<'_>) -> Option<Vec<u8>> {
+    let row = RowRef::trusted(parent.map.schema()?, row.value()).ok()?;
+    parent.latest.as_ref()?.project(row, silent).ok()
+}
