@@ -30,6 +30,7 @@ mod operators;
 mod options;
 mod plan;
 mod port;
+mod prefetch;
 mod scratch;
 pub mod shapley;
 mod simd;

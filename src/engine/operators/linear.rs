@@ -1,11 +1,12 @@
-//! MatMul and Gemm, which run on burn, and Dense (internal), a native layer with constant weights.
+//! MatMul and Gemm, and Dense (internal), a native layer with constant weights. Gemm runs on burn, and so does MatMul, except for
+//! `f32` on the native backend.
 
 use std::sync::OnceLock;
 
 use super::{
     Loops, Panels, Refusal, Spec,
     activation::Activation,
-    broadcast::{Dims, broadcast, elements, strides},
+    broadcast::{Dims, Of, broadcast, elements, strides, walk},
     float::zeros,
     on_burn,
     pick::walked,
@@ -14,11 +15,13 @@ use super::{
 use crate::{
     DType, Data, Tensor, budget,
     device::{Binary, DeviceTensor, Fault, Layer, MAX_RANK, Unary},
-    plan::{Kernel, Operands, Output, Reason},
+    plan::{Args, Kernel, Operands, Output, Reason},
 };
 
 /// The minimum cost of each matrix in a batch, in units of work.
 const MATRIX_WORK: usize = 256;
+/// The cost of packing a row of a matrix, beside a quarter of a unit for each element.
+const ROW_WORK: usize = 16;
 
 pub(super) fn float_types(spec: &Spec<'_>) -> Result<Vec<DType>, Refusal> {
     let dtype = spec.dtype(0)?;
@@ -71,10 +74,42 @@ impl Factors {
         shape.extend(self.columns);
         shape
     }
+
+    /// The shape of one right matrix.
+    pub(super) fn right(&self) -> [usize; 2] {
+        [self.inner, self.columns.unwrap_or(1)]
+    }
+
+    /// Calls `multiply` with each right matrix of the batch, the left rows that it multiplies, and their part of `out`. Charges the
+    /// budget for packing the matrices. No factor may be empty.
+    pub(super) fn each_matrix<T, U>(
+        &self,
+        (left_shape, left): Of<'_, T>,
+        (right_shape, right): Of<'_, T>,
+        out: &mut [U],
+        multiply: &mut impl FnMut(&[T], &[T], &mut [U]),
+    ) -> Result<(), Reason> {
+        let (rows, [inner, columns]) = (self.rows.unwrap_or(1), self.right());
+        let count = if right.len() == inner * columns { 1 } else { self.batch.iter().product() };
+        budget::work(count.saturating_mul(MATRIX_WORK + inner * (columns / 4 + ROW_WORK)))?;
+        if count == 1 {
+            multiply(left, right, out);
+            return Ok(());
+        }
+        let steps = [left_shape, right_shape].map(|shape| strides(outer(shape), &self.batch));
+        let mut at = 0;
+        walk(&self.batch, [&steps[0], &steps[1]], |[of_left, of_right]| {
+            let left = &left[of_left * rows * inner..][..rows * inner];
+            let right = &right[of_right * inner * columns..][..inner * columns];
+            multiply(left, right, &mut out[at..][..rows * columns]);
+            at += rows * columns;
+        });
+        Ok(())
+    }
 }
 
 /// The batch dimensions: all but the last two.
-pub(super) fn outer(shape: &[usize]) -> &[usize] {
+fn outer(shape: &[usize]) -> &[usize] {
     &shape[..shape.len().saturating_sub(2)]
 }
 
@@ -111,6 +146,9 @@ pub(super) fn multiply(left: &DeviceTensor, right: &DeviceTensor) -> Result<Devi
 
 pub(super) fn matmul(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
     let limit = spec.limits().elements;
+    if spec.is_native() && spec.dtype(0)? == DType::F32 {
+        return Ok(Kernel::host(move |args| by_panels(args, limit)));
+    }
     on_burn::always(spec, move |operands| {
         let factors = Factors::new(&operands.args.shape(0)?, &operands.args.shape(1)?)?;
         let shape = factors.product();
@@ -121,6 +159,25 @@ pub(super) fn matmul(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
         }
         Ok(multiply(&operands.get(0)?, &operands.get(1)?)?.into())
     })
+}
+
+/// MatMul of `f32` tensors, which packs each right matrix as if it were the weights of a layer.
+fn by_panels(args: &Args<'_, '_>, limit: usize) -> Result<Tensor, Reason> {
+    let (left, right) = (args.shape(0)?, args.shape(1)?);
+    let factors = Factors::new(&left, &right)?;
+    let shape = factors.product();
+    let count = elements(&shape, limit)?;
+    budget::products(count, factors.inner)?;
+    let mut out = vec![0.0; count];
+    if count > 0 && factors.inner > 0 {
+        let mut panels = Panels::zeros(factors.right())?;
+        let multiply = &mut |rows: &[f32], weights: &[f32], out: &mut [f32]| {
+            panels.fill(weights);
+            panels.multiply(rows, out);
+        };
+        factors.each_matrix((&left, args.elements(0)?), (&right, args.elements(1)?), &mut out, multiply)?;
+    }
+    Ok(Tensor::f32(shape, out))
 }
 
 /// `alpha * A * B + beta * C`.

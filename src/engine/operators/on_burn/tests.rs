@@ -268,9 +268,29 @@ fn operands_that_burn_would_panic_on_go_to_the_native_kernel_or_are_errors() {
 fn a_product_of_more_dimensions_than_burn_has_broadcasts_its_batch() {
     let product = |left: &[usize], right: &[usize]| {
         let inputs = [floats(left), floats(right)];
-        run(&model("MatMul", &inputs, &[], &on(Backend::Native)).unwrap(), &inputs).unwrap().0.data
+        run(&model("MatMul", &inputs, &[], &on(Backend::Ndarray)).unwrap(), &inputs).unwrap().0.data
     };
     assert_eq!(product(&[2, 1, 1, 1, 1, 2, 3], &[3, 3, 4]), product(&[2, 1, 2, 3], &[3, 3, 4]));
+}
+
+#[test]
+fn native_products_broadcast_as_those_of_burn_do() {
+    let shapes: [(&[usize], &[usize]); 7] = [
+        (&[5], &[5]),
+        (&[2, 3, 5], &[5]),
+        (&[5], &[2, 5, 3]),
+        (&[3, 9, 5], &[1, 1, 5, 40]),
+        (&[2, 1, 9, 5], &[3, 5, 33]),
+        (&[2, 3, 0], &[2, 0, 4]),
+        (&[0, 3, 5], &[1, 5, 4]),
+    ];
+    for (left, right) in shapes {
+        let inputs = [floats(left), floats(right)];
+        let [native, burn] = [Backend::Native, Backend::Ndarray]
+            .map(|backend| run(&model("MatMul", &inputs, &[], &on(backend)).unwrap(), &inputs).unwrap().0);
+        let verdict = crate::golden::compare(&native, &burn, crate::golden::Tolerance::default()).1;
+        assert!(verdict.is_ok(), "{left:?} x {right:?}: {verdict:?}");
+    }
 }
 
 #[test]

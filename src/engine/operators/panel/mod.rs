@@ -12,15 +12,15 @@ use std::{marker::PhantomData, sync::Arc};
 use aligned_vec::{AVec, CACHELINE_ALIGN};
 use pulp::{Arch, Simd, WithSimd, bytemuck};
 
-use crate::budget;
+use crate::{budget, plan::Reason, prefetch::Prefetch};
 pub(crate) use packed::Packed;
 
 /// The largest number of lanes in a vector.
 pub(super) const MAX_LANES: usize = 16;
 /// The width of a panel, in vectors.
 const REGISTERS: usize = 2;
-/// Rows multiplied by one panel while it is in L1 cache, before moving to the next panel.
-const TILE: usize = 96;
+/// Rows multiplied by one panel while it is in cache, before moving to the next panel.
+const TILE: usize = 144;
 
 /// Applies `function` to each lane of a vector.
 #[inline(always)]
@@ -69,28 +69,33 @@ pub(crate) struct Panels<T = f32> {
 impl<T: Packed> Panels<T> {
     /// Packs row-major weights `[inner, columns]`, with a zero bias. Returns `None` if they exceed the memory budget.
     pub(crate) fn new(weights: &[T], columns: usize) -> Option<Panels<T>> {
+        let mut panels = Panels::zeros([weights.len().checked_div(columns).unwrap_or(0), columns]).ok()?;
+        panels.fill(weights);
+        Some(panels)
+    }
+
+    /// Weights and a bias of zero. Fails if they exceed the memory budget.
+    pub(super) fn zeros([inner, columns]: [usize; 2]) -> Result<Panels<T>, Reason> {
         let arch = Arch::new();
         let width = REGISTERS * lanes::<T>(arch);
-        let inner = weights.len().checked_div(columns).unwrap_or(0);
         let is_narrow = inner > 0 && (1..=width / 8).contains(&columns);
-        let count = if is_narrow { weights.len() } else { columns.div_ceil(width) * inner * width };
-        budget::hold(count.saturating_mul(size_of::<T>())).ok()?;
-        let packed = if is_narrow {
-            let column = |column: usize| weights[column..].iter().step_by(columns).copied();
-            AVec::from_iter(CACHELINE_ALIGN, (0..columns).flat_map(column))
-        } else {
-            let mut panels = AVec::new(CACHELINE_ALIGN);
-            panels.resize(count, T::zero());
-            for (index, row) in weights.chunks_exact(columns.max(1)).enumerate() {
-                for (panel, from) in row.chunks(width).enumerate() {
-                    panels[(panel * inner + index) * width..][..from.len()].copy_from_slice(from);
-                }
+        let count = inner * if is_narrow { columns } else { columns.next_multiple_of(width) };
+        budget::hold(count.saturating_mul(size_of::<T>()))?;
+        let mut weights = AVec::new(CACHELINE_ALIGN);
+        weights.resize(count, T::zero());
+        let (weights, bias) = (Arc::new(weights), vec![T::zero(); columns.next_multiple_of(width)]);
+        Ok(Panels { arch, inner, columns, width, bias, least: T::neg_infinity(), weights, is_narrow })
+    }
+
+    /// Replaces the weights with row-major ones of the same shape.
+    pub(super) fn fill(&mut self, weights: &[T]) {
+        let (inner, width) = (self.inner, if self.is_narrow { 1 } else { self.width });
+        let panels = Arc::make_mut(&mut self.weights);
+        for (index, row) in weights.chunks_exact(self.columns.max(1)).enumerate() {
+            for (panel, from) in row.chunks(width).enumerate() {
+                panels[(panel * inner + index) * width..][..from.len()].copy_from_slice(from);
             }
-            panels
-        };
-        let bias = vec![T::zero(); columns.next_multiple_of(width)];
-        let weights = Arc::new(packed);
-        Some(Panels { arch, inner, columns, width, bias, least: T::neg_infinity(), weights, is_narrow })
+        }
     }
 
     /// The same weights, with a bias.
@@ -189,7 +194,7 @@ impl<T: Packed> WithSimd for Lanes<T> {
 }
 
 /// Adds `rows * weights` to each row's sums. With few rows, `CHAINS` independent partial sums hide the latency of
-/// multiply-add.
+/// multiply-add. `step` is called with the index of each step.
 #[inline(always)]
 pub(super) fn accumulate<
     S: Simd,
@@ -202,6 +207,7 @@ pub(super) fn accumulate<
     rows: [&[T]; ROWS],
     weights: &[[T::Register<S>; REGISTERS]],
     sums: &mut [[T::Register<S>; REGISTERS]; ROWS],
+    step: impl Fn(usize),
 ) {
     let mut chains = [[[T::splat(simd, T::zero()); REGISTERS]; ROWS]; CHAINS];
     chains[0] = *sums;
@@ -214,6 +220,7 @@ pub(super) fn accumulate<
         (*head, *tail) = (&groups_of_row[..groups.len()], &rest[..last.len()]);
     }
     for (index, weights) in groups.iter().enumerate() {
+        step(index);
         for (chain, (sums, weights)) in chains.iter_mut().zip(weights).enumerate() {
             for (sums, values) in sums.iter_mut().zip(&heads) {
                 add(simd, sums, values[index][chain], weights);
@@ -301,19 +308,20 @@ impl<T: Packed> Multiply<'_, T> {
                 let panel = Panel::<S, T>::new(self.panels, panel);
                 let mut row = 0;
                 while row + ROWS <= count {
-                    panel.rows::<ROWS, 1>(simd, rows, row, out);
+                    let prefetch = Prefetch::share(panel.next, row / ROWS, count / ROWS);
+                    panel.rows::<ROWS, 1>(simd, rows, row, out, |index| prefetch.step(index));
                     row += ROWS;
                 }
                 if row + 4 <= count {
-                    panel.rows::<4, 1>(simd, rows, row, out);
+                    panel.rows::<4, 1>(simd, rows, row, out, |_| {});
                     row += 4;
                 }
                 if row + 2 <= count {
-                    panel.rows::<2, 2>(simd, rows, row, out);
+                    panel.rows::<2, 2>(simd, rows, row, out, |_| {});
                     row += 2;
                 }
                 if row < count {
-                    panel.rows::<1, 4>(simd, rows, row, out);
+                    panel.rows::<1, 4>(simd, rows, row, out, |_| {});
                 }
             }
         }
@@ -326,6 +334,8 @@ struct Panel<'a, S: Simd, T: Packed> {
     /// Columns of the whole result.
     columns: usize,
     weights: &'a [[T::Register<S>; REGISTERS]],
+    /// The weights of the next panel, if there is one.
+    next: &'a [[T::Register<S>; REGISTERS]],
     bias: &'a [T::Register<S>],
     least: &'a T,
     /// The index of the panel's first column in the result.
@@ -336,12 +346,14 @@ impl<'a, S: Simd, T: Packed> Panel<'a, S, T> {
     #[inline(always)]
     fn new(panels: &'a Panels<T>, number: usize) -> Self {
         let Panels { inner, columns, width, .. } = *panels;
-        let weights = T::registers::<S>(&panels.weights[number * inner * width..][..inner * width]);
+        let rest = T::registers::<S>(&panels.weights[number * inner * width..]).as_chunks().0;
+        let (weights, later) = rest.split_at(inner);
         let bias = T::registers::<S>(&panels.bias[number * width..][..width]);
         Panel {
             inner,
             columns,
-            weights: weights.as_chunks().0,
+            weights,
+            next: later.get(..inner).unwrap_or_default(),
             bias,
             least: &panels.least,
             first: number * width,
@@ -350,11 +362,18 @@ impl<'a, S: Simd, T: Packed> Panel<'a, S, T> {
 
     /// Multiplies `ROWS` rows, starting at row `first`.
     #[inline(always)]
-    fn rows<const ROWS: usize, const CHAINS: usize>(&self, simd: S, rows: &[T], first: usize, out: &mut [T]) {
+    fn rows<const ROWS: usize, const CHAINS: usize>(
+        &self,
+        simd: S,
+        rows: &[T],
+        first: usize,
+        out: &mut [T],
+        step: impl Fn(usize),
+    ) {
         let rows = std::array::from_fn(|row| &rows[(first + row) * self.inner..][..self.inner]);
         // The bias and lower bound are loaded afterwards, so that they take no registers from the sums.
         let mut sums = [[T::splat(simd, T::zero()); REGISTERS]; ROWS];
-        accumulate::<S, T, ROWS, REGISTERS, CHAINS>(simd, rows, self.weights, &mut sums);
+        accumulate::<S, T, ROWS, REGISTERS, CHAINS>(simd, rows, self.weights, &mut sums, step);
         for (row, sums) in sums.iter_mut().enumerate() {
             for (sum, bias) in sums.iter_mut().zip(self.bias) {
                 *sum = T::at_least(simd, T::sum(simd, *sum, *bias), T::splat(simd, *self.least));

@@ -9,6 +9,7 @@ use super::{
         },
         Refusal, Spec,
         broadcast::{broadcast, zip},
+        number::Number,
     },
     Quantized,
 };
@@ -54,12 +55,18 @@ fn is_byte(dtype: DType) -> bool {
     matches!(dtype, DType::I8 | DType::U8)
 }
 
+/// An integer type that holds the difference of two 8-bit integers.
+pub(super) trait Centred: Number + From<i8> + From<u8> {}
+
+impl Centred for i16 {}
+impl Centred for i32 {}
+
 /// Widens an 8-bit tensor and subtracts its zero points, which are broadcast from the shape `zeros`.
-pub(super) fn centred(
+pub(super) fn centred<T: Centred>(
     view: TensorView<'_>,
     zero: Option<TensorView<'_>>,
     zeros: &[usize],
-) -> Result<Vec<i32>, Reason> {
+) -> Result<Vec<T>, Reason> {
     let numbers = widened(view)?;
     let Some(zero) = zero else { return Ok(numbers) };
     let shape = view.shape();
@@ -68,10 +75,10 @@ pub(super) fn centred(
             "cannot broadcast a zero point of shape {zeros:?} to an input of shape {shape:?}"
         ));
     }
-    Ok(zip((shape, &numbers), (zeros, &widened(zero)?), shape, i32::wrapping_sub))
+    Ok(zip((shape, &numbers), (zeros, &widened(zero)?), shape, T::sub))
 }
 
-fn widened(view: TensorView<'_>) -> Result<Vec<i32>, Reason> {
+fn widened<T: Centred>(view: TensorView<'_>) -> Result<Vec<T>, Reason> {
     match view {
         TensorView::I8 { data, .. } => Ok(data.iter().map(|&value| value.into()).collect()),
         TensorView::U8 { data, .. } => Ok(data.iter().map(|&value| value.into()).collect()),

@@ -46,7 +46,7 @@ impl Conv {
                 shape[1]
             ));
         }
-        let input = centred(input, zero, &[])?;
+        let input = centred::<i32>(input, zero, &[])?;
         let Some(packed) = &self.packed else {
             return Ok((shape, convolve(&shapes, &input, &of_filters(filters, zeros)?, bias)));
         };

@@ -4,6 +4,7 @@
 pub(super) mod centred;
 pub(super) mod conv;
 pub(super) mod linear;
+mod pairs;
 pub(super) mod product;
 mod scale;
 

@@ -1,6 +1,4 @@
-//! MatMulInteger and QLinearMatMul: products of 8-bit matrices.
-
-use pulp::{Arch, Simd, WithSimd};
+//! MatMulInteger and QLinearMatMul: products of 8-bit matrices. A constant right factor is packed at load.
 
 use super::{
     super::{
@@ -9,30 +7,34 @@ use super::{
             plan::{Kernel, Reason},
         },
         Refusal, Spec,
-        broadcast::{Dims, broadcast, elements, strides, walk, zip},
-        linear::{Factors, outer},
+        broadcast::{Dims, broadcast, elements, zip},
+        linear::Factors,
     },
     centred::{centred, requantized},
+    pairs::Pairs,
 };
 
+/// An 8-bit tensor and its zero points.
+type Factor<'a> = (TensorView<'a>, Option<TensorView<'a>>);
+
 pub(in crate::operators) fn matmul(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
-    let limit = spec.limits().elements;
+    let product = Product::new(spec, 1, 3);
     Ok(Kernel::host(move |args| {
         let zero = |index| if args.has(index) { args.view(index).map(Some) } else { Ok(None) };
-        let (shape, sums) = product(args.view(0)?, zero(2)?, args.view(1)?, zero(3)?, limit)?;
+        let (shape, sums) = product.sums((args.view(0)?, zero(2)?), (args.view(1)?, zero(3)?))?;
         Ok(Tensor { shape, data: Data::I32(sums) })
     }))
 }
 
 pub(in crate::operators) fn quantized_matmul(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
-    let limit = spec.limits().elements;
+    let product = Product::new(spec, 3, 5);
     Ok(Kernel::host(move |args| {
-        let (left, right) = ((args.view(0)?, args.view(2)?), (args.view(3)?, args.view(5)?));
-        let (shape, sums) = product(left.0, Some(left.1), right.0, Some(right.1), limit)?;
+        let (left, right) = ((args.view(0)?, Some(args.view(2)?)), (args.view(3)?, Some(args.view(5)?)));
+        let (shape, sums) = product.sums(left, right)?;
         let (of_left, of_right) = (of_rows(&args.shape(1)?), args.shape(4)?);
         let wide = broadcast(&of_left, &of_right)?;
         let (left, right) = ((&of_left[..], args.elements::<f32>(1)?), (&of_right[..], args.elements(4)?));
-        elements(&wide, limit)?;
+        elements(&wide, product.limit)?;
         let scales = zip(left, right, &wide, |left, right| left * right);
         requantized(args, shape, &sums, (&wide, scales))
     }))
@@ -46,57 +48,53 @@ fn of_rows(shape: &[usize]) -> Dims {
     }
 }
 
-/// Returns the shape of the product and its sums, which wrap at 32 bits.
-fn product(
-    left: TensorView<'_>,
-    zero_left: Option<TensorView<'_>>,
-    right: TensorView<'_>,
-    zero_right: Option<TensorView<'_>>,
+struct Product {
     limit: usize,
-) -> Result<(Vec<usize>, Vec<i32>), Reason> {
-    let factors = Factors::new(left.shape(), right.shape())?;
-    let shape = factors.product();
-    let count = elements(&shape, limit)?;
-    budget::products(count, factors.inner)?;
-    let zeros = (zero_left.map(|zero| of_rows(zero.shape())), zero_right.map(|zero| zero.shape()));
-    let lefts = centred(left, zero_left, zeros.0.as_deref().unwrap_or_default())?;
-    let rights = centred(right, zero_right, zeros.1.unwrap_or_default())?;
-    let (rows, inner, columns) = (factors.rows.unwrap_or(1), factors.inner, factors.columns.unwrap_or(1));
-    let mut sums = Vec::with_capacity(count);
-    let arch = Arch::new();
-    let steps = [outer(left.shape()), outer(right.shape())].map(|shape| strides(shape, &factors.batch));
-    walk(&factors.batch, [&steps[0], &steps[1]], |[left, right]| {
-        let left = &lefts[left * rows * inner..][..rows * inner];
-        let right = &rights[right * inner * columns..][..inner * columns];
-        let start = sums.len();
-        sums.resize(start + rows * columns, 0);
-        arch.dispatch(Rows { left, right, inner, sums: &mut sums[start..], columns });
-    });
-    Ok((shape, sums))
+    /// The right factor, if it is a constant matrix and there is memory for it.
+    packed: Option<Pairs>,
 }
 
-/// One matrix times another.
-struct Rows<'a> {
-    left: &'a [i32],
-    right: &'a [i32],
-    inner: usize,
-    sums: &'a mut [i32],
-    columns: usize,
-}
-
-impl WithSimd for Rows<'_> {
-    type Output = ();
-
-    /// Inlined so that the compiler vectorizes it for the dispatched instruction set.
-    #[inline(always)]
-    fn with_simd<S: Simd>(self, _: S) {
-        let rows = self.left.chunks_exact(self.inner.max(1));
-        for (values, sums) in rows.zip(self.sums.chunks_exact_mut(self.columns.max(1))) {
-            for (&value, weights) in values.iter().zip(self.right.chunks_exact(sums.len())) {
-                for (sum, &weight) in sums.iter_mut().zip(weights) {
-                    *sum = sum.wrapping_add(value.wrapping_mul(weight));
-                }
-            }
-        }
+impl Product {
+    /// `right` and `zeros` are the input indices of the right factor and of its zero points.
+    fn new(spec: &Spec<'_>, right: usize, zeros: usize) -> Product {
+        let pack = || {
+            let weights = spec.constant(right).filter(|weights| !weights.data.is_empty())?;
+            let zeros = if spec.has(zeros) { Some(spec.constant(zeros)?) } else { None };
+            // Any number of nodes may share the same weights.
+            budget::work(weights.data.len()).ok()?;
+            let mut pairs = Pairs::zeros(weights.shape[..].try_into().ok()?).ok()?;
+            pairs.fill(&of_columns((weights.view(), zeros.as_deref().map(Tensor::view))).ok()?);
+            Some(pairs)
+        };
+        Product { limit: spec.limits().elements, packed: pack() }
     }
+
+    /// Returns the shape of the product and its sums, which wrap at 32 bits.
+    fn sums(&self, (left, zeros): Factor<'_>, right: Factor<'_>) -> Result<(Vec<usize>, Vec<i32>), Reason> {
+        let factors = Factors::new(left.shape(), right.0.shape())?;
+        let shape = factors.product();
+        let count = elements(&shape, self.limit)?;
+        budget::products(count, factors.inner)?;
+        let rows = centred(left, zeros, &of_rows(zeros.map_or(&[], |zeros| zeros.shape())))?;
+        let mut sums = vec![0; count];
+        if let Some(packed) = &self.packed {
+            packed.multiply(&rows, &mut sums);
+            return Ok((shape, sums));
+        }
+        let weights = of_columns(right)?;
+        if count > 0 && factors.inner > 0 {
+            let mut pairs = Pairs::zeros(factors.right())?;
+            let multiply = &mut |rows: &[i16], weights: &[i16], sums: &mut [i32]| {
+                pairs.fill(weights);
+                pairs.multiply(rows, sums);
+            };
+            factors.each_matrix((left.shape(), &rows), (right.0.shape(), &weights), &mut sums, multiply)?;
+        }
+        Ok((shape, sums))
+    }
+}
+
+/// Subtracts the zero points from a right factor, per column or per tensor.
+fn of_columns((weights, zeros): Factor<'_>) -> Result<Vec<i16>, Reason> {
+    centred(weights, zeros, zeros.map_or(&[], |zeros| zeros.shape()))
 }

@@ -148,14 +148,14 @@ impl<T: Packed> Gates<T> {
             *state = &read.states[row.position * self.panels * self.lanes..][..self.hidden];
         }
         let mut sums = [registers(&self.bias, 1)[0]; ROWS];
-        accumulate::<S, T, ROWS, COUNT, CHAINS>(simd, inputs, of_input, &mut sums);
+        accumulate::<S, T, ROWS, COUNT, CHAINS>(simd, inputs, of_input, &mut sums, |_| {});
         if let Some(apart) = &self.apart {
             let bias = T::registers::<S>(&apart[number * self.lanes..][..self.lanes])[0];
             for (sums, out) in sums.iter_mut().zip(out.iter_mut()) {
                 out[COUNT] = std::mem::replace(&mut sums[COUNT - 1], bias);
             }
         }
-        accumulate::<S, T, ROWS, COUNT, CHAINS>(simd, states, of_state, &mut sums);
+        accumulate::<S, T, ROWS, COUNT, CHAINS>(simd, states, of_state, &mut sums, |_| {});
         for (sums, out) in sums.iter().zip(out) {
             out[..COUNT].copy_from_slice(sums);
         }

@@ -114,7 +114,7 @@ pub(super) const OPERATORS: &[Operator] = &[
     row(&["MatMul"], linear::float_types, linear::matmul)
         .columnar(lower::product::matmul)
         .always_burn()
-        .note("none. (`native` has its own kernel for constant weights.)"),
+        .note("none. (`native` has its own kernel for `f32`, and for constant weights.)"),
     row(&["Det"], matrix::det_types, matrix::det),
     row(&["EyeLike"], matrix::eye_types, matrix::eye)
         .note("burn too would build the result or its indices on the host"),
