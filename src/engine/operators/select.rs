@@ -353,6 +353,10 @@ pub(super) fn choose(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
         let (yes, no) = (args.view(1)?, args.view(2)?);
         let target = broadcast(shape, &broadcast(yes.shape(), no.shape())?)?;
         elements(&target, limit)?;
+        // A guard that replaces nothing, such as the one against NaN in PyTorch's attention, need not copy. The fold vectorizes.
+        if no.shape() == &target[..] && !condition.iter().fold(false, |any, holds| any | holds) {
+            return args.take(2);
+        }
         let steps =
             [&strides(shape, &target)[..], &strides(yes.shape(), &target), &strides(no.shape(), &target)];
         let data = each_width!(yes, yes => {

@@ -4,6 +4,7 @@ use super::{
     super::{
         DType, Data, TensorView,
         plan::{Kernel, Reason},
+        simd::vectorized,
     },
     Refusal, Spec, axis,
     elementary::Elementary,
@@ -100,12 +101,14 @@ macro_rules! softmax {
         pub(super) fn $softmax(groups: &mut [$type], along: usize) {
             let along = along.max(1);
             for groups in groups.chunks_mut(along * BATCH_ELEMENTS.div_ceil(along)) {
-                groups.chunks_exact_mut(along).for_each(subtract_max);
+                vectorized!(for group in groups.chunks_exact_mut(along) {
+                    subtract_max(group);
+                });
                 $exp(groups);
-                for group in groups.chunks_exact_mut(along) {
+                vectorized!(for group in groups.chunks_exact_mut(along) {
                     let sum = folded(group, 0.0, |sum, value| sum + value);
                     group.iter_mut().for_each(|value| *value /= sum);
-                }
+                });
             }
         }
 
@@ -132,19 +135,21 @@ softmax!(softmax_f64, log_softmax_f64, f64, |values: &mut [f64]| {
 });
 
 /// Subtracts the group's maximum from each element, so that no exponential overflows.
+#[inline(always)]
 fn subtract_max<T: Float>(group: &mut [T]) {
     let greatest = folded(group, T::neg_infinity(), |most, value| if value > most { value } else { most });
     group.iter_mut().for_each(|value| *value = *value - greatest);
 }
 
 /// Folds in eight independent lanes, because a single accumulator would serialize the operations.
+#[inline(always)]
 fn folded<T: Float>(values: &[T], start: T, fold: impl Fn(T, T) -> T) -> T {
     let (chunks, rest) = values.as_chunks::<8>();
     let mut lanes = [start; 8];
-    for values in chunks.iter().map(|chunk| &chunk[..]).chain([rest]) {
-        lanes.iter_mut().zip(values).for_each(|(lane, value)| *lane = fold(*lane, *value));
+    for chunk in chunks {
+        lanes.iter_mut().zip(chunk).for_each(|(lane, value)| *lane = fold(*lane, *value));
     }
-    lanes.into_iter().fold(start, fold)
+    lanes.iter().chain(rest).copied().fold(start, fold)
 }
 
 pub(super) fn clip(spec: &Spec<'_>) -> Result<Kernel, Refusal> {

@@ -8,6 +8,7 @@ use super::{
         super::{
             DType, Data, Tensor, onnx,
             plan::{Args, Kernel, Reason},
+            simd::vectorized,
             tensor::each_number,
         },
         Refusal, Spec,
@@ -162,17 +163,63 @@ pub(in crate::operators) fn dynamic_types(spec: &Spec<'_>) -> Result<Vec<DType>,
 pub(in crate::operators) fn dynamic(_: &Spec<'_>) -> Result<Kernel, Refusal> {
     Ok(Kernel::host_many(|args| {
         let (shape, values) = (args.shape(0)?.to_vec(), args.elements::<f32>(0)?);
-        let (low, high) =
-            values.iter().fold((0.0_f32, 0.0_f32), |(low, high), &value| (low.min(value), high.max(value)));
+        let (low, high) = range(values);
         let scale = if low == high { 1.0 } else { (high - low) / 255.0 };
         let zero = u8::saturated(f64::from((0.0 - low / scale).round_ties_even()));
-        let rounded = quotients(values.to_vec(), &[scale], Layout::Whole, false);
-        let bytes = saturated(rounded, Some(&[zero]), Layout::Whole);
         let outputs: SmallVec<[Tensor; 2]> = smallvec![
-            Tensor { shape, data: Data::U8(bytes) },
+            Tensor { shape, data: Data::U8(bytes(values, scale, zero)) },
             Tensor::f32([], vec![scale]),
             Tensor { shape: Vec::new(), data: Data::U8(vec![zero]) },
         ];
         Ok(outputs)
     }))
+}
+
+/// The least and the greatest of zero and the values that are not NaN.
+fn range(values: &[f32]) -> (f32, f32) {
+    const LANES: usize = 32;
+    let (chunks, rest) = values.as_chunks::<LANES>();
+    let (lows, highs) = vectorized!({
+        let (mut lows, mut highs) = ([0.0; LANES], [0.0; LANES]);
+        for chunk in chunks {
+            for ((low, high), &value) in lows.iter_mut().zip(&mut highs).zip(chunk) {
+                *low = if value < *low { value } else { *low };
+                *high = if value > *high { value } else { *high };
+            }
+        }
+        (lows, highs)
+    });
+    let extremes = lows.iter().chain(&highs).chain(rest);
+    extremes.fold((0.0, 0.0), |(low, high), &value| (value.min(low), value.max(high)))
+}
+
+/// Quantizes to `u8` with one scale and zero point. NaN becomes 0.
+fn bytes(values: &[f32], scale: f32, zero: u8) -> Vec<u8> {
+    /// `2^23`: the low bits of its sum with a small integer are that integer. Unlike a saturating cast, this vectorizes.
+    const SHIFT: f32 = 8_388_608.0;
+    let mut bytes = vec![0; values.len()];
+    vectorized!(for (byte, value) in bytes.iter_mut().zip(values) {
+        let level = (value / scale).round_ties_even() + f32::from(zero);
+        let level = if level > 0.0 { level.min(255.0) } else { 0.0 };
+        *byte = (level + SHIFT).to_bits() as u8;
+    });
+    bytes
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn dynamic_quantization_agrees_with_the_general_one() {
+        let mut values: Vec<f32> = (0..1_000).map(|at| (at * 37 % 1_000) as f32 / 4.0 - 100.0).collect();
+        values[40] = f32::NAN;
+        assert_eq!(range(&values), (-100.0, 149.75));
+        assert_eq!((range(&[2.0; 70]), range(&[-3.0, f32::NAN])), ((0.0, 2.0), (-3.0, 0.0)));
+        values.extend([f32::INFINITY, f32::NEG_INFINITY]);
+        for (scale, zero) in [(0.5, 0), (1.0, 101), (0.3, 255)] {
+            let rounded = quotients(values.clone(), &[scale], Layout::Whole, false);
+            assert_eq!(bytes(&values, scale, zero), saturated(rounded, Some(&[zero]), Layout::Whole));
+        }
+    }
 }
