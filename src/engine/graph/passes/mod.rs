@@ -1,6 +1,7 @@
 //! Optimisation passes over the graph. Each preserves the outputs, bit for bit where possible.
 
 mod align;
+mod composite;
 mod conv;
 mod dead;
 mod dense;
@@ -36,6 +37,7 @@ fn simplify(graph: &mut Graph, options: &Options) -> Result<(), Error> {
     tokens::encode(graph);
     // Only native kernels implement the fused layers.
     if options.is_native() {
+        composite::restore(graph);
         dense::fuse(graph);
         conv::fuse(graph);
     }
