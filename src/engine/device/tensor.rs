@@ -91,9 +91,14 @@ impl DeviceTensor {
         self.len().saturating_mul(self.dtype.size())
     }
 
+    /// Whether it is on the backend `ndarray`.
+    pub(crate) fn is_on_cpu(&self) -> bool {
+        std::ptr::addr_eq(self.device, super::ndarray())
+    }
+
     /// Charges work that a primitive takes on the backend `ndarray` only, whose loops are often scalar or build an array view in each step.
     pub(crate) fn charge_on_cpu(&self, units: usize) -> Result<(), Reason> {
-        if std::ptr::addr_eq(self.device, super::ndarray()) { budget::work(units) } else { Ok(()) }
+        if self.is_on_cpu() { budget::work(units) } else { Ok(()) }
     }
 
     /// Charges the budget for a result, and for `scratch` bytes while it is computed; then computes it.

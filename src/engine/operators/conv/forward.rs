@@ -22,6 +22,7 @@ use super::{
     planar,
     shapes::groups,
     tiled::{Tiled, tiles},
+    unfold,
 };
 
 /// Conv with weights that are not packed at load.
@@ -149,6 +150,9 @@ pub(super) fn on_device(
     output: &[usize],
 ) -> Result<DeviceTensor, Fault> {
     let (input, others) = (operands.get(0)?, [Some(operands.get(1)?), operands.optional(2)?]);
+    if input.is_on_cpu() && unfold::suits(shapes, &input, output) {
+        return unfold::convolve(operands, shapes, output);
+    }
     let layer = Layer::Conv { windows: &shapes.windows(), groups: shapes.groups };
     input.charge_on_cpu(shapes.direct_work())?;
     // burn pads a copy of the input, twice if the padding is asymmetric.

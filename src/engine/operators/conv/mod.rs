@@ -24,6 +24,7 @@ mod tests;
 mod tiled;
 #[cfg(feature = "media")]
 pub(super) mod transpose;
+mod unfold;
 
 pub(super) use {
     direct::convolve,
