@@ -5,7 +5,7 @@ use pulp::bytemuck::Pod;
 
 use super::{
     super::{
-        DType, Data, Tensor,
+        DType, Data, Tensor, TensorView,
         plan::{Kernel, Reason},
         scratch,
         simd::vectorized,
@@ -108,6 +108,7 @@ impl Loops {
             "Exp" => Loops::vector(Elementary::Exp, Double::Exp),
             "Log" => function!(|x: F| double::ln(x), Elementary::Log),
             "Erf" => function!(|x: F| libm::erf(x), Elementary::Erf),
+            "Erfc" => Loops { f32: each!(f32, |x: F| libm::erfcf(x)), f64: each!(f64, |x: F| libm::erfc(x)) },
             "Sin" => Loops { f32: on_copy(double::sines), f64: each!(f64, |x: F| x.sin()) },
             "Cos" => Loops { f32: on_copy(double::cosines), f64: each!(f64, |x: F| x.cos()) },
             "Reciprocal" => function!(|x: F| x.recip()),
@@ -314,7 +315,10 @@ pub(super) fn test(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
     };
     Ok(Kernel::host(move |args| {
         let view = args.view(0)?;
-        let data = super::cast::to_f64(view)?.into_iter().map(test).collect();
+        let data = match view {
+            TensorView::F32 { data, .. } if nan => data.iter().map(|value| value.is_nan()).collect(),
+            _ => super::cast::to_f64(view)?.into_iter().map(test).collect(),
+        };
         Ok(Tensor::new(view.shape(), Data::Bool(data)))
     }))
 }

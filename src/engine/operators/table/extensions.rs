@@ -1,9 +1,9 @@
-//! The operators outside of `ai.onnx`.
+//! The operators outside of the standard set of `ai.onnx`.
 
 use super::{Operator, row};
 use crate::{
     columnar::lower,
-    operators::{align, cdist, conv, float, join, linear, link, ml, select, text, trees},
+    operators::{align, cdist, conv, float, join, linear, link, ml, select, text, trees, unary},
 };
 
 /// `ai.onnx.ml`.
@@ -38,6 +38,11 @@ pub(super) const ML: &[Operator] = &[
     row(&["ZipMap"], ml::maps::types, ml::maps::kernel)
         .note("removed at load if it is an output, and refused otherwise"),
 ];
+
+/// TensorFlow's operators that tf2onnx does not convert, and writes as if they were in `ai.onnx`.
+pub(super) const TENSORFLOW: &[Operator] = &[row(&["Erfc"], unary::float_types, unary::float)
+    .columnar(lower::elementwise::unary)
+    .note("always. (It is not a standard operator: tf2onnx writes it for the `gelu` of Keras.)")];
 
 /// ONNX Runtime's own operators.
 pub(super) const MICROSOFT: &[Operator] = &[

@@ -23,7 +23,11 @@ struct Domain {
 }
 
 static DOMAINS: [Domain; 5] = [
-    Domain { name: "ai.onnx", newest: 28, operators: &[standard::OPERATORS, media::OPERATORS] },
+    Domain {
+        name: "ai.onnx",
+        newest: 28,
+        operators: &[standard::OPERATORS, media::OPERATORS, extensions::TENSORFLOW],
+    },
     Domain { name: "ai.onnx.ml", newest: 5, operators: &[extensions::ML] },
     Domain { name: "ai.onnx.preview", newest: 1, operators: &[media::PREVIEW] },
     Domain { name: "com.microsoft", newest: 1, operators: &[extensions::MICROSOFT] },
