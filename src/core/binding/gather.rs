@@ -273,22 +273,36 @@ impl<const LANES: usize> Input<'_, '_, LANES> {
         out: &mut [E],
         value: impl Fn(usize) -> Scalar<'v>,
     ) {
+        // A vector has no null elements: NaN stands for them, so an input that takes nulls takes it.
+        let takes_nan = self.binding.nan == Nan::Pass || self.plan.null == NullPolicy::Nan;
         let len = feature.width();
         for lane in self.refusals.alive {
             let out = &mut out[lane * self.plan.width..][..len];
             match value(lane) {
-                Scalar::Vector(vector)
-                    if self.binding.nan == Nan::Reject && vector.iter().any(f32::is_nan) =>
-                {
-                    let error = self.nan(feature);
+                Scalar::Vector(vector) if !takes_nan && vector.iter().any(f32::is_nan) => {
+                    let error = self.incomplete_vector(
+                        feature,
+                        "has an element that is NaN",
+                        "give it a number, in a sequence with `coalesce` under `of`",
+                    );
                     self.refusals.add(lane, error);
                 }
                 Scalar::Vector(vector) => {
                     out.iter_mut().zip(vector.iter()).for_each(|(out, element)| *out = E::from_f32(element))
                 }
-                _ => out.fill(self.null_or_nan(feature, lane, None)),
+                _ if self.plan.null == NullPolicy::Nan => out.fill(E::from_f32(f32::NAN)),
+                _ => {
+                    let error = self.incomplete_vector(feature, "is null", "write a vector; a sequence is null until its window has `n` events, unless it has a `pad`");
+                    self.refusals.add(lane, error);
+                }
             }
         }
+    }
+
+    #[cold]
+    fn incomplete_vector(&self, feature: &FeaturePlan, fault: &str, remedy: &str) -> Error {
+        Error::invalid(format!("the feature `{}` {fault}", feature.name))
+            .hint(format!("the model `{}` takes no nulls: {remedy}", self.binding.model.name))
     }
 
     #[cold]
