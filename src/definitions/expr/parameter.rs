@@ -7,7 +7,7 @@ use super::{
     value::{Type, Value},
 };
 use embergrid_base::{
-    row::{Parameter, Parameters},
+    row::{Parameter, Parameters, special_float},
     types::{Error, Result, nearest, shown_name},
 };
 
@@ -64,11 +64,13 @@ pub(super) fn float_literal(number: f64) -> String {
     if digits <= DECIMAL_DIGITS { plain } else { format!("{number:e}") }
 }
 
-/// The little-endian elements of a vector, or of a list of numbers.
+/// The little-endian elements of a vector, or of a list of numbers. A null is NaN, and texts such as `"NaN"` are read as in a row.
 pub(super) fn vector_of(parameter: &Parameter) -> Result<Vec<u8>> {
     let element = |value: &Parameter| match *value {
         Parameter::Int(number) => Some(number as f32),
         Parameter::Float(number) => super::cast::narrow(number),
+        Parameter::Null => Some(f32::NAN),
+        Parameter::Str(ref text) => special_float(text).map(|number| number as f32),
         _ => None,
     };
     let bytes = |elements: &[f32]| Vec::from_iter(elements.iter().flat_map(|element| element.to_le_bytes()));

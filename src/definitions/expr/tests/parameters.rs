@@ -27,7 +27,7 @@ fn with(text: &str, x: impl Into<Parameter>) -> Result<String, String> {
 
 #[test]
 fn a_parameter_means_what_its_literal_means() {
-    let cases: [(&str, Parameter); 20] = [
+    let cases: [(&str, Parameter); 21] = [
         ("single = :x", 0.1.into()),
         ("single = :x", 0.1_f32.into()),
         ("3 -:x = 8", (-5).into()),
@@ -47,6 +47,7 @@ fn a_parameter_means_what_its_literal_means() {
         ("small IN (:x)", 7.into()),
         ("absent NOT IN ( :x )", Parameter::List(Vec::new())),
         ("l2_distance(embedding, :x) = 5", [3, 4].into()),
+        (":x[1] IS NULL AND :x[2] IS NULL", Parameter::List(vec![Parameter::Null, "NaN".into()])),
         (":x[1536] = 0.5", Parameter::Vector(vec![0.5; 1_536])),
     ];
     for (text, x) in cases {
