@@ -19,7 +19,7 @@
 //! | | `report` | reports about the cluster, its jobs and its models | types, row, resource |
 //! | | `admin` | the table of administrative calls, with their requests and replies | types, row, resource, report |
 //! | `definitions` | `expr` | SQL scalar expressions over rows, and their programs | types, row, mutant |
-//! | | `rolling` | PURE: aggregates over the earlier events of an entity | types, row, resource, expr |
+//! | | `rolling` | PURE: aggregates over the earlier events of an entity | types, row, resource, mutant, expr |
 //! | | `enrich` | PURE: labels, context from other partitions, computed columns | types, row, topology, mutant, expr, rolling |
 //! | | `erasure` | PURE: the rows, window states and copies that belong to an entity | types, row, rolling, enrich |
 //! | `catalog` | `catalog` | PURE: the cluster's metadata as a state machine | types, row, resource, report, admin, topology, mutant, expr, rolling, enrich, erasure |

@@ -260,6 +260,8 @@ mutants! {
     RefusesAdmittedEvents,
     /// Rule 30: an event is appended when its scores come, before earlier ones of its entity.
     EventsOvertake,
+    /// Rule 31: a sequence keeps only its newest events, and none of those that a late event reads.
+    SequencesIgnoreLateness,
     /// Rule 33: a window state is dropped though its entity is not idle.
     DropsActiveEntities,
     /// Rule 34: features that are added take effect at the primary without an entry.

@@ -15,6 +15,13 @@ pub(crate) const COPIED: [&str; 4] = ["amount", "tip", "earlier", "risk"];
 pub(crate) const SILENT_AFTER_MS: i64 = 150;
 /// A payment of less is small.
 pub(crate) const SMALL: i64 = 500;
+/// The arguments of the decayed features, of the quantiles and of the sequences.
+pub(crate) const HALF_LIFE_MS: i64 = 150;
+pub(crate) const Q: f64 = 0.75;
+pub(crate) const N: usize = 3;
+/// The digits that stand for the padding of a sequence and for NaN. All of its other elements are less.
+pub(crate) const PAD: i64 = 8;
+pub(crate) const NO_TIP: i64 = 9;
 
 /// A rolling feature over the tips of a card's payments.
 pub(crate) struct Feature {
@@ -41,17 +48,23 @@ pub(crate) const STAGES: [&[Feature]; 3] = [
         feature("kinds", Some("distinct"), 200),
         feature("novel", Some("unseen"), 500),
         feature("latest", Some("last"), 500),
+        feature("trail", Some("sequence"), 1_000),
+        feature("level", Some("decayed mean"), 1_000),
+        feature("generous", Some("quantile"), 500),
     ],
     &[
         feature("all_earlier", None, 3_000),
         feature("usual", Some("mean"), 1_000),
         feature("earliest", Some("first"), 500),
+        Feature { only_small: true, ..feature("small_trail", Some("padded sequence"), 500) },
+        feature("fresh_total", Some("decayed sum"), 2_000),
     ],
     &[
         feature("lowest", Some("min"), 200),
         Feature { only_small: true, ..feature("highest", Some("max"), 200) },
         feature("all_total", Some("sum"), 4_000),
         feature("all_kinds", Some("distinct"), 1_000),
+        feature("all_generous", Some("quantile"), 2_000),
     ],
 ];
 
@@ -95,7 +108,7 @@ pub(crate) fn model_input(row: RowRef<'_>) -> Option<i64> {
 /// Defines the map with the features of so many stages.
 pub(crate) fn define(stages: usize) -> Command {
     let entry = |Feature { name, aggregate, window_ms, only_small }: &Feature| {
-        let aggregate = aggregate.map_or("'count'".into(), |aggregate| format!("'{aggregate}', of = 'tip'"));
+        let aggregate = aggregate.map_or("'count'".into(), definition);
         let condition = if *only_small { format!(", where = 'amount < {SMALL}'") } else { String::new() };
         format!("{{ name = '{name}', agg = {aggregate}, over = '{window_ms}ms'{condition} }},")
     };
@@ -123,6 +136,20 @@ pub(crate) fn define(stages: usize) -> Command {
     Command::apply_map(&MapSpec::parse_file("payments.toml", &text).unwrap())
 }
 
+/// An aggregate with its arguments, as a schema file has it after `agg =`.
+fn definition(aggregate: &str) -> String {
+    let sequence = format!("'sequence', of = ['tip', 'amount % {PAD}'], n = {N}");
+    match aggregate {
+        "sequence" => sequence,
+        "padded sequence" => format!("{sequence}, pad = {PAD}"),
+        "quantile" => format!("'quantile', of = 'tip', q = {Q}"),
+        _ if let Some(plain) = aggregate.strip_prefix("decayed ") => {
+            format!("'{plain}', of = 'tip', half_life = '{HALF_LIFE_MS}ms'")
+        }
+        _ => format!("'{aggregate}', of = 'tip'"),
+    }
+}
+
 /// The features of the first so many stages.
 pub(crate) fn features(stages: usize) -> impl Iterator<Item = &'static Feature> {
     STAGES.into_iter().take(stages).flatten()
@@ -138,7 +165,16 @@ pub(crate) fn stages(map: &Map) -> usize {
     STAGES.iter().filter(|stage| map.schema().unwrap().column(stage[0].name).is_some()).count()
 }
 
-/// The value of a column; none if it is null, or is yet to be added.
+/// The value of a column; none if it is null, or is yet to be added. A sequence is the number that has its elements as digits.
 pub(crate) fn number(row: RowRef<'_>, column: &str) -> Option<f64> {
-    row.value(row.schema().column(column)?).as_f64()
+    match row.value(row.schema().column(column)?) {
+        Scalar::Vector(elements) => Some(of_digits(
+            elements.iter().map(|element| if element.is_nan() { NO_TIP } else { element as i64 }),
+        )),
+        value => value.as_f64(),
+    }
+}
+
+pub(crate) fn of_digits(digits: impl Iterator<Item = i64>) -> f64 {
+    digits.fold(0, |number, digit| 10 * number + digit) as f64
 }

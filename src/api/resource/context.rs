@@ -7,8 +7,8 @@ use serde::{Deserialize, Serialize};
 
 use super::{
     SpecError,
+    feature::FeatureSpec,
     map::{Checked, MapSpec},
-    rolling::FeatureSpec,
 };
 use embergrid_base::{
     row::{
@@ -57,7 +57,7 @@ pub struct WindowsSpec {
     pub read_by: Option<String>,
     /// A label of the type `bool`: the event is the label turning true, and counts until the label is taken back. By default it
     /// is the creation of the row. With it, features may read labels and their times, as they were at that event. They cannot
-    /// use `min`, `max` or `first`.
+    /// use `min`, `max`, `first`, `quantile`, `sequence` or `half_life`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub on: Option<String>,
     /// The features, at most 128 over all sections. One that is left out is retired.
@@ -139,7 +139,7 @@ pub(super) fn check(
     let mut checker = Checker {
         map: name,
         schema,
-        has_rolling: rolling.is_some(),
+        keep: rolling.map(|rolling| rolling.keep),
         names: columns.chain(features).chain(spec.key.iter().map(|key| &key.name)).cloned().collect(),
         features: Vec::new(),
         enrichment: Enrichment { labels: labels.collect(), ..Enrichment::default() },
@@ -160,7 +160,8 @@ pub(super) fn check(
 struct Checker<'a> {
     map: &'a str,
     schema: &'a Schema,
-    has_rolling: bool,
+    /// The `keep` of the map; none without `[rolling]`.
+    keep: Option<u32>,
     /// The names of the key and of all columns so far.
     names: BTreeSet<String>,
     /// The features of all sections so far.
@@ -205,7 +206,7 @@ impl Checker<'_> {
     fn section(&self, spec: &WindowsSpec) -> Result<Windows> {
         check_expression_length(&spec.entity)?;
         spec.read_by.as_deref().map_or(Ok(()), check_expression_length)?;
-        if !self.has_rolling {
+        if self.keep.is_none() {
             return Err(Error::invalid("the map has no [rolling] table, which names the event time")
                 .hint("add [rolling] with `entity` and `time`; it needs no features"));
         }
@@ -237,7 +238,12 @@ impl Checker<'_> {
 
     fn add_feature(&mut self, spec: &FeatureSpec) -> Result<()> {
         let first = self.features.len();
-        spec.expand(self.schema, "features in its context", &mut self.features)?;
+        spec.expand(
+            self.schema,
+            self.keep.unwrap_or_default(),
+            "features in its context",
+            &mut self.features,
+        )?;
         self.features[first..].iter().try_for_each(|feature| claim(&mut self.names, &feature.name))
     }
 

@@ -1,6 +1,6 @@
 //! The expressions in specs. They read the rows of a map, so defining or seeing one takes the grant `read` on it.
 
-use super::{binding::BindingSpec, map::MapSpec, rolling::FeatureSpec, sink::SinkSpec};
+use super::{binding::BindingSpec, feature::FeatureSpec, map::MapSpec, sink::SinkSpec};
 
 /// The placeholder for an expression. It is not valid SQL, so that applying a spec without its expressions fails.
 const WITHHELD: &str = "<withheld>";
@@ -14,7 +14,7 @@ fn withhold<'a>(expressions: impl IntoIterator<Item = &'a mut String>) -> bool {
 }
 
 fn of_features(features: &mut [FeatureSpec]) -> impl Iterator<Item = &mut String> {
-    features.iter_mut().flat_map(|feature| feature.of.iter_mut().chain(&mut feature.condition))
+    features.iter_mut().flat_map(FeatureSpec::expressions_mut)
 }
 
 impl MapSpec {

@@ -14,6 +14,7 @@ pub mod context;
 pub mod decision;
 mod diff;
 mod expressions;
+pub mod feature;
 mod file;
 pub mod grant;
 mod json;

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use crate::types::{Error, KeyKind, nearest};
 
 /// The most elements of a vector column.
-pub(super) const MAX_VECTOR: u32 = 65_536;
+pub const MAX_VECTOR: u32 = 65_536;
 
 /// The type of a column. Written as in schema files: `f64`, `str`, `vector<f32,30>`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]

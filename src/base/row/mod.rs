@@ -63,7 +63,7 @@ pub use json_reader::{read_json, read_json_except, read_json_into, read_partial_
 pub use json_text::{
     WideIntegers, is_big_integer, is_integer, parse_json, parse_lossless, quote_numbers, with_bare_words,
 };
-pub use kind::Kind;
+pub use kind::{Kind, MAX_VECTOR};
 pub use layout::Slot;
 pub use lookup::{Found, KeyLookup};
 pub use packed::{RowRef, written_under};
@@ -87,7 +87,7 @@ pub const COUNTED: &str = "__counted";
 pub const AS_LABELLED: &str = "__as_labelled";
 /// The column of such a map that tells a reversal whether a window state is old enough to have its label.
 pub const LABELS_SENT: &str = "__labels_sent";
-/// The prefix of the column that says whose row the value of a `first` or `last` feature came from. The feature's name follows.
+/// The prefix of the column that says whose row the value of a `first`, `last` or `sequence` came from. The feature's name follows.
 pub const ORIGIN_PREFIX: &str = "__from_";
 /// The longest packed row, in bytes.
 pub const MAX_ROW_BYTES: usize = 1 << 20;

@@ -6,7 +6,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::{Schema, latest::Latest};
-use crate::types::SchemaId;
+use crate::types::{Error, SchemaId};
 
 /// The most rolling features of a map.
 pub const MAX_FEATURES: usize = 128;
@@ -41,8 +41,10 @@ pub struct Feature {
     pub name: String,
     /// The aggregate function.
     pub aggregate: Aggregate,
-    /// The SQL expression that is aggregated; none to count events.
-    pub of: Option<String>,
+    /// What the function takes besides its values.
+    pub arguments: Arguments,
+    /// The SQL expressions that are aggregated: none to count events, and several only for a sequence.
+    pub of: Vec<String>,
     /// The SQL condition that selects events; all if none.
     pub condition: Option<String>,
     /// The length of the window, in milliseconds.
@@ -55,7 +57,7 @@ pub struct Feature {
     pub revived_at: Option<SchemaId>,
 }
 
-/// An aggregate function. Each skips nulls, as in SQL.
+/// An aggregate function. All but `sequence` skip nulls, as in SQL.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
 pub enum Aggregate {
@@ -79,6 +81,51 @@ pub enum Aggregate {
     Last,
     /// Whether no event has the value that this one has.
     Unseen,
+    /// The quantile `q` of the newest `keep` events, interpolated linearly.
+    Quantile,
+    /// The values of the newest `n` events as a vector, oldest first. A null is NaN.
+    Sequence,
+}
+
+/// The arguments of an [`Aggregate`], besides its values.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Arguments {
+    /// It has none.
+    None,
+    /// Of a decayed count, sum or mean: the age at which an event has half its weight, in milliseconds.
+    HalfLife(i64),
+    /// Of a quantile: its rank, from 0 to 1.
+    Quantile(Finite),
+    /// Of a sequence.
+    Sequence {
+        /// The number of its events.
+        n: u32,
+        /// The value for each element of the events that the window lacks. Without it, such a sequence is null.
+        pad: Option<Finite>,
+    },
+}
+
+/// A number that is neither NaN nor infinite.
+#[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
+#[serde(try_from = "f64", into = "f64")]
+pub struct Finite(f64);
+
+/// It is never NaN.
+impl Eq for Finite {}
+
+impl TryFrom<f64> for Finite {
+    type Error = Error;
+
+    fn try_from(number: f64) -> Result<Self, Error> {
+        let finite = number.is_finite().then_some(Finite(number));
+        finite.ok_or_else(|| Error::invalid(format!("{number} is not a finite number")))
+    }
+}
+
+impl From<Finite> for f64 {
+    fn from(Finite(number): Finite) -> f64 {
+        number
+    }
 }
 
 impl fmt::Display for Aggregate {
@@ -128,7 +175,7 @@ impl Feature {
 
     /// Whether a schema file would write both alike.
     pub fn is_defined_as(&self, other: &Feature) -> bool {
-        (&self.name, self.aggregate, &self.of, &self.condition, self.window_ms)
-            == (&other.name, other.aggregate, &other.of, &other.condition, other.window_ms)
+        (&self.name, self.aggregate, self.arguments, &self.of, &self.condition, self.window_ms)
+            == (&other.name, other.aggregate, other.arguments, &other.of, &other.condition, other.window_ms)
     }
 }

@@ -3,7 +3,7 @@
 use embergrid_base::row::{
     Column, Expiry, duration,
     enrichment::{Enrichment, Lookup},
-    rolling_file::{FutureEvents, Rolling},
+    rolling_file::{Aggregate, FutureEvents, Rolling},
 };
 
 use super::listing;
@@ -14,7 +14,8 @@ pub(crate) fn describe(before: &Map, after: &Map) -> Vec<String> {
     let mut changes =
         vec![columns(before, after), ttl(before.expiry, after.expiry), max_idle(before.expiry, after.expiry)];
     if let (Some(old), Some(new)) = (&before.rolling, &after.rolling) {
-        changes.extend([lateness(old, new), keep(old, new), future(old, new)]);
+        let has_quantile = before.features().any(|feature| feature.aggregate == Aggregate::Quantile);
+        changes.extend([lateness(old, new), keep(old, new, has_quantile), future(old, new)]);
     }
     let (old, new) = (&before.enrichment, &after.enrichment);
     changes.extend([labels(old, new), deadline(old, new), retired(before, after), added(before, after)]);
@@ -61,7 +62,7 @@ fn lateness(old: &Rolling, new: &Rolling) -> Option<String> {
     setting("lateness", duration::format(old.lateness_ms), duration::format(new.lateness_ms), effect)
 }
 
-fn keep(old: &Rolling, new: &Rolling) -> Option<String> {
+fn keep(old: &Rolling, new: &Rolling, has_quantile: bool) -> Option<String> {
     let effect = match new.keep > old.keep {
         true => {
             "stored rows keep their features, and events that are folded stay so: \
@@ -71,7 +72,13 @@ fn keep(old: &Rolling, new: &Rolling) -> Option<String> {
             "stored rows keep their features; existing windows are folded with their entity's next events"
         }
     };
-    setting("keep", old.keep.to_string(), new.keep.to_string(), effect)
+    let quantiles = match has_quantile {
+        true => {
+            ". Quantiles are of the newest `keep` events, so their values change, and are null while one of those is folded"
+        }
+        false => "",
+    };
+    setting("keep", old.keep.to_string(), new.keep.to_string(), &format!("{effect}{quantiles}"))
 }
 
 fn future(old: &Rolling, new: &Rolling) -> Option<String> {

@@ -7,7 +7,7 @@ use embergrid_base::{
         AS_LABELLED, BACKFILL, CONTEXT, Kind, Schema,
         enrichment::{self as definition, Computed, Enrichment},
         label::BoolLabel,
-        rolling_file::{Aggregate, Feature, Rolling},
+        rolling_file::{Aggregate, Arguments, Feature, Rolling},
     },
     types::{Error, KeyKind, MapId, Result, shown_name, topological::depths},
 };
@@ -254,11 +254,14 @@ impl Compiler<'_> {
 }
 
 /// Refuses an aggregate over labels whose result may rest on any one old label, so that a single reversal would leave it unknown
-/// (protocol rule 94). `last` rests on the newest labels, which are kept individually.
-fn check_reversible(Feature { name, aggregate, .. }: &Feature) -> Result<()> {
-    if !matches!(aggregate, Aggregate::Min | Aggregate::Max | Aggregate::First) {
-        return Ok(());
-    }
+/// (protocol rule 94). `last` rests on the newest labels, which are kept individually. The tiles of labels have no weights for a half-life.
+fn check_reversible(Feature { name, aggregate, arguments, .. }: &Feature) -> Result<()> {
+    use Aggregate::{First, Max, Min, Quantile, Sequence};
+    let aggregate = match (aggregate, arguments) {
+        (Min | Max | First | Quantile | Sequence, _) => aggregate.to_string(),
+        (_, Arguments::HalfLife(_)) => "half_life".to_owned(),
+        _ => return Ok(()),
+    };
     Err(Error::invalid(format!(
         "the feature `{name}` cannot use `{aggregate}` in a section with `on`: a label that is taken back could not be subtracted"
     ))

@@ -194,9 +194,9 @@ impl Section {
     }
 
     /// The values of a row whose key is null: a lookup finds nothing, and all other columns are null.
-    pub fn without_key(&self) -> Features<'_> {
-        let is_found = |at| matches!(&self.kind, SectionKind::Lookup(lookup) if lookup.found == at);
-        self.columns().map(|at| (at, if is_found(at) { Scalar::Bool(false) } else { Scalar::Null })).collect()
+    pub fn without_key(&self) -> impl Iterator<Item = (usize, Scalar<'_>)> {
+        let is_found = move |at| matches!(&self.kind, SectionKind::Lookup(lookup) if lookup.found == at);
+        self.columns().map(move |at| (at, if is_found(at) { Scalar::Bool(false) } else { Scalar::Null }))
     }
 
     /// The values for an event at time `at`, given the value of the record under its key. Missing values are left out: window
@@ -217,7 +217,7 @@ impl Section {
                 is_in_time.then(|| plan.features(window_state, plan.series_upto(ready), at, row))
             }
             SectionKind::Lookup(lookup) => {
-                record.map_or_else(|| Some(self.without_key()), |record| lookup.read(record))
+                record.map_or_else(|| Some(self.without_key().collect()), |record| lookup.read(record))
             }
         }
     }
@@ -225,12 +225,12 @@ impl Section {
 
 impl Lookup {
     fn read<'a>(&'a self, record: &'a [u8]) -> Option<Features<'a>> {
-        let mut values = Features::new();
-        values.push((self.found, Scalar::Bool(true)));
+        let mut values = Features::default();
+        values.push(self.found, Scalar::Bool(true));
         if let Some(schema) = &self.schema {
             let row = RowRef::trusted(schema, record).ok()?;
             let known = self.columns.iter().filter(|(column, _)| !row.lacks(*column));
-            known.for_each(|&(column, copy)| values.push((copy, row.value(column))));
+            known.for_each(|&(column, copy)| values.push(copy, row.value(column)));
         }
         Some(values)
     }

@@ -27,7 +27,7 @@ pub struct Eraser {
     labels: Vec<String>,
 }
 
-/// The column of a `first` or a `last`, retired or not.
+/// The column of a `first`, a `last` or a `sequence`, retired or not.
 #[derive(Debug)]
 struct CopyColumn {
     column: usize,

@@ -12,6 +12,7 @@ use super::{
     ledger,
     numbers::{Summary, TILED_TOGETHER},
     plan::SeriesPlan,
+    sequence,
     set::{EXACT_VALUES, HASH_BYTES, MAX_OCCURRENCES},
     timeline::Timeline,
 };
@@ -32,7 +33,7 @@ impl Plan {
         Err(Error::invalid(format!(
             "with these rolling features the window state of one entity may take {bytes} bytes, more than the limit of {MAX_WINDOW_STATE_BYTES}"
         ))
-        .hint("use fewer features, especially `first` and `last` of texts, `distinct` and `unseen`, a smaller `keep` or a shorter `lateness`"))
+        .hint("use fewer features, especially `first` and `last` of texts, `distinct`, `unseen` and wide sequences, a smaller `keep` or a shorter `lateness`"))
     }
 
     /// An upper bound on the series, unless a set is far larger than [`SAMPLED_VALUES`] allows for, or its values were chosen for
@@ -59,12 +60,17 @@ fn max_bytes(series: &Series, plan: &SeriesPlan, lateness_ms: i64, entities: usi
         |reach_ms| (timeline.max_exact() + max_tiles(&timeline, reach_ms)) * (time + 1 + origin + value);
     match series.kind {
         _ if series.is_of_labels => ledger::max_bytes(series, max_tiles(&timeline, reach_ms), origin + value),
-        SeriesKind::Times | SeriesKind::Numbers => {
+        SeriesKind::Times | SeriesKind::Numbers | SeriesKind::Decayed { .. } => {
             let events = (timeline.max_exact() + TILED_TOGETHER) * (time + size_of::<f64>());
             events + max_tiles(&timeline, reach_ms) * (2 * time + size_of::<Summary>())
         }
         SeriesKind::First => values(reach_ms),
         SeriesKind::Last => values(lateness_ms),
+        SeriesKind::Sequence { n } => {
+            // The length of an event takes up to two bytes, and a gap less than one more event.
+            let event = time + 2 + origin + feature.kind.fixed_bytes().unwrap_or(0) / n;
+            (sequence::max_events(&timeline, n) + 1) * event
+        }
         SeriesKind::Set => {
             // Within the lateness, a value keeps up to two occurrences for each length of the shortest window.
             let occurrences = 1 + 2 * (lateness_ms / shortest_ms) as usize;

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use embergrid_base::{
     row::{
         CREATED, Column, Kind, Schema,
-        rolling_file::{Aggregate, DEFAULT_KEEP, Feature, Rolling},
+        rolling_file::{Aggregate, Arguments, DEFAULT_KEEP, Feature, Rolling},
     },
     types::{Error, KeyKind, Result, SchemaId, cold_sort_by_key},
 };
@@ -15,6 +15,7 @@ use super::{
     layout::{Series, SeriesKind},
     origin::{copies_text, origin_of},
     plan::{FeaturePlan, SeriesPlan},
+    timeline::EXACT_RECENT_EVENTS,
 };
 use crate::expr::{Expr, Predicate, Scope};
 
@@ -35,8 +36,7 @@ pub fn with_features(schema: &Schema, key: Option<KeyKind>, rolling: &Rolling) -
 
 /// The column of a feature. The errors are those of [`with_features`].
 pub(crate) fn feature_column(feature: &Feature, schema: &Schema, key: Option<KeyKind>) -> Result<Column> {
-    let kind =
-        expressions(feature, schema, key).and_then(|(of, _)| column_kind(feature.aggregate, of.as_ref()));
+    let kind = expressions(feature, schema, key).and_then(|(of, _)| column_kind(feature, &of));
     let kind = kind.map_err(|error| error.within(format_args!("rolling feature `{}`", feature.name)))?;
     Ok(Column::derived(&feature.name, kind))
 }
@@ -51,9 +51,9 @@ fn expressions(
     feature: &Feature,
     schema: &Schema,
     key: Option<KeyKind>,
-) -> Result<(Option<Expr>, Option<Predicate>)> {
+) -> Result<(Vec<Expr>, Option<Predicate>)> {
     let scope = Scope::feature(schema, key);
-    let of = feature.of.as_deref().map(|text| Expr::parse(text, &scope)).transpose()?;
+    let of = feature.of.iter().map(|text| Expr::parse(text, &scope)).collect::<Result<Vec<_>>>()?;
     let condition = feature.condition.as_deref().map(|text| Predicate::parse(text, &scope)).transpose()?;
     let read = of.iter().flat_map(Expr::columns).chain(condition.iter().flat_map(Predicate::columns));
     if let Some(score) = read.map(|at| &schema.columns()[at]).find(|column| column.is_score) {
@@ -63,8 +63,17 @@ fn expressions(
     Ok((of, condition))
 }
 
-fn column_kind(aggregate: Aggregate, of: Option<&Expr>) -> Result<Kind> {
-    let Some(of) = of else { return Ok(Kind::I64) };
+fn column_kind(feature: &Feature, of: &[Expr]) -> Result<Kind> {
+    let kinds = of.iter().map(|of| aggregate_kind(feature.aggregate, of)).collect::<Result<Vec<_>>>()?;
+    Ok(match feature.arguments {
+        Arguments::None => kinds.first().copied().unwrap_or(Kind::I64),
+        Arguments::HalfLife(_) | Arguments::Quantile(_) => Kind::F64,
+        Arguments::Sequence { n, .. } => Kind::Vector(n * of.len() as u32),
+    })
+}
+
+/// The type of an aggregate of one value, if it takes that.
+fn aggregate_kind(aggregate: Aggregate, of: &Expr) -> Result<Kind> {
     let kind = of.kind().ok_or_else(|| Error::invalid(format!("`{}` is always null", of.text())))?;
     let misfit = || Error::invalid(format!("`{aggregate}` does not take `{}`, which is {kind}", of.text()));
     match (aggregate, kind) {
@@ -83,12 +92,27 @@ fn column_kind(aggregate: Aggregate, of: Option<&Expr>) -> Result<Kind> {
 }
 
 fn series_kind(feature: &Feature) -> SeriesKind {
-    match feature.aggregate {
-        Aggregate::Count if feature.of.is_none() => SeriesKind::Times,
-        Aggregate::Distinct | Aggregate::Unseen => SeriesKind::Set,
-        Aggregate::First => SeriesKind::First,
-        Aggregate::Last => SeriesKind::Last,
+    match (feature.aggregate, feature.arguments) {
+        (_, Arguments::HalfLife(half_life_ms)) => SeriesKind::Decayed { half_life_ms },
+        (_, Arguments::Sequence { n, .. }) => SeriesKind::Sequence { n: n as usize },
+        (Aggregate::Count, _) if feature.of.is_empty() => SeriesKind::Times,
+        (Aggregate::Distinct | Aggregate::Unseen, _) => SeriesKind::Set,
+        (Aggregate::First, _) => SeriesKind::First,
+        (Aggregate::Last, _) => SeriesKind::Last,
         _ => SeriesKind::Numbers,
+    }
+}
+
+/// The number of events that a series with these active features keeps one by one, given the map's `keep`.
+fn series_keep(kind: SeriesKind, features: &[Located<'_>], keep: u32) -> usize {
+    match kind {
+        // The last value does not depend on a window's old edge, and texts would use up a window state's bytes.
+        SeriesKind::Last => DEFAULT_KEEP as usize,
+        // The quantile of a late event reads `keep` events before those that have overtaken it.
+        _ if features.iter().any(|located| located.feature.aggregate == Aggregate::Quantile) => {
+            keep as usize + EXACT_RECENT_EVENTS
+        }
+        _ => keep as usize,
     }
 }
 
@@ -118,7 +142,7 @@ fn group<'a>(schema: &Schema, rolling: &'a Rolling) -> Result<Vec<Vec<Located<'a
         Ok(Located { feature, column, since: feature.revived_at.unwrap_or(schema.columns()[column].since()) })
     };
     let mut features = rolling.features.iter().map(locate).collect::<Result<Vec<_>>>()?;
-    cold_sort_by_key(&mut features, |located| (located.since, located.feature.of.is_none()));
+    cold_sort_by_key(&mut features, |located| (located.since, located.feature.of.is_empty()));
     let mut groups: Vec<Vec<Located<'a>>> = Vec::new();
     for located in features {
         match groups.iter_mut().find(|group| group[0].serves(&located)) {
@@ -141,7 +165,8 @@ impl Plan {
     #[must_use]
     pub(crate) fn over_deliveries(mut self) -> Plan {
         for (series, plan) in Arc::make_mut(&mut self.layout).series.iter_mut().zip(&self.series) {
-            let is_copy = matches!(series.kind, SeriesKind::First | SeriesKind::Last);
+            let is_copy =
+                matches!(series.kind, SeriesKind::First | SeriesKind::Last | SeriesKind::Sequence { .. });
             series.sorts_ties_as = plan.features.first().filter(|_| is_copy).map(|feature| feature.kind);
         }
         self
@@ -151,7 +176,7 @@ impl Plan {
     pub fn compile(schema: &Arc<Schema>, key: Option<KeyKind>, rolling: &Rolling) -> Result<Plan> {
         let (mut layout, mut series) = (Vec::new(), Vec::new());
         for mut group in group(schema, rolling)? {
-            let (kind, (of, condition)) =
+            let (kind, (mut of, condition)) =
                 (series_kind(group[0].feature), expressions(group[0].feature, schema, key)?);
             let since = group[0].since;
             // The map may gain other entities, and the format of a series cannot change then.
@@ -165,13 +190,13 @@ impl Plan {
             if group.is_empty() {
                 windows_ms.clear();
             }
-            let of = of.filter(|_| group.iter().any(|located| located.feature.of.is_some()));
-            // The last value does not depend on a window's old edge, and texts would use up a window state's bytes.
-            let keep = if kind == SeriesKind::Last { DEFAULT_KEEP } else { rolling.keep } as usize;
+            if group.iter().all(|located| located.feature.of.is_empty()) {
+                of.clear();
+            }
             layout.push(Series {
                 kind,
                 windows_ms,
-                keep,
+                keep: series_keep(kind, &group, rolling.keep),
                 is_of_labels: false,
                 is_traced,
                 sorts_ties_as: None,
@@ -180,10 +205,18 @@ impl Plan {
                 column,
                 origin: origin_of(schema, column),
                 kind: schema.columns()[column].kind,
-                aggregate: feature.of.is_some().then_some(feature.aggregate),
+                aggregate: (!feature.of.is_empty()).then_some(feature.aggregate),
+                arguments: feature.arguments,
                 window_ms: feature.window_ms,
             });
-            series.push(SeriesPlan { since, kind, of, condition, features: features.collect() });
+            series.push(SeriesPlan {
+                since,
+                kind,
+                of,
+                condition,
+                keep: rolling.keep as usize,
+                features: features.collect(),
+            });
         }
         let retired =
             (0..schema.columns().len()).filter(|at| rolling.is_retired(&schema.columns()[*at].name));

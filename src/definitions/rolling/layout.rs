@@ -29,7 +29,7 @@ pub(super) struct Series {
     pub(super) is_of_labels: bool,
     /// Whether its samples begin with their [origin](super::origin).
     pub(super) is_traced: bool,
-    /// The type by which `first` and `last` sort the values of one time; none if those keep the order of their arrival.
+    /// The type by which `first`, `last` and `sequence` sort the values of one time; none if those keep the order of their arrival.
     pub(super) sorts_ties_as: Option<Kind>,
 }
 
@@ -40,12 +40,16 @@ pub(super) enum SeriesKind {
     Times,
     /// An `f64`; NaN for null.
     Numbers,
+    /// An `f64` that loses half its weight in so many milliseconds. Nulls are skipped.
+    Decayed { half_life_ms: i64 },
     /// The hash of a value.
     Set,
     /// A value, for as long as it can be the first of a window.
     First,
     /// A value, for as long as it can be the last of a window.
     Last,
+    /// Some `f32`, for as long as they can be among the last `n` of a window.
+    Sequence { n: usize },
 }
 
 impl Layout {

@@ -9,21 +9,27 @@
 //!
 //! | series | aggregates | keeps |
 //! |---|---|---|
-//! | `numbers` | count, sum, mean, min, max, stddev | the newest events, and tiles of older ones |
+//! | `numbers` | count, sum, mean, min, max, stddev; `quantile` | the newest events, and tiles of older ones |
+//! | `decay` | count, sum and mean with a half-life | the same, with weighted sums in the tiles |
 //! | `set` | distinct, unseen | the last occurrences of each value's hash; a sample of a large set |
 //! | `values` | first, last | the values that a window can begin or end with |
-//! | `ledger` | all but min, max and first, over labels | the newest labels with their rows, and tiles from which a label can be taken back |
+//! | `sequence` | sequence | the events that a window can end with, and `n` before those |
+//! | `ledger` | count, sum, mean, stddev, distinct, unseen and last, over labels | the newest labels with their rows, and tiles from which a label can be taken back |
 //!
 //! Events and window states are packed bytes, read in place. Bytes that are cut short read as if they ended earlier.
 
 mod bound;
 mod compile;
+mod decay;
 mod event;
+mod features;
 mod layout;
 mod ledger;
 mod numbers;
 pub(crate) mod origin;
 mod plan;
+mod quantile;
+mod sequence;
 mod set;
 #[cfg(test)]
 mod tests;
@@ -36,7 +42,8 @@ pub use compile::with_features;
 pub(crate) use compile::{feature_column, feature_inputs};
 pub(crate) use event::LabelChange;
 pub use event::{Event, Events, RowId};
+pub use features::Features;
 pub use layout::{Layout, MAX_AHEAD_MS};
 pub use origin::{EntityKind, Tag};
-pub use plan::{Features, Plan, Untimely};
+pub use plan::{Plan, Untimely};
 pub use window_state::WindowState;

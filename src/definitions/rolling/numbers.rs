@@ -13,6 +13,7 @@
 use std::cmp::Reverse;
 
 use super::{
+    decay,
     layout::SeriesKind,
     timeline::{Sample, Timeline, push_section, push_value, take_section},
 };
@@ -43,13 +44,19 @@ impl Summary {
         max: f64::NEG_INFINITY,
     };
 
-    /// Of one packed event.
+    /// Of one event, whose number is NaN for null.
     #[inline]
-    fn of(event: &[u8]) -> Summary {
-        match event.last_chunk().map(|number| f64::from_le_bytes(*number)).filter(|number| !number.is_nan()) {
-            Some(x) => Summary { events: 1.0, count: 1.0, sum: x, squares: 0.0, min: x, max: x },
-            None => Summary { events: 1.0, ..Summary::EMPTY },
+    fn of(x: f64) -> Summary {
+        match x.is_nan() {
+            false => Summary { events: 1.0, count: 1.0, sum: x, squares: 0.0, min: x, max: x },
+            true => Summary { events: 1.0, ..Summary::EMPTY },
         }
+    }
+
+    /// The summary in which each number counts `weight` times.
+    pub(super) fn weighted(self, weight: f64) -> Summary {
+        let [count, sum, squares] = [self.count, self.sum, self.squares].map(|x| decay::scale(x, weight));
+        Summary { count, sum, squares, ..self }
     }
 
     /// The pairwise update of Chan, Golub and LeVeque (1979), which is stable where a sum of squares cancels.
@@ -95,10 +102,17 @@ impl Summary {
     }
 }
 
-struct Tile {
-    last: i64,
-    first: i64,
-    summary: Summary,
+/// The summary of the events from `first` to `last`. In a decayed series, their weights are those at `last`.
+pub(super) struct Tile {
+    pub(super) last: i64,
+    pub(super) first: i64,
+    pub(super) summary: Summary,
+}
+
+/// The number of a packed event; NaN for null, and if only times are kept.
+#[inline]
+fn number(event: &[u8]) -> f64 {
+    event.last_chunk().map_or(f64::NAN, |number| f64::from_le_bytes(*number))
 }
 
 /// The two parts of a series, and the lengths of their items.
@@ -114,7 +128,7 @@ impl<'a> Numbers<'a> {
     fn new(timeline: &'a Timeline<'a>) -> Self {
         let mut tiles = timeline.bytes;
         let events = take_section(&mut tiles);
-        let number_bytes = if timeline.series.kind == SeriesKind::Numbers { size_of::<f64>() } else { 0 };
+        let number_bytes = if timeline.series.kind == SeriesKind::Times { 0 } else { size_of::<f64>() };
         let time_bytes = timeline.time_bytes();
         let tile_bytes = 2 * time_bytes + size_of::<Summary>();
         Numbers { timeline, events, event_bytes: time_bytes + number_bytes, tiles, tile_bytes }
@@ -132,16 +146,9 @@ impl<'a> Numbers<'a> {
     /// Appends the tiles with these events in them.
     #[cold]
     fn push_tiles(&self, events: &[u8], next: &Timeline<'_>, out: &mut Vec<u8>) {
-        let line = self.timeline;
-        let of_event =
-            |event| Tile { last: line.time(event), first: line.time(event), summary: Summary::of(event) };
-        let unpack = |tile: &[u8]| Tile {
-            last: line.time(tile),
-            first: line.time(&tile[line.time_bytes()..]),
-            summary: Summary::unpack(tile),
-        };
+        let of_event = |event| Tile::of(self.timeline.time(event), number(event));
         let mut tiles: Vec<Tile> = events.chunks_exact(self.event_bytes).map(of_event).collect();
-        tiles.extend(self.tiles.chunks_exact(self.tile_bytes).map(unpack));
+        tiles.extend(self.tiles.chunks_exact(self.tile_bytes).map(|tile| Tile::unpack(tile, self.timeline)));
         tiles.sort_by_key(|tile| Reverse(tile.last));
         // Events of the same time first, so that no edge falls between them.
         tiles.dedup_by(|older, newer| older.last == newer.last && newer.absorb(older, next));
@@ -155,16 +162,46 @@ impl<'a> Numbers<'a> {
 }
 
 impl Tile {
+    /// The tile of one event.
+    pub(super) fn of(time: i64, number: f64) -> Tile {
+        Tile { last: time, first: time, summary: Summary::of(number) }
+    }
+
+    fn unpack(tile: &[u8], line: &Timeline<'_>) -> Tile {
+        Tile {
+            last: line.time(tile),
+            first: line.time(&tile[line.time_bytes()..]),
+            summary: Summary::unpack(tile),
+        }
+    }
+
     /// Merges the next older tile into this one, unless they span too long a time.
     fn absorb(&mut self, older: &Tile, line: &Timeline<'_>) -> bool {
         let first = self.first.min(older.first);
         let fits = self.last - first <= line.tile_ms(self.last);
         if fits {
             self.first = first;
-            self.summary.merge(older.summary);
+            self.summary.merge(match line.series.kind {
+                SeriesKind::Decayed { half_life_ms } => {
+                    older.summary.weighted(decay::weight(self.last - older.last, half_life_ms))
+                }
+                _ => older.summary,
+            });
         }
         fits
     }
+}
+
+/// The time and the number of each event that is kept one by one, newest first. A null is NaN.
+pub(super) fn events<'a>(timeline: &'a Timeline<'a>) -> impl Iterator<Item = (i64, f64)> + 'a {
+    let Numbers { events, event_bytes, .. } = Numbers::new(timeline);
+    events.chunks_exact(event_bytes).map(|event| (timeline.time(event), number(event)))
+}
+
+/// The tiles, newest first.
+pub(super) fn tiles<'a>(timeline: &'a Timeline<'a>) -> impl Iterator<Item = Tile> + 'a {
+    let Numbers { tiles, tile_bytes, .. } = Numbers::new(timeline);
+    tiles.chunks_exact(tile_bytes).map(|tile| Tile::unpack(tile, timeline))
 }
 
 /// Appends the series as `next` packs it, with the sample in it.
@@ -216,7 +253,7 @@ impl<'a> Scan<'a> {
         while let Some((event, rest)) = events.split_at_checked(*event_bytes)
             && timeline.time(event) > after
         {
-            summary.merge(Summary::of(event));
+            summary.merge(Summary::of(number(event)));
             *events = rest;
         }
         while let Some((tile, rest)) = tiles.split_at_checked(*tile_bytes)

@@ -1,7 +1,7 @@
-//! Provenance of the values of `first` and `last`, by which an erasure finds them after their rows are gone (protocol rule 95).
+//! Provenance of the values of `first`, `last` and `sequence`, by which an erasure finds them after their rows are gone (protocol rule 95).
 //!
 //! The *origin* of a value has a [`Tag`] for each entity of its row. A series that is *traced* keeps it with each sample, and a row
-//! that copies the value keeps it in a hidden column.
+//! that copies the value keeps it in a hidden column. For a sequence, that has the tags of all its events.
 //!
 //! ```text
 //! origin   the tags (8 each)
@@ -103,9 +103,9 @@ pub(super) fn unless_erased<'a>(sample: &'a [u8], is_erased: &mut dyn FnMut(Tag)
     if split(sample).is_some_and(|(origin, _)| Tag::unpack(origin).any(is_erased)) { &[] } else { sample }
 }
 
-/// Whether a feature copies the value of one event.
+/// Whether a feature copies the values of single events.
 pub(crate) fn is_copy(feature: &Feature) -> bool {
-    matches!(feature.aggregate, Aggregate::First | Aggregate::Last)
+    matches!(feature.aggregate, Aggregate::First | Aggregate::Last | Aggregate::Sequence)
 }
 
 /// Whether a feature copies texts. Of the map's own entity only those are traced: nearly every map has the `last` time or place,

@@ -6,19 +6,18 @@ use embergrid_base::{
     row::{
         Kind, RowRef, Scalar, Schema,
         enrichment::is_future,
-        rolling_file::{Aggregate, FutureEvents},
+        rolling_file::{Aggregate, Arguments, FutureEvents},
     },
     types::{Error, Result, SchemaId, Timestamp},
 };
-use smallvec::SmallVec;
 
 use super::{
-    EntityKind, Event, Layout, WindowState,
+    EntityKind, Event, Features, Layout, WindowState, decay,
     event::{MAX_SAMPLE_BYTES, push_sample, write_sample},
     layout::SeriesKind,
     ledger,
     numbers::{Scan, Summary},
-    origin, set,
+    origin, quantile, sequence, set,
     timeline::{Timeline, Window, push_section},
     values,
 };
@@ -26,9 +25,6 @@ use crate::expr::{Expr, Predicate, Source};
 
 /// The earliest event time, the year 1: sums and differences of times and windows cannot overflow.
 const EARLIEST: Timestamp = Timestamp(-62_135_596_800_000);
-
-/// Columns of a row, by index, and their values.
-pub type Features<'a> = SmallVec<[(usize, Scalar<'a>); 4]>;
 
 /// The rolling features of a map, compiled for one schema.
 #[derive(Debug)]
@@ -54,8 +50,11 @@ pub(super) struct SeriesPlan {
     /// The schema that added it. Series are in this order.
     pub(super) since: SchemaId,
     pub(super) kind: SeriesKind,
-    pub(super) of: Option<Expr>,
+    /// Several only for a sequence.
+    pub(super) of: Vec<Expr>,
     pub(super) condition: Option<Predicate>,
+    /// The number of a window's newest events that a quantile reads.
+    pub(super) keep: usize,
     /// Shortest window first; empty if all are retired.
     pub(super) features: Vec<FeaturePlan>,
 }
@@ -68,6 +67,7 @@ pub(super) struct FeaturePlan {
     pub(super) kind: Kind,
     /// None counts the events, whatever their values.
     pub(super) aggregate: Option<Aggregate>,
+    pub(super) arguments: Arguments,
     pub(super) window_ms: i64,
 }
 
@@ -209,7 +209,7 @@ impl Plan {
     }
 
     /// The features at an [event time](Plan::event_time), of the first `ready` series. Those that are missing are left out: all for
-    /// an event that is too late, `unseen` without a row, and those that a sketch cannot tell.
+    /// an event that is too late, `unseen` without a row, and those that the window state cannot tell.
     pub fn features<'a>(
         &'a self,
         state: WindowState<'a>,
@@ -233,7 +233,7 @@ impl Plan {
         self.series.iter().zip(state.at(until).timelines(&self.layout)).take(ready).any(
             |(series, timeline)| {
                 timeline.series.is_of_labels
-                    && ledger::read(series, &timeline, until, None, &mut Features::new())
+                    && ledger::read(series, &timeline, until, None, &mut Features::default())
             },
         )
     }
@@ -341,7 +341,7 @@ impl Plan {
         self.series.iter().flat_map(|series| {
             let unseen =
                 series.features.iter().filter(|feature| feature.aggregate == Some(Aggregate::Unseen));
-            unseen.filter_map(|feature| Some((feature.column, series.of.as_ref()?)))
+            unseen.filter_map(|feature| Some((feature.column, series.of.first()?)))
         })
     }
 
@@ -372,19 +372,50 @@ impl SeriesPlan {
         event: &mut Vec<u8>,
         failed: &mut dyn FnMut(usize),
     ) -> Result<()> {
-        let is_selected = !self.features.is_empty() && self.selects(row, failed)?;
-        let Some(of) = self.of.as_ref().filter(|_| is_selected) else {
-            // A series of numbers may go on counting events after the features of its values are retired.
-            let null = f64::NAN.to_le_bytes();
-            push_sample(
-                event,
-                is_selected.then_some(if self.kind == SeriesKind::Numbers { &null } else { &[] }),
-            );
+        if self.features.is_empty() || !self.selects(row, failed)? {
+            push_sample(event, None);
             return Ok(());
-        };
+        }
+        match (self.kind, self.of.first()) {
+            (SeriesKind::Sequence { .. }, _) => return self.sample_elements(row, origin, event),
+            (_, Some(of)) => return self.sample_value(of, row, origin, is_label, event),
+            // A series of numbers may go on counting events after the features of its values are retired.
+            (SeriesKind::Numbers, None) => push_sample(event, Some(&f64::NAN.to_le_bytes())),
+            (SeriesKind::Decayed { .. }, None) => push_sample(event, Some(&1_f64.to_le_bytes())),
+            (_, None) => push_sample(event, Some(&[])),
+        }
+        Ok(())
+    }
+
+    /// Appends the sample of a sequence.
+    fn sample_elements(&self, row: &Source<'_>, origin: Option<&[u8]>, event: &mut Vec<u8>) -> Result<()> {
+        let mut sample = Vec::with_capacity(self.of.len() * size_of::<f32>());
+        if let Some(origin) = origin {
+            push_section(&mut sample, |sample| sample.extend_from_slice(origin));
+        }
+        for of in &self.of {
+            sample.extend(of.with_scalar(row, sequence::element)?);
+        }
+        push_sample(event, Some(&sample));
+        Ok(())
+    }
+
+    /// Appends the sample of a series of one value.
+    #[inline(always)]
+    fn sample_value(
+        &self,
+        of: &Expr,
+        row: &Source<'_>,
+        origin: Option<&[u8]>,
+        is_label: bool,
+        event: &mut Vec<u8>,
+    ) -> Result<()> {
         let mut too_long = None;
         of.with_scalar(row, |value| match self.kind {
-            SeriesKind::Numbers => push_sample(event, Some(&number(value).to_le_bytes())),
+            SeriesKind::Decayed { .. } if number(value).is_nan() => push_sample(event, None),
+            SeriesKind::Numbers | SeriesKind::Decayed { .. } => {
+                push_sample(event, Some(&number(value).to_le_bytes()))
+            }
             SeriesKind::Set => push_sample(
                 event,
                 values::pack(value, |packed| packed.map(set::sample)).as_ref().map(|hash| &hash[..]),
@@ -427,11 +458,22 @@ impl SeriesPlan {
             SeriesKind::Times | SeriesKind::Numbers => {
                 let mut scan = Scan::new(timeline, until);
                 for (feature, window) in windows {
-                    out.push((
-                        feature.column,
-                        feature.of_summary(&scan.back_to(window.after)).unwrap_or(Scalar::Null),
-                    ));
+                    if let Arguments::Quantile(q) = feature.arguments {
+                        out.push_known(feature.column, quantile::read(q.into(), self.keep, timeline, window));
+                    } else {
+                        let value = feature.of_summary(&scan.back_to(window.after));
+                        out.push(feature.column, value.unwrap_or(Scalar::Null));
+                    }
                 }
+            }
+            SeriesKind::Decayed { half_life_ms } => {
+                for (feature, window) in windows {
+                    let aggregate = feature.aggregate.unwrap_or(Aggregate::Count);
+                    out.push_known(feature.column, decay::read(aggregate, half_life_ms, timeline, window));
+                }
+            }
+            SeriesKind::Sequence { n } => {
+                windows.for_each(|(feature, window)| sequence::read(feature, n, timeline, window, out))
             }
             SeriesKind::First | SeriesKind::Last => {
                 for (feature, window) in windows {
@@ -446,9 +488,7 @@ impl SeriesPlan {
                         }),
                         _ => set::distinct(timeline, window).map(Scalar::I64),
                     };
-                    if let Some(value) = known {
-                        out.push((feature.column, value));
-                    }
+                    out.push_known(feature.column, known);
                 }
             }
         }
@@ -462,7 +502,7 @@ impl SeriesPlan {
     ) -> Option<Scalar<'static>> {
         match self
             .of
-            .as_ref()?
+            .first()?
             .with_known_scalar(row, |value| values::pack(value, |packed| packed.map(set::sample)))?
         {
             Some(sample) => lacks(&sample).map(Scalar::Bool),
@@ -497,12 +537,12 @@ impl FeaturePlan {
             }
             untraced => (Scalar::Null, untraced),
         };
-        out.push((
+        out.push(
             self.column,
             value.and_then(|value| values::unpack(value, self.kind)).unwrap_or(Scalar::Null),
-        ));
+        );
         if let Some(column) = self.origin {
-            out.push((column, origin));
+            out.push(column, origin);
         }
     }
 
@@ -518,7 +558,14 @@ impl FeaturePlan {
             Some(Aggregate::Stddev) => summary.stddev().map(Scalar::F64),
             Some(Aggregate::Min) => extreme(summary.min),
             Some(Aggregate::Max) => extreme(summary.max),
-            Some(Aggregate::Distinct | Aggregate::Unseen | Aggregate::First | Aggregate::Last) => None,
+            Some(
+                Aggregate::Distinct
+                | Aggregate::Unseen
+                | Aggregate::First
+                | Aggregate::Last
+                | Aggregate::Quantile
+                | Aggregate::Sequence,
+            ) => None,
         }
     }
 }

@@ -6,7 +6,7 @@
 use super::layout::Series;
 
 /// At least so many of the newest events are kept one by one while a late event can still fall between them.
-const EXACT_RECENT_EVENTS: usize = 256;
+pub(super) const EXACT_RECENT_EVENTS: usize = 256;
 
 /// The bytes of one series of one window state.
 #[derive(Clone, Copy)]
@@ -35,6 +35,12 @@ pub(super) struct Sample<'a> {
 pub(super) struct Window {
     pub(super) after: i64,
     pub(super) until: i64,
+}
+
+impl Window {
+    pub(super) fn contains(self, time: i64) -> bool {
+        self.after < time && time <= self.until
+    }
 }
 
 impl<'a> Timeline<'a> {

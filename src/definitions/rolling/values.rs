@@ -2,8 +2,10 @@
 //!
 //! Beyond the events that are kept exactly, a value is dropped if its neighbours are no further apart than a tile.
 
+use std::cmp::Ordering;
+
 use embergrid_base::{
-    row::{Kind, Scalar},
+    row::{Kind, Scalar, VectorRef},
     types::Timestamp,
 };
 
@@ -36,13 +38,14 @@ pub(super) fn unpack(bytes: &[u8], kind: Kind) -> Option<Scalar<'_>> {
         Kind::F32 | Kind::F64 => Scalar::F64(f64::from_le_bytes(*bytes.first_chunk()?)),
         Kind::Timestamp => Scalar::Timestamp(Timestamp(i64::from_le_bytes(*bytes.first_chunk()?))),
         Kind::Str => Scalar::Str(std::str::from_utf8(bytes).ok()?),
-        Kind::Bytes | Kind::Vector(_) => Scalar::Bytes(bytes),
+        Kind::Bytes => Scalar::Bytes(bytes),
+        Kind::Vector(_) => Scalar::Vector(VectorRef::from_le_bytes(bytes)),
     })
 }
 
 /// Takes the first sample off packed ones.
 #[inline(always)]
-fn take<'a>(timeline: &Timeline<'_>, rest: &mut &'a [u8]) -> Option<Sample<'a>> {
+pub(super) fn take<'a>(timeline: &Timeline<'_>, rest: &mut &'a [u8]) -> Option<Sample<'a>> {
     let time = timeline.time(rest.split_off(..timeline.time_bytes())?);
     Some(Sample { time, value: take_section(rest) })
 }
@@ -102,7 +105,7 @@ pub(super) fn erase(timeline: &Timeline<'_>, is_erased: &mut dyn FnMut(Tag) -> b
 
 /// Takes the newest of a new sample and the packed ones that are later than `floor`.
 #[inline(always)]
-fn take_merged<'a>(
+pub(super) fn take_merged<'a>(
     timeline: &Timeline<'_>,
     rest: &mut &'a [u8],
     new: &mut Option<Sample<'a>>,
@@ -130,12 +133,17 @@ fn is_less<'a>(timeline: &Timeline<'_>, new: &'a [u8], mut packed: &'a [u8]) -> 
         (Scalar::I64(new), Scalar::I64(stored)) => new < stored,
         (Scalar::F64(new), Scalar::F64(stored)) => new < stored,
         (Scalar::Timestamp(new), Scalar::Timestamp(stored)) => new < stored,
+        (Scalar::Vector(new), Scalar::Vector(stored)) => {
+            let mut orders = new.iter().zip(stored.iter()).map(|(new, stored)| new.total_cmp(&stored));
+            orders.find(|order| order.is_ne()).is_some_and(Ordering::is_lt)
+        }
         _ => new < stored,
     })
 }
 
+/// Appends a sample as `next` packs it.
 #[inline(always)]
-fn push(sample: Sample<'_>, next: &Timeline<'_>, out: &mut Vec<u8>) {
+pub(super) fn push(sample: Sample<'_>, next: &Timeline<'_>, out: &mut Vec<u8>) {
     next.push_time(sample.time, out);
     push_section(out, |out| push_value(sample.value, out));
 }

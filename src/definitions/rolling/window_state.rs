@@ -18,7 +18,7 @@
 use super::{
     Event, Events, LabelChange, Layout, Tag,
     layout::SeriesKind,
-    ledger, numbers, set,
+    ledger, numbers, sequence, set,
     timeline::{Sample, Timeline, push_section, take_section},
     values,
 };
@@ -198,7 +198,7 @@ impl<'a> WindowState<'a> {
         events.fold(None, fold).unwrap_or_else(|| self.0.to_vec())
     }
 
-    /// The window state without the values of `first` and `last` that came from erased entities (protocol rule 95).
+    /// The window state without the values of `first`, `last` and `sequence` that came from erased entities (protocol rule 95).
     pub fn erase(self, layout: &Layout, is_erased: &mut dyn FnMut(Tag) -> bool) -> Vec<u8> {
         let Some(header) = self.0.get(..HEADER_BYTES) else { return Vec::new() };
         let mut out = header.to_vec();
@@ -308,9 +308,12 @@ impl Packer {
             .map(|(event, value)| Sample { time: event.time(), value })
             .filter(|sample| sample.time > next.floor());
         push_section(&mut self.out, |out| match timeline.series.kind {
-            SeriesKind::Times | SeriesKind::Numbers => numbers::fold(timeline, &next, sample, out),
+            SeriesKind::Times | SeriesKind::Numbers | SeriesKind::Decayed { .. } => {
+                numbers::fold(timeline, &next, sample, out)
+            }
             SeriesKind::Set => set::fold(timeline, &next, sample, out),
             SeriesKind::First | SeriesKind::Last => values::fold(timeline, &next, sample, out),
+            SeriesKind::Sequence { n } => sequence::fold(n, timeline, &next, sample, out),
         });
     }
 }

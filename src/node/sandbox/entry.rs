@@ -85,14 +85,19 @@ impl Entry {
 
     /// `names` is as for [`get_row`](Self::get_row).
     pub(super) fn get_features(&mut self, names: &[u8]) -> Result<()> {
-        let (features, schema) = (self.task.features()?, self.task.map.map.schema_to_update()?);
-        let name = |at: usize| schema.columns()[at].name.as_str();
-        let wanted =
-            if names.is_empty() { features.keys().copied().collect() } else { columns(schema, names)? };
-        if let Some(other) = wanted.iter().find(|at| !features.contains_key(at)) {
-            return Err(Error::invalid(format!("the column `{}` is not a rolling feature", name(*other))));
-        }
-        self.result = msgpack::encode(&msgpack::map(wanted.iter().map(|at| (name(*at), features[at]))));
+        self.result = self.task.with_features(|features| -> Result<_> {
+            let schema = self.task.map.map.schema_to_update()?;
+            let name = |at: usize| schema.columns()[at].name.as_str();
+            let wanted =
+                if names.is_empty() { features.keys().copied().collect() } else { columns(schema, names)? };
+            if let Some(other) = wanted.iter().find(|at| !features.contains_key(at)) {
+                return Err(Error::invalid(format!(
+                    "the column `{}` is not a rolling feature",
+                    name(*other)
+                )));
+            }
+            Ok(msgpack::encode(&msgpack::map(wanted.iter().map(|at| (name(*at), features[at])))))
+        })??;
         Ok(())
     }
 

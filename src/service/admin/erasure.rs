@@ -128,7 +128,7 @@ impl Places<'_> {
         }
         if let Some(own) = own.filter(|_| subjects.may_leave_values(map.shape())) {
             let note = format!(
-                "`first` and `last` keep numbers of `{own}`, and values from before a row had the entity: erase by `{own}` too"
+                "`first`, `last` and `sequence` keep numbers of `{own}`, and values from before a row had the entity: erase by `{own}` too"
             );
             self.add(UnreachedKind::UntracedValues, Some(own), note);
         }

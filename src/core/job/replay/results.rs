@@ -56,7 +56,7 @@ async fn look_up(target: &Target<'_>, mode: ReplayMode, batch: &mut [ReplayedRow
         let copies =
             copies.ok_or_else(|| Error::conflict("the schema of a map that is looked up has changed"))?;
         if let Some(Ok(values)) = &batch[index].values {
-            let values = with_known(&enricher.schema, values, section.columns(), &copies);
+            let values = with_known(&enricher.schema, values, section.columns(), &copies.values());
             batch[index].values = Some(values.map_err(Box::new));
         }
     }

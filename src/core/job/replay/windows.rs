@@ -207,7 +207,7 @@ impl ReplayedRow {
             &plan.schema,
             values,
             plan.columns(),
-            &plan.features(window_state, series, at, source.as_ref()),
+            &plan.features(window_state, series, at, source.as_ref()).values(),
         )?;
         Ok(())
     }

@@ -113,7 +113,7 @@ fn values(enricher: &Enricher, section: &Section, record: Option<&[u8]>, read: &
         Some(Source::row(RowRef::trusted(&enricher.schema, row.value()).ok()?, key, &steps))
     });
     let known = section.read(record, read.at, read.ready, source.as_ref())?;
-    let mut row = Editor::blank(&enricher.schema);
+    let (known, mut row) = (known.values(), Editor::blank(&enricher.schema));
     row.set_known(section.columns(), &known).ok()?;
     if let Some(Windows { plan, on: Some(_), .. }) = section.windows()
         && known.len() < plan.columns().len()

@@ -17,7 +17,6 @@ use super::{
 use crate::{
     enrich::{Enricher, Incident, Section},
     partition::{Effect, ReadId, delivery::turns::skip_turns},
-    rolling::Features,
 };
 
 impl WritePath<'_> {
@@ -94,23 +93,22 @@ fn mark_missed(enricher: &Enricher, row: &[u8], missed: &[&str]) -> Option<Vec<u
         missed.contains(&name.as_str()) || inherited.is_some_and(|status| status.has_missed(name))
     };
     let status = ContextStatus::Missed(&section_names(enricher, is_missed).join(",")).text();
-    let mut values = zeros(enricher, row);
-    values.push((column, Scalar::Str(&status)));
+    let zeroed = Mutant::ZeroForMissedRead.is_on().then(|| with_zeros(enricher, row)).flatten();
+    let row = zeroed.as_deref().unwrap_or(row);
     // A row that is too long for the names must at least not say that it was served.
-    with_scores(&enricher.schema, row, &values)
+    with_scores(&enricher.schema, row, &[(column, Scalar::Str(&status))])
         .or_else(|_| with_scores(&enricher.schema, row, &[(column, Scalar::Null)]))
         .ok()
 }
 
-/// The values of the known fault that takes a missed read for an entity without events.
-fn zeros<'a>(enricher: &'a Enricher, row: &[u8]) -> Features<'a> {
-    let Some(row) = RowRef::trusted(&enricher.schema, row).ok().filter(|_| Mutant::ZeroForMissedRead.is_on())
-    else {
-        return Features::new();
-    };
+/// The row of the known fault that takes a missed read for an entity without events.
+fn with_zeros(enricher: &Enricher, packed: &[u8]) -> Option<Vec<u8>> {
+    let row = RowRef::trusted(&enricher.schema, packed).ok()?;
     let empty =
         enricher.active().filter_map(|section| section.read(None, Timestamp(0), SchemaId(u32::MAX), None));
-    empty.flatten().filter(|(column, _)| row.is_null(*column)).collect()
+    let empty = Vec::from_iter(empty);
+    let zeros = empty.iter().flat_map(|features| features.iter()).filter(|(column, _)| row.is_null(*column));
+    with_scores(&enricher.schema, packed, &Vec::from_iter(zeros)).ok()
 }
 
 /// Puts the values of one section into the row of a write. Returns whether that was its last open read.

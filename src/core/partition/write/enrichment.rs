@@ -218,7 +218,7 @@ fn find_keys(
     let mut keys = OpenReads::new();
     for section in sections.iter().filter(|section| !section.lacks_key(rewrite.new)) {
         match section.key(row).transpose() {
-            None => editor.set_all(&section.without_key())?,
+            None => section.without_key().try_for_each(|(at, value)| editor.set(at, value))?,
             Some(_) if rewrite.is_history => {}
             Some(key) => keys.push(OpenRead::new(section.number, key?)),
         }

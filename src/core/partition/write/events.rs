@@ -118,12 +118,9 @@ impl<'a, 'b> Events<'a, 'b> {
         let (ready, source) = (self.log.head.ready_series(*map), Source::row(row, key.payload(), &steps));
         let mut values = Editor::new(&plan.schema, &write.value)?;
         values.unset(plan.columns())?;
-        values.set_all(&plan.features(
-            window_state_in(record.as_ref()),
-            ready,
-            plan.stated_time(row),
-            Some(&source),
-        ))?;
+        let features =
+            plan.features(window_state_in(record.as_ref()), ready, plan.stated_time(row), Some(&source));
+        values.set_all(&features.values())?;
         let mut editor = Editor::new(&plan.schema, &write.value)?;
         refresh.take(
             self.view,
@@ -180,9 +177,11 @@ impl<'a, 'b> Events<'a, 'b> {
         } else {
             (plan.features(window_state, ready, time, Some(&source)), None)
         };
-        write.value.edit(&plan.schema, text_bytes(&features), |editor| {
-            editor.set_known(plan.columns(), &features)
-        })?;
+        let values = features.values();
+        write
+            .value
+            .edit(&plan.schema, text_bytes(&values), |editor| editor.set_known(plan.columns(), &values))?;
+        drop(values);
         drop(features);
         write.is_late = untimely == Some(Untimely::Late);
         write.is_too_late = untimely == Some(Untimely::TooLate);

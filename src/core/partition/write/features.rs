@@ -44,7 +44,9 @@ fn read_rolling(
     let time = at.map_or(Ok(Plan::present(window_state, now)), |at| plan.event_time(at, now))?;
     let mut row = Builder::of(&plan.schema, Writer::Grid);
     row.set(plan.time, Scalar::Timestamp(time))?;
-    for (column, value) in plan.features(window_state, log.head.definition(request.map)?.ready, time, None) {
+    for (column, value) in
+        plan.features(window_state, log.head.definition(request.map)?.ready, time, None).iter()
+    {
         row.set(column, value)?;
     }
     let record = Record::of(request.key.packed(), &row.finish_partial()?);
@@ -77,7 +79,7 @@ fn read_windows(
     row.set(plan.time, Scalar::Timestamp(time))?;
     for (section, record) in &records {
         let features = section.read(record.as_ref().map(Record::value), time, enricher.progress.filled, None);
-        for (column, value) in features.unwrap_or_default() {
+        for (column, value) in features.unwrap_or_default().iter() {
             row.set(column, value)?;
         }
     }

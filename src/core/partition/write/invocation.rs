@@ -49,11 +49,11 @@ impl ProcessorTask {
         self.window_state.as_ref().map_or(0, Record::size)
     }
 
-    /// The rolling features of the key's entity by column, as a read of them at [`now`](Self::now) gives them.
+    /// Calls `with` on the rolling features of the key's entity by column, as a read of them at [`now`](Self::now) gives them.
     ///
     /// # Errors
     /// `invalid` if the map has none.
-    pub fn features(&self) -> Result<BTreeMap<usize, Scalar<'_>>> {
+    pub fn with_features<T>(&self, with: impl FnOnce(&BTreeMap<usize, Scalar<'_>>) -> T) -> Result<T> {
         let plan = self
             .map
             .rolling
@@ -61,15 +61,12 @@ impl ProcessorTask {
             .filter(|plan| !plan.is_retired())
             .ok_or_else(|| no_features(&self.map))?;
         let window_state = window_state_in(self.window_state.as_ref());
+        let known =
+            plan.features(window_state, self.ready_series, Plan::present(window_state, self.now), None);
         let mut values: BTreeMap<_, _> = plan.columns().map(|column| (column, Scalar::Null)).collect();
-        values.extend(plan.features(
-            window_state,
-            self.ready_series,
-            Plan::present(window_state, self.now),
-            None,
-        ));
+        values.extend(known.iter());
         values.retain(|column, _| !plan.schema.columns()[*column].is_internal());
-        Ok(values)
+        Ok(with(&values))
     }
 }
 

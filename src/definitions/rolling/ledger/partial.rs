@@ -21,10 +21,12 @@ pub(super) struct Edge<'a> {
 impl<'a> Partial<'a> {
     pub(super) fn new(kind: SeriesKind) -> Self {
         match kind {
-            SeriesKind::Times | SeriesKind::Numbers => Partial::Numbers(Moments::EMPTY),
+            SeriesKind::Times | SeriesKind::Numbers | SeriesKind::Decayed { .. } => {
+                Partial::Numbers(Moments::EMPTY)
+            }
             SeriesKind::Set => Partial::Set(Hashes::EMPTY),
-            // A section over labels refuses `first`.
-            SeriesKind::First | SeriesKind::Last => Partial::Last(None),
+            // A section over labels refuses `first`, `sequence` and a half-life.
+            SeriesKind::First | SeriesKind::Last | SeriesKind::Sequence { .. } => Partial::Last(None),
         }
     }
 

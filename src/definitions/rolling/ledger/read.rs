@@ -53,7 +53,7 @@ pub(in crate::rolling) fn read<'a>(
             }
         };
         has_gaps |= known.is_none() && feature.aggregate != Some(Aggregate::Unseen);
-        out.extend(known.map(|value| (feature.column, value)));
+        out.push_known(feature.column, known);
     }
     has_gaps
 }

@@ -75,7 +75,7 @@ impl Shop {
         });
         let value = |aggregate| {
             let column = self.plan.schema.require(&format!("{aggregate}_24h")).unwrap();
-            features.iter().find(|(at, _)| *at == column).map(|(_, value)| value.as_f64().unwrap_or(f64::NAN))
+            features.get(column).map(|value| value.as_f64().unwrap_or(f64::NAN))
         };
         self.aggregates.iter().map(value).collect()
     }

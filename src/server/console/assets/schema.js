@@ -33,7 +33,7 @@ export function describe(map, allBindings) {
 
 /** Orders columns for a table that cannot show all: first measures such as an amount, then the inputs of rolling features. */
 function notable(columns, rolling) {
-  const inputs = new Set(rolling?.features.map((feature) => feature.of));
+  const inputs = new Set(rolling?.features.flatMap((feature) => feature.of));
   const rank = ({ name, type }) => (isFloat(type) ? 0 : 2) + (inputs.has(name) ? 0 : 1);
   return columns.filter(({ type }) => type !== "bytes" && !type.startsWith("vector")).toSorted((a, b) => rank(a) - rank(b));
 }

@@ -41,7 +41,7 @@ impl Trace {
                     &**task;
                 self.add((partition, ticket, processor.version, key.packed(), now, deadline_us));
                 self.add_encoded((invocation, row));
-                self.add_text(task.features().ok());
+                self.add_text(task.with_features(|features| format!("{features:?}")).ok());
                 self.add_view(map);
             }
             Effect::Forward(Forward { partition, to, request, placement }) => {

@@ -217,6 +217,29 @@ fn a_latest_row_goes_with_its_entity_and_with_the_row_that_it_shows() {
 }
 
 #[test]
+fn a_sequence_of_another_entity_is_missing_while_it_has_an_erased_event() {
+    let windows = SALES.replace("'count'", "'sequence', of = ['amount'], n = 2, pad = 0");
+    let mut map = Payments::new(&[ROLLING, &windows]);
+    let sales = |map: &Payments, row: &str| {
+        let (record, at) = (map.record(row).unwrap(), map.schema().require("sales").unwrap());
+        let row = RowRef::new(map.schema(), record.value()).unwrap();
+        format!("{:?}{}", row.value(at), if row.lacks(at) { "?" } else { "" })
+    };
+    // The events of one time are in the order of their values.
+    for (row, amount) in [("b1", 9), ("a2", 7), ("c3", 8)] {
+        map.pay(row, &[("amount", Scalar::I64(amount))]);
+    }
+    assert_eq!(["a2", "c3"].map(|row| sales(&map, row)), ["Vector([0.0, 9.0])", "Vector([7.0, 9.0])"]);
+
+    let mut map = map.erase("card", "b");
+    map.pay("d4", &[("amount", Scalar::I64(10))]);
+    map.pay("d5", &[("amount", Scalar::I64(11))]);
+    map.pay("d6", &[]);
+    assert_eq!(["a2", "c3", "d4", "d5"].map(|row| sales(&map, row)), ["Null?"; 4]);
+    assert_eq!(sales(&map, "d6"), "Vector([10.0, 11.0])");
+}
+
+#[test]
 fn values_are_found_without_their_rows_in_a_fallback_and_in_a_retired_series() {
     for is_retired in [false, true] {
         let (mut map, long_ago) = (Payments::new(&[ROLLING, FIRST_AMOUNT]), ("time", at(-40 * 86_400_000)));

@@ -171,8 +171,15 @@ fn corrected_history_corrects_what_a_label_counts() {
 
 #[test]
 fn aggregates_that_cannot_subtract_are_refused() {
-    for aggregate in ["min", "max", "first"] {
-        let windows = FRAUDS.replace("'count'", &format!("'{aggregate}', of = 'amount'"));
+    for (definition, aggregate) in [
+        ("'min'", "min"),
+        ("'max'", "max"),
+        ("'first'", "first"),
+        ("'quantile', q = 0.5", "quantile"),
+        ("'sequence', n = 2", "sequence"),
+        ("'sum', half_life = '1s'", "half_life"),
+    ] {
+        let windows = FRAUDS.replace("'count'", &format!("{definition}, of = 'amount'"));
         let refusal = Payments::new(&[]).refusal(&payments(&[ROLLING, &windows]));
         assert!(refusal.contains(&format!("`frauds` cannot use `{aggregate}`")), "{refusal}");
     }

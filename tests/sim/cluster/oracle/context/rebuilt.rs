@@ -43,8 +43,7 @@ impl Oracles {
             for core in cores {
                 let sums = replicas::rows(&core.reader(), section.table())?.into_iter().filter_map(|state| {
                     let features = section.read(Some(state.value()), at, SchemaId(u32::MAX), None).unwrap();
-                    let sum =
-                        features.iter().find(|(of, _)| *of == column).unwrap().1.as_f64().unwrap() as i64;
+                    let sum = features.get(column).unwrap().as_f64().unwrap() as i64;
                     (sum != 0).then(|| (Key::from_packed(state.key()).unwrap(), sum))
                 });
                 let found = BTreeMap::from_iter(sums);

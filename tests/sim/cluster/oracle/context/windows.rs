@@ -6,7 +6,7 @@
 
 use std::collections::BTreeMap;
 
-use embergrid_base::row::{RowRef, Scalar};
+use embergrid_base::row::RowRef;
 use embergrid_base::types::{
     Epoch, Generation, Key, KeyRef, PartitionId, Position, RowVersion, SchemaId, Seq, Timestamp,
 };
@@ -240,13 +240,7 @@ impl Events {
             for (entity, window_state) in window_states {
                 let features =
                     section.read(window_state, Timestamp(at), SchemaId(u32::MAX), None).ok_or("too late")?;
-                let value = |name: &str| {
-                    let value =
-                        features.iter().find(|(column, _)| enricher.schema.columns()[*column].name == name);
-                    value
-                        .and_then(|(_, value): &(usize, Scalar<'_>)| value.as_f64())
-                        .map(|number| number as i64)
-                };
+                let value = |name: &str| Some(features.get(enricher.schema.column(name)?)?.as_f64()? as i64);
                 let values = Values::of(&series, value)?.ok_or("a window state gives nulls")?;
                 self.check(partitions, (series, entity), &values, at, is_owed, |_, committed| committed)
                     .map_err(|broken| format!("in the end, {broken}"))?;

@@ -4,7 +4,9 @@ use std::collections::BTreeSet;
 
 use embergrid_base::row::RowRef;
 
-use crate::payments::{Feature, LATENESS_MS, Payment, SMALL, STAGES, number};
+use crate::payments::{
+    Feature, HALF_LIFE_MS, LATENESS_MS, N, NO_TIP, PAD, Payment, Q, SMALL, STAGES, number, of_digits,
+};
 
 /// The values of the features of one stage.
 pub(super) type Values = Vec<Option<f64>>;
@@ -62,6 +64,31 @@ fn value(feature: &Feature, earlier: &[Payment], payment: &Payment) -> Option<f6
         "last" => numbers.next_back(),
         "distinct" => Some(tips.iter().collect::<BTreeSet<_>>().len() as f64),
         "unseen" => payment.tip.map(|tip| f64::from(!tips.contains(&tip))),
+        "sequence" => (counted.len() >= N).then(|| padded_sequence(&counted)),
+        "padded sequence" => Some(padded_sequence(&counted)),
+        "decayed sum" => Some(decayed_sum(&counted, payment, |tip| tip)),
+        "decayed mean" => (n > 0.0)
+            .then(|| decayed_sum(&counted, payment, |tip| tip) / decayed_sum(&counted, payment, |_| 1.0)),
+        "quantile" => quantile(tips),
         other => panic!("no aggregate is called {other}"),
     }
+}
+
+fn padded_sequence(counted: &[&Payment]) -> f64 {
+    let newest = &counted[counted.len().saturating_sub(N)..];
+    let events = newest.iter().map(|other| [other.tip.unwrap_or(NO_TIP), other.amount % PAD]);
+    of_digits(std::iter::repeat_n([PAD; 2], N - newest.len()).chain(events).flatten())
+}
+
+/// The sum of a term for each tip, weighted by its age at a payment.
+fn decayed_sum(counted: &[&Payment], payment: &Payment, term: fn(f64) -> f64) -> f64 {
+    let weight = |other: &Payment| 0.5_f64.powf((payment.time - other.time) as f64 / HALF_LIFE_MS as f64);
+    counted.iter().filter_map(|other| Some(weight(other) * term(other.tip? as f64))).sum()
+}
+
+fn quantile(mut tips: Vec<i64>) -> Option<f64> {
+    tips.sort_unstable();
+    let rank = Q * tips.len().checked_sub(1)? as f64;
+    let [lower, upper] = [rank.floor(), rank.ceil()].map(|rank| tips[rank as usize] as f64);
+    Some(lower + (upper - lower) * rank.fract())
 }

@@ -68,11 +68,18 @@ function derivedSource({ rolling, context, computed }, { name }) {
   const expression = computed?.find((column) => column.name === name)?.expr;
   if (expression) return html`computed: <code>${expression}</code>`;
   for (const { entity, read_by: readBy, features } of [rolling ?? [], context?.windows ?? []].flat()) {
-    const { agg, of = "*", over, where } = features.find((feature) => feature.name === name) ?? {};
-    if (agg) return html`<code>${agg}(${of})</code> by ${entity} over ${over}${readBy && `, read by ${readBy}`}${where && html`, where <code>${where}</code>`}`;
+    const feature = features.find((one) => one.name === name);
+    const { over, where } = feature ?? {};
+    if (feature) return html`<code>${aggregateCall(feature)}</code> by ${entity} over ${over}${readBy && `, read by ${readBy}`}${where && html`, where <code>${where}</code>`}`;
   }
   const lookup = context?.lookups?.find((one) => name === one.name || one.columns?.some((column) => name === `${one.name}_${column}`));
   return lookup ? html`looked up in <a href=${href(["maps", lookup.map])}>${lookup.map}</a>` : "filled by the grid";
+}
+
+/** A feature's aggregate with its arguments, such as `quantile(temp, q = 0.95)`. */
+function aggregateCall({ agg, of = "*", n, pad, q, half_life }) {
+  const named = Object.entries({ n, pad, q, half_life }).filter(([, value]) => value != null);
+  return `${agg}(${[of, named.map(([key, value]) => `${key} = ${value}`)].flat().join(", ")})`;
 }
 
 function scoreSource(bindings, { name }) {

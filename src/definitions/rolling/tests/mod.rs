@@ -1,5 +1,7 @@
 //! Window states against a plain list of all events.
 
+mod sensors;
+
 use std::{collections::BTreeSet, sync::Arc};
 
 use embergrid_api::resource::map::MapSpec;
@@ -93,7 +95,7 @@ impl Entity {
         });
         move |aggregate, hours| {
             let column = self.plan.schema.column(&format!("{aggregate}_{hours}h")).unwrap();
-            features.iter().find(|feature| feature.0 == column)?.1.as_f64()
+            features.get(column)?.as_f64()
         }
     }
 

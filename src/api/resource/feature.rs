@@ -1,0 +1,239 @@
+//! The spec of a rolling feature, under `rolling` or in a section of context windows.
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use embergrid_base::{
+    row::{
+        Column, Kind, MAX_VECTOR, Schema, duration,
+        rolling_file::{Aggregate, Arguments, Feature, Finite, MAX_DAYS, MAX_FEATURES},
+        schema_file::check_column,
+    },
+    types::{Error, Result, check_expression_length},
+};
+
+/// The most expressions of a sequence.
+const MAX_EXPRESSIONS: usize = 256;
+
+/// One aggregate over one or several windows.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct FeatureSpec {
+    /// The name of its column.
+    pub name: String,
+    /// The aggregate function.
+    pub agg: Aggregate,
+    /// The SQL expression that is aggregated. Only `count` may omit it, and only `sequence` takes a list.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub of: Option<Expressions>,
+    /// For `sequence`: the number of events, at most `keep`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub n: Option<i64>,
+    /// For `sequence`: the value that fills the front if the window has fewer than `n` events. Without it, such a sequence is null.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(with = "Option<f64>")]
+    pub pad: Option<Finite>,
+    /// For `quantile`: its rank from 0 to 1, such as 0.5 for the median.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(with = "Option<f64>")]
+    pub q: Option<Finite>,
+    /// For `count`, `sum` and `mean`: the age at which an event has half its weight, such as `10m`. By default all weigh the same.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub half_life: Option<String>,
+    /// The SQL condition that selects events. By default all count.
+    #[serde(rename = "where", skip_serializing_if = "Option::is_none")]
+    pub condition: Option<String>,
+    /// The window.
+    pub over: Windows,
+}
+
+/// The values of a feature.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(untagged, expecting = "`of` is an expression such as \"amount\", or a list of expressions")]
+pub enum Expressions {
+    /// One value of each event.
+    One(String),
+    /// The values of each event of a sequence, in the order of its elements.
+    Several(Vec<String>),
+}
+
+/// The windows of a feature.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(untagged, expecting = "`over` is a window such as \"24h\", or a list of windows")]
+pub enum Windows {
+    /// A length of time, such as `24h`.
+    One(String),
+    /// One column for each, with the length appended to the name.
+    Several(Vec<String>),
+}
+
+impl FeatureSpec {
+    pub(super) fn of(feature: &Feature) -> FeatureSpec {
+        let mut spec = FeatureSpec {
+            name: feature.name.clone(),
+            agg: feature.aggregate,
+            of: feature.of.first().cloned().map(Expressions::One),
+            n: None,
+            pad: None,
+            q: None,
+            half_life: None,
+            condition: feature.condition.clone(),
+            over: Windows::One(duration::format(feature.window_ms)),
+        };
+        match feature.arguments {
+            Arguments::None => {}
+            Arguments::HalfLife(ms) => spec.half_life = Some(duration::format(ms)),
+            Arguments::Quantile(q) => spec.q = Some(q),
+            Arguments::Sequence { n, pad } => {
+                (spec.of, spec.n, spec.pad) =
+                    (Some(Expressions::Several(feature.of.clone())), Some(n.into()), pad)
+            }
+        }
+        spec
+    }
+
+    /// Its `of` and its `where`.
+    pub(super) fn expressions_mut(&mut self) -> impl Iterator<Item = &mut String> {
+        let of = match &mut self.of {
+            None => &mut [],
+            Some(Expressions::One(of)) => std::slice::from_mut(of),
+            Some(Expressions::Several(of)) => of.as_mut_slice(),
+        };
+        of.iter_mut().chain(&mut self.condition)
+    }
+
+    /// Adds one feature for each window. `keep` is the map's, and `what` names the `features` in the error for too many.
+    pub(super) fn expand(
+        &self,
+        schema: &Schema,
+        keep: u32,
+        what: &str,
+        features: &mut Vec<Feature>,
+    ) -> Result<()> {
+        let of = self.values()?;
+        // Each window gets a copy of the expressions, and a spec is checked before the caller's grants are.
+        check_expression_length(&of.concat())?;
+        self.condition.as_deref().map_or(Ok(()), check_expression_length)?;
+        let (arguments, windows) = (self.arguments(of.len(), keep)?, self.windows()?);
+        if features.len() + windows.len() > MAX_FEATURES {
+            return Err(Error::invalid(format!("a map has at most {MAX_FEATURES} {what}")));
+        }
+        for window in windows {
+            let window_ms = duration::parse(window, MAX_DAYS)?;
+            if window_ms == 0 {
+                return Err(Error::invalid("a window of 0 holds no event").hint("write for example \"10m\""));
+            }
+            let name = match self.over {
+                Windows::One(_) => self.name.clone(),
+                Windows::Several(_) => format!("{}_{window}", self.name),
+            };
+            check_column(&Column::new(&name, Kind::I64))?;
+            if schema.column(&name).is_some() || features.iter().any(|other| other.name == name) {
+                return Err(Error::invalid(format!("there are two columns `{name}`"))
+                    .hint("a rolling feature is a column of its own: do not list it under `columns`"));
+            }
+            features.push(Feature {
+                name,
+                aggregate: self.agg,
+                arguments,
+                of: of.to_vec(),
+                condition: self.condition.clone(),
+                window_ms,
+                is_retired: false,
+                revived_at: None,
+            });
+        }
+        Ok(())
+    }
+
+    fn values(&self) -> Result<&[String]> {
+        match (&self.of, self.agg) {
+            (None, Aggregate::Count) => Ok(&[]),
+            (None, agg) => Err(Error::invalid(format!("`{agg}` needs a value to aggregate"))
+                .hint("name a column or an expression, for example `of = \"amount\"`")),
+            (Some(Expressions::One(of)), _) => Ok(std::slice::from_ref(of)),
+            (Some(Expressions::Several(of)), Aggregate::Sequence) => match of.len() {
+                1..=MAX_EXPRESSIONS => Ok(of),
+                len => Err(Error::invalid(format!("`of` lists {len} values, not 1 to {MAX_EXPRESSIONS}"))),
+            },
+            (Some(Expressions::Several(_)), agg) => {
+                Err(Error::invalid(format!("`{agg}` aggregates one value, and `of` is a list"))
+                    .hint("write a feature for each value; only `sequence` takes a list"))
+            }
+        }
+    }
+
+    fn windows(&self) -> Result<&[String]> {
+        match &self.over {
+            Windows::One(window) => Ok(std::slice::from_ref(window)),
+            Windows::Several(windows) if windows.is_empty() => {
+                Err(Error::invalid("`over` lists no window").hint("write for example `over = \"24h\"`"))
+            }
+            Windows::Several(windows) => Ok(windows),
+        }
+    }
+
+    /// The checked arguments of a feature with so many `values` for each event.
+    fn arguments(&self, values: usize, keep: u32) -> Result<Arguments> {
+        use Aggregate::{Count, Mean, Quantile, Sequence, Sum};
+        let keys: [(&str, bool, &[Aggregate]); 4] = [
+            ("n", self.n.is_some(), &[Sequence]),
+            ("pad", self.pad.is_some(), &[Sequence]),
+            ("q", self.q.is_some(), &[Quantile]),
+            ("half_life", self.half_life.is_some(), &[Count, Sum, Mean]),
+        ];
+        if let Some((key, _, of)) = keys.iter().find(|(_, is_set, of)| *is_set && !of.contains(&self.agg)) {
+            let names = Vec::from_iter(of.iter().map(|agg| format!("`{agg}`"))).join(", ");
+            return Err(Error::invalid(format!("`{}` takes no `{key}`", self.agg))
+                .hint(format!("remove it: it applies to {names}")));
+        }
+        match self.agg {
+            Sequence => {
+                Ok(Arguments::Sequence { n: check_n(self.n, values, keep)?, pad: check_pad(self.pad)? })
+            }
+            Quantile => check_q(self.q).map(Arguments::Quantile),
+            _ => self.half_life.as_deref().map_or(Ok(Arguments::None), check_half_life),
+        }
+    }
+}
+
+fn check_n(n: Option<i64>, values: usize, keep: u32) -> Result<u32> {
+    let n = n.ok_or_else(|| {
+        Error::invalid("`sequence` needs `n`, the number of its events").hint("write for example `n = 15`")
+    })?;
+    let n = u32::try_from(n).ok().filter(|n| (1..=keep).contains(n)).ok_or_else(|| {
+        Error::invalid(format!("`n` is {n}, not 1 to `keep`, which is {keep}"))
+            .hint("for a longer sequence, raise `keep` under [rolling]")
+    })?;
+    match n as usize * values {
+        elements if elements <= MAX_VECTOR as usize => Ok(n),
+        elements => Err(Error::invalid(format!(
+            "the sequence has {elements} elements, more than the limit of {MAX_VECTOR} for a vector"
+        ))
+        .hint("lower `n`, or list fewer values under `of`")),
+    }
+}
+
+fn check_pad(pad: Option<Finite>) -> Result<Option<Finite>> {
+    match pad.map(f64::from) {
+        Some(number) if (number as f32).is_infinite() => {
+            Err(Error::invalid(format!("`pad` is {number:e}, beyond the range of a vector's elements"))
+                .hint("the elements are f32"))
+        }
+        _ => Ok(pad),
+    }
+}
+
+fn check_q(q: Option<Finite>) -> Result<Finite> {
+    q.filter(|q| (0.0..=1.0).contains(&f64::from(*q))).ok_or_else(|| {
+        Error::invalid("`quantile` needs `q`, a number from 0 to 1")
+            .hint("write `q = 0.5` for the median, or `q = 0.95` for the 95th percentile")
+    })
+}
+
+fn check_half_life(text: &str) -> Result<Arguments> {
+    match duration::parse(text, MAX_DAYS)? {
+        0 => Err(Error::invalid("`half_life` is 0").hint("write for example \"10m\"")),
+        ms => Ok(Arguments::HalfLife(ms)),
+    }
+}

@@ -1,0 +1,80 @@
+//! The values that a read of a window state gives to the columns of a row.
+
+use std::borrow::Cow;
+
+use embergrid_base::row::{Scalar, VectorRef};
+use smallvec::SmallVec;
+
+/// Columns of a row, by index, and their values. Most borrow from the window state; a sequence is assembled, and owned.
+#[derive(Debug, Default, PartialEq)]
+pub struct Features<'a> {
+    scalars: SmallVec<[(usize, Scalar<'a>); 4]>,
+    assembled: Vec<(usize, Assembled)>,
+}
+
+/// A value that is made of several events.
+#[derive(Debug, PartialEq)]
+pub(super) enum Assembled {
+    /// Little-endian `f32`.
+    Vector(Vec<u8>),
+    Bytes(Vec<u8>),
+}
+
+impl Assembled {
+    fn scalar(&self) -> Scalar<'_> {
+        match self {
+            Assembled::Vector(elements) => Scalar::Vector(VectorRef::from_le_bytes(elements)),
+            Assembled::Bytes(bytes) => Scalar::Bytes(bytes),
+        }
+    }
+}
+
+impl<'a> Features<'a> {
+    pub(super) fn with_capacity(columns: usize) -> Self {
+        Features { scalars: SmallVec::with_capacity(columns), assembled: Vec::new() }
+    }
+
+    /// Adds the value of a column.
+    #[inline]
+    pub(crate) fn push(&mut self, column: usize, value: Scalar<'a>) {
+        self.scalars.push((column, value));
+    }
+
+    /// Adds the value of a column, unless it is missing.
+    #[inline]
+    pub(super) fn push_known(&mut self, column: usize, value: Option<Scalar<'a>>) {
+        if let Some(value) = value {
+            self.push(column, value);
+        }
+    }
+
+    pub(super) fn push_assembled(&mut self, column: usize, value: Assembled) {
+        self.assembled.push((column, value));
+    }
+
+    /// The columns that have a value, null included, in no particular order.
+    pub fn iter(&self) -> impl Iterator<Item = (usize, Scalar<'_>)> {
+        let scalars: &[(usize, Scalar<'_>)] = &self.scalars;
+        scalars.iter().copied().chain(self.assembled.iter().map(|(column, value)| (*column, value.scalar())))
+    }
+
+    /// Like [`iter`](Self::iter), as a slice. It allocates only if there is a sequence.
+    #[inline]
+    pub fn values(&self) -> Cow<'_, [(usize, Scalar<'_>)]> {
+        match self.assembled.is_empty() {
+            true => Cow::Borrowed(self.scalars.as_slice()),
+            false => Cow::Owned(self.iter().collect()),
+        }
+    }
+
+    /// The value of a column; none if it is missing.
+    pub fn get(&self, column: usize) -> Option<Scalar<'_>> {
+        self.iter().find_map(|(at, value)| (at == column).then_some(value))
+    }
+}
+
+impl<'a> FromIterator<(usize, Scalar<'a>)> for Features<'a> {
+    fn from_iter<I: IntoIterator<Item = (usize, Scalar<'a>)>>(values: I) -> Self {
+        Features { scalars: values.into_iter().collect(), assembled: Vec::new() }
+    }
+}
