@@ -225,6 +225,7 @@ fn catalog() -> Catalog {
         bytes: 0,
         reference: None,
         has_tree_shap: false,
+        rewrite: Default::default(),
         inputs: vec![input],
         outputs: vec![OutputSignature::new("p", ElementKind::F32, OutputRole::Prediction, vec!["0".into()])],
         training: Default::default(),

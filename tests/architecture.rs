@@ -53,7 +53,9 @@ const FENCED: &[(&str, &[&str])] = &[
     ("rcgen::", &["net"]),
     ("rustls::", &["connectors", "net", "server"]),
     ("sqlparser::", &["expr"]),
+    ("tokenizers::", &["engine"]),
     ("wasmi::", &["sandbox"]),
+    ("zune_jpeg", &["engine"]),
 ];
 
 /// Crates, each with the one whose modules it re-exports.

@@ -31,6 +31,7 @@ mod model;
 mod model_changes;
 mod name;
 mod output;
+mod processing;
 mod processor;
 mod purge;
 mod quantity;
@@ -76,6 +77,9 @@ pub use map::{Map, MapKind};
 pub use member::{Member, MemberState, Node};
 pub use model::{ElementKind, InputSignature, LoadKey, Model, ModelKind, ModelVersion, NullPolicy};
 pub use output::{OutputRole, OutputSignature};
+pub use processing::{
+    Activation, CropRounding, Extent, ImageFile, Interpolation, Pooling, Rewrite, TextFile,
+};
 pub use processor::{Invocation, ProcessorVersion, Processors};
 pub use purge::Purge;
 pub use quantity::{Location, Quantity};

@@ -2,7 +2,10 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::{BackendKind, ElementKind, ModelKind, NullPolicy, check_name};
+use super::{
+    Activation, BackendKind, ElementKind, ImageFile, ModelKind, NullPolicy, Pooling, Rewrite, TextFile,
+    check_name,
+};
 use embergrid_api::resource::model::Training;
 use embergrid_base::types::{Document, Error, Result};
 
@@ -27,10 +30,16 @@ pub struct Manifest {
     /// for the others.
     #[serde(default)]
     pub backend: Option<BackendKind>,
-    /// The features of each input of the graph.
+    /// The tokenizer of a model that reads texts.
+    #[serde(default)]
+    pub text: Option<TextFile>,
+    /// The preprocessing of a model that reads images.
+    #[serde(default)]
+    pub image: Option<ImageFile>,
+    /// The features of each other input of the graph.
     #[serde(default)]
     pub inputs: Vec<InputFile>,
-    /// The names of the elements of each output of the graph.
+    /// The outputs of the graph. With `text` or `image`, those that are not listed are dropped.
     #[serde(default)]
     pub outputs: Vec<OutputFile>,
     /// Samples that the deployed model must reproduce.
@@ -64,15 +73,31 @@ pub struct InputFile {
 }
 
 /// One output of the graph.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct OutputFile {
     /// Its name in the graph.
     pub name: String,
     /// The labels of its elements, in the order of the classes; `0`, `1`, .. if there are none. Two labels for one number say that it
     /// is the probability of the second class.
-    #[serde(default)]
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub labels: Vec<String>,
+    /// Replaces the vectors of tokens with one, named `embedding`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub pooling: Option<Pooling>,
+    /// Scales the vector to a Euclidean norm of 1, and names it `embedding`.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub normalize: bool,
+    /// Replaces logits with `probabilities`. A softmax also gives `label`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub activation: Option<Activation>,
+}
+
+impl OutputFile {
+    /// Whether `embedding` replaces it.
+    pub fn is_embedding(&self) -> bool {
+        self.pooling.is_some() || self.normalize
+    }
 }
 
 /// Samples in the ONNX test layout.
@@ -98,11 +123,74 @@ fn default_atol() -> f64 {
 }
 
 impl Manifest {
+    /// A manifest for version 1 that describes no inputs and outputs.
+    pub fn new(name: &str, file: &str, kind: ModelKind) -> Self {
+        Manifest {
+            format: FORMAT,
+            name: name.to_owned(),
+            version: 1,
+            file: file.to_owned(),
+            kind,
+            backend: None,
+            text: None,
+            image: None,
+            inputs: Vec::new(),
+            outputs: Vec::new(),
+            golden: None,
+            training: Training::default(),
+        }
+    }
+
     /// Parses a manifest. `place` names it in errors.
     pub fn parse(place: &str, text: &str) -> Result<Self> {
         let manifest: Manifest = Document::new(place, text)?.read()?;
         manifest.check().map_err(|error| error.within(place))?;
         Ok(manifest)
+    }
+
+    /// The features of the text, the image and the other inputs.
+    pub fn features(&self) -> impl Iterator<Item = &String> {
+        let text = self.text.iter().flat_map(|text| &text.features);
+        let image = self.image.iter().map(|image| &image.feature);
+        text.chain(image).chain(self.inputs.iter().flat_map(|input| &input.features))
+    }
+
+    /// The steps that it adds to the model file.
+    pub fn rewrite(&self) -> Rewrite {
+        if self.text.is_some() || self.image.is_some() {
+            Rewrite::Inputs
+        } else if self.outputs.iter().any(|output| output.is_embedding() || output.activation.is_some()) {
+            Rewrite::Outputs
+        } else {
+            Rewrite::None
+        }
+    }
+
+    fn check_rewrite(&self) -> Result<()> {
+        if self.rewrite() != Rewrite::None && self.kind != ModelKind::Onnx {
+            return Err(Error::invalid(
+                "[text], [image], `pooling`, `normalize` and `activation` need kind = \"onnx\"",
+            ));
+        }
+        if self.rewrite() == Rewrite::Inputs && self.outputs.is_empty() {
+            return Err(Error::invalid(
+                "with [text] or [image], only the listed outputs are kept, and none is listed",
+            )
+            .hint("add [[outputs]] with a `name`, and `pooling` or `activation`"));
+        }
+        let is_class = |output: &OutputFile| output.activation.is_some() || !output.labels.is_empty();
+        if let Some(output) = self.outputs.iter().find(|output| output.is_embedding() && is_class(output)) {
+            return Err(Error::invalid(format!(
+                "the output `{}` is both an embedding and classes",
+                output.name
+            ))
+            .hint("keep either `pooling` and `normalize`, or `activation` and `labels`"));
+        }
+        let Some(text) = &self.text else { return Ok(()) };
+        if !(1..=2).contains(&text.features.len()) {
+            return Err(Error::invalid("[text] has one feature, or two for a model that reads pairs"));
+        }
+        check_beside("the tokenizer", &text.tokenizer)
     }
 
     fn check(&self) -> Result<()> {
@@ -112,6 +200,7 @@ impl Manifest {
             return Err(Error::invalid("version = 0: versions count from 1"));
         }
         check_beside("file", &self.file)?;
+        self.check_rewrite()?;
         self.training.check()?;
         let Some(golden) = &self.golden else { return Ok(()) };
         golden.dirs.iter().try_for_each(|dir| check_beside("a golden sample", dir))?;
@@ -205,6 +294,22 @@ library = "scikit-learn==1.7"
     }
 
     #[test]
+    fn refuses_processing_that_contradicts_itself() {
+        let text = "[text]\ntokenizer = \"t.json\"\nfeatures = [\"a\"]\nmax_tokens = 8\n[[inputs]]";
+        let file = FILE.replace("[[inputs]]", text);
+        assert_eq!(Manifest::parse("m.toml", &file).map(|read| read.rewrite()), Ok(Rewrite::Inputs));
+        for (from, to, says) in [
+            ("\"onnx\"", "\"burn\"", "need kind"),
+            ("[\"a\"]", "[]", "one feature, or two"),
+            ("t.json", "../t.json", "is not a path"),
+            ("labels =", "normalize = true\nlabels =", "both an embedding and classes"),
+        ] {
+            let error = Manifest::parse("m.toml", &file.replace(from, to)).unwrap_err();
+            assert!(error.message.contains(says), "{error}");
+        }
+    }
+
+    #[test]
     fn refuses_unknown_keys_and_paths_that_leave_the_folder() {
         let refusal = |from: &str, to: &str| {
             Manifest::parse("m.toml", &FILE.replace(from, to)).unwrap_err().to_string()
@@ -215,7 +320,7 @@ library = "scikit-learn==1.7"
         );
         assert_eq!(
             refusal("\"f32\"", "\"float\""),
-            "m.toml:9: there is no choice `float` (expected one of `f32`, `f64`, `i64`, `i32`, `bool`, `str`)"
+            "m.toml:9: there is no choice `float` (expected one of `f32`, `f64`, `i64`, `i32`, `bool`, `str`, `bytes`)"
         );
         for path in ["../model.onnx", "/model.onnx", "", "a//b", "c:\\x"] {
             let text = FILE.replace("model.onnx", &path.replace('\\', "\\\\"));

@@ -8,7 +8,7 @@ use std::{
 
 use serde::{Deserialize, Serialize};
 
-use super::{BackendKind, Blob, OutputSignature};
+use super::{BackendKind, Blob, OutputSignature, Rewrite};
 use embergrid_api::resource::model::Training;
 use embergrid_base::{
     row::Kind,
@@ -75,6 +75,9 @@ pub struct ModelVersion {
     pub reference: Option<Blob>,
     /// Whether TreeSHAP explains it, which needs no reference rows.
     pub has_tree_shap: bool,
+    /// The steps that its manifest has added to the uploaded file.
+    #[serde(default)]
+    pub rewrite: Rewrite,
     /// Its inputs, in the model's order.
     pub inputs: Vec<InputSignature>,
     /// Its outputs, in the model's order.
@@ -166,6 +169,8 @@ pub enum ElementKind {
     Bool,
     /// Text.
     Str,
+    /// The contents of an image file. Only inputs have this type.
+    Bytes,
 }
 
 /// The treatment of null features.
@@ -199,6 +204,7 @@ impl ElementKind {
             ElementKind::I32 | ElementKind::I64 => Kind::I64,
             ElementKind::Bool => Kind::Bool,
             ElementKind::Str => Kind::Str,
+            ElementKind::Bytes => Kind::Bytes,
         }
     }
 }
@@ -212,6 +218,7 @@ impl fmt::Display for ElementKind {
             ElementKind::I32 => "i32",
             ElementKind::Bool => "bool",
             ElementKind::Str => "str",
+            ElementKind::Bytes => "bytes",
         })
     }
 }

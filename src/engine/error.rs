@@ -1,6 +1,6 @@
 //! The engine's error type.
 
-use super::Format;
+use super::{Format, processing::TOKENIZE};
 use embergrid_types as types;
 
 /// An error from loading or running a model.
@@ -124,6 +124,8 @@ impl From<Error> for types::Error {
             Error::Limit { .. } => {
                 types::Error::invalid(message).hint("raise the limit if the file is trusted")
             }
+            Error::Invalid { place, .. } if place.ends_with(&format!(":{TOKENIZE})")) => types::Error::invalid(message)
+                .hint("check [text] in the manifest, and take the tokenizer.json that belongs to the model"),
             Error::Invalid { .. } => types::Error::invalid(message).hint("export the model again"),
             Error::Input { .. } => {
                 types::Error::invalid(message).hint("`embergrid model show` lists a model's inputs")

@@ -23,6 +23,8 @@ pub enum BatchDependence {
     DynamicQuantization,
     /// Varied rows have given other outputs together than alone.
     Observed,
+    /// The graph has a tokenizer or an image decoder. A batch of texts would need padding, which changes results.
+    Preprocessing,
 }
 
 impl fmt::Display for BatchDependence {
@@ -32,6 +34,7 @@ impl fmt::Display for BatchDependence {
                 "dynamic quantisation makes a score depend on the other rows of a batch"
             }
             BatchDependence::Observed => "its outputs for a row differ alone and in a batch",
+            BatchDependence::Preprocessing => "each text or image has its own size, and nothing is padded",
         })
     }
 }
@@ -41,7 +44,7 @@ impl Model {
     /// each input, of which only types and shapes matter; without it, only the operators are checked.
     pub fn isolate_rows(&mut self, row: Option<&[Tensor]>) {
         // A columnar program treats each row separately by construction.
-        if matches!(self.columnar, Some(Ok(_))) {
+        if matches!(self.columnar, Some(Ok(_))) || self.runs_row_by_row() {
             return;
         }
         self.batch_dependence = if self.summary.operators.contains_key("ai.onnx:DynamicQuantizeLinear") {
@@ -49,6 +52,11 @@ impl Model {
         } else {
             row.is_some_and(|row| self.differs_in_batch(row)).then_some(BatchDependence::Observed)
         };
+    }
+
+    /// Whether a batch is run one row at a time, so that it saves no work.
+    pub fn runs_row_by_row(&self) -> bool {
+        self.batch_dependence.is_some()
     }
 
     fn differs_in_batch(&self, row: &[Tensor]) -> bool {

@@ -5,7 +5,7 @@
 //! load. The graph becomes a plan of kernels over slots; the [`Backend`] decides whether a kernel is native
 //! or runs on burn. Trees run as a [`forest`]. On the native backend, a graph that treats each row
 //! separately, as nearly all tabular models do, is also compiled to one *columnar* program, which runs
-//! instead of the plan.
+//! instead of the plan. [`processing`] adds tokenizers, image decoders and pooling to the graph of a file.
 
 mod backend;
 mod boosted;
@@ -31,6 +31,7 @@ mod options;
 mod plan;
 mod port;
 mod prefetch;
+pub mod processing;
 mod scratch;
 pub mod shapley;
 mod simd;
@@ -77,7 +78,9 @@ pub struct Model {
     columnar: Option<Result<columnar::Program, String>>,
     /// By output and element.
     margins: Vec<Vec<shapley::Margin>>,
-    /// Set by [`Model::isolate_rows`].
+    /// By input: see [`Model::example`].
+    examples: Vec<Option<Data>>,
+    /// Set at load for texts and images, and otherwise by [`Model::isolate_rows`].
     batch_dependence: Option<BatchDependence>,
 }
 
@@ -104,6 +107,7 @@ impl Model {
         // Last, so that it takes only what is left of the budget.
         let margins = shapley::margins(&graph, options);
         let (inputs, outputs) = ports(&graph);
+        let examples = processing::examples(&graph, options);
         Ok(Model {
             inputs,
             outputs,
@@ -114,7 +118,8 @@ impl Model {
             plan,
             columnar,
             margins,
-            batch_dependence: None,
+            batch_dependence: examples.iter().any(Option::is_some).then_some(BatchDependence::Preprocessing),
+            examples,
         })
     }
 
@@ -148,6 +153,17 @@ impl Model {
     /// The outputs, in the order of [`Model::run`]'s results.
     pub fn outputs(&self) -> &[Port] {
         &self.outputs
+    }
+
+    /// One element for an input that is tokenized or decoded: a text of the most tokens, or an image. Unlike a zero, it is valid,
+    /// and costs as much as a real row.
+    pub fn example(&self, input: usize) -> Option<&Data> {
+        self.examples.get(input)?.as_ref()
+    }
+
+    /// `len` elements for a trial run of an input: its [example](Self::example), or else zeros.
+    pub fn trial_data(&self, input: usize, len: usize) -> Data {
+        self.example(input).map_or_else(|| Data::zeros(self.inputs[input].dtype, len), |it| it.cycled(len))
     }
 
     /// The size of its weights and operators in bytes. Constants that loading has computed can make it far larger than its file.

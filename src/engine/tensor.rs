@@ -21,6 +21,7 @@ macro_rules! element_types {
             U8(u8, "u8", "Unsigned 8-bit integer"),
             Bool(bool, "bool", "Boolean"),
             Str(String, "str", "UTF-8 string"),
+            Bytes(Vec<u8>, "bytes", "Contents of an image file; only inputs have this type"),
         }
     };
 }
@@ -44,7 +45,7 @@ macro_rules! define {
                 }
             }
 
-            /// The size of an element in bytes; for strings, excluding the heap allocation.
+            /// The size of an element in bytes; for strings and bytes, excluding the heap allocation.
             pub fn size(self) -> usize {
                 match self {
                     $(DType::$kind => size_of::<$element>(),)*
@@ -144,7 +145,7 @@ element_types!(define);
 macro_rules! each_data {
     ($data:expr, $of:ident => $body:expr) => {{
         use $crate::Data;
-        // `String` is the only element type that is not `Copy`.
+        // Strings and bytes are not `Copy`.
         #[allow(clippy::clone_on_copy, clippy::let_and_return)]
         let result = match $data {
             Data::F32($of) => $body,
@@ -160,6 +161,7 @@ macro_rules! each_data {
             Data::U8($of) => $body,
             Data::Bool($of) => $body,
             Data::Str($of) => $body,
+            Data::Bytes($of) => $body,
         };
         result
     }};
@@ -169,7 +171,7 @@ macro_rules! each_data {
 macro_rules! each_view {
     ($view:expr, $of:ident => $body:expr) => {{
         use $crate::TensorView;
-        // `String` is the only element type that is not `Copy`.
+        // Strings and bytes are not `Copy`.
         #[allow(clippy::clone_on_copy, clippy::let_and_return)]
         let result = match $view {
             TensorView::F32 { data: $of, .. } => $body,
@@ -185,6 +187,7 @@ macro_rules! each_view {
             TensorView::U8 { data: $of, .. } => $body,
             TensorView::Bool { data: $of, .. } => $body,
             TensorView::Str { data: $of, .. } => $body,
+            TensorView::Bytes { data: $of, .. } => $body,
         };
         result
     }};
@@ -230,7 +233,7 @@ impl DType {
 
     /// Whether it is an integer type.
     pub fn is_integer(self) -> bool {
-        !matches!(self, DType::F32 | DType::F64 | DType::F16 | DType::Bool | DType::Str)
+        !matches!(self, DType::F32 | DType::F64 | DType::F16 | DType::Bool | DType::Str | DType::Bytes)
     }
 }
 
@@ -303,10 +306,11 @@ impl<'a> TensorView<'a> {
         self.len() == 0
     }
 
-    /// The size of the elements in bytes, including the contents of strings.
-    pub(super) fn bytes(&self) -> usize {
+    /// The size of the elements in bytes, including the contents of strings and files.
+    pub fn bytes(&self) -> usize {
         let texts = match self {
             TensorView::Str { data, .. } => data.iter().map(String::len).sum(),
+            TensorView::Bytes { data, .. } => data.iter().map(Vec::len).sum(),
             _ => 0,
         };
         self.len() * self.dtype().size() + texts

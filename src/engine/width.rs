@@ -44,7 +44,7 @@ macro_rules! each_width {
             TensorView::U8 { data: $of, .. } => $body,
             TensorView::Bool { data: $of, .. } => $body,
             TensorView::Str { data: $of, .. } => $body,
-            _ => unreachable!("numbers are unsigned here"),
+            _ => unreachable!("numbers are unsigned here, and only a decoder reads bytes"),
         };
         data.reinterpret(view.dtype())
     }};

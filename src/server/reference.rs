@@ -98,6 +98,7 @@ These are fixed. [Settings] has those that can be changed. A request that exceed
 ";
 
 fn limits() -> Vec<(&'static str, usize)> {
+    use embergrid_engine::processing;
     vec![
         ("bytes of a key", MAX_KEY_BYTES),
         ("bytes of a row or value", MAX_ROW_BYTES),
@@ -115,6 +116,11 @@ fn limits() -> Vec<(&'static str, usize)> {
         ("models", catalog::MAX_MODELS),
         ("versions of a model", catalog::MAX_MODEL_VERSIONS),
         ("aliases of a model", catalog::MAX_ALIASES),
+        ("bytes of a text that a model tokenizes", embergrid_engine::Limits::default().text),
+        ("`max_tokens` of a model", processing::MAX_TOKENS),
+        ("bytes of a tokenizer's file", processing::MAX_TOKENIZER_BYTES),
+        ("pixels of an image that a model decodes", processing::MAX_PIXELS),
+        ("pixels along one of its sides", processing::MAX_SIDE),
         ("bindings of a map", catalog::MAX_BINDINGS_OF_A_MAP),
         ("rules of a binding", embergrid_api::resource::decision::MAX_RULES),
         ("reasons of a row", embergrid_api::resource::reasons::MAX_REASONS),

@@ -7,6 +7,8 @@
 mod backends;
 #[cfg(feature = "gpu")]
 mod gpu;
+#[cfg(feature = "media")]
+mod processing;
 
 use std::path::{Path, PathBuf};
 

@@ -145,6 +145,7 @@ fn model(version: u32) -> ModelVersion {
         bytes: 4,
         reference: None,
         has_tree_shap: true,
+        rewrite: Default::default(),
         inputs: vec![input],
         outputs: vec![output],
         training: Default::default(),

@@ -81,7 +81,7 @@ impl Existing {
         let path = dir.join(self.version.to_string()).join("manifest.toml");
         if path.exists() {
             let manifest = Manifest::parse(&path.to_string_lossy(), &read_text(&path)?)?;
-            self.features = manifest.inputs.into_iter().flat_map(|input| input.features).collect();
+            self.features = manifest.features().cloned().collect();
         }
         Ok(())
     }

@@ -165,18 +165,7 @@ impl Features {
             null: input.null(),
             missing: input.missing.clone(),
         });
-        Manifest {
-            format: 1,
-            name: name.to_owned(),
-            version: 1,
-            file: format.files()[0].to_owned(),
-            kind: kind_of(format),
-            backend: None,
-            inputs: inputs.collect(),
-            outputs: Vec::new(),
-            golden: None,
-            training: Default::default(),
-        }
+        Manifest { inputs: inputs.collect(), ..Manifest::new(name, format.files()[0], kind_of(format)) }
     }
 }
 

@@ -6,6 +6,7 @@ use embergrid_base::{
     types::{Error, Result, label_words, positive_class},
 };
 use embergrid_core::catalog::{ElementKind, OutputSignature, Quantity};
+use embergrid_engine::processing::EMBEDDING;
 
 /// Outputs with more elements than this get no columns.
 const MAX_ELEMENTS: usize = 64;
@@ -39,11 +40,17 @@ enum Stored {
 
 impl Scores {
     /// Stores the float outputs (only the positive one of two classes, if their labels tell it), or the labels if there are no floats.
+    /// An embedding is one vector.
     pub(super) fn choose(table: &Table, outputs: &[OutputSignature]) -> Result<Scores> {
         let mut scores = Scores { columns: Vec::new(), labelled: Vec::new() };
-        let few: Vec<_> =
-            outputs.iter().filter(|output| (1..=MAX_ELEMENTS).contains(&output.elements.len())).collect();
         let is_number = |output: &OutputSignature| matches!(output.kind, ElementKind::F32 | ElementKind::F64);
+        let (vectors, mut few): (Vec<_>, Vec<_>) =
+            outputs.iter().partition(|output| output.name == EMBEDDING && is_number(output));
+        few.retain(|output| (1..=MAX_ELEMENTS).contains(&output.elements.len()));
+        for OutputSignature { name, elements, .. } in vectors {
+            let (column, kind) = (scores.free_name(table, name.clone()), Kind::Vector(elements.len() as u32));
+            scores.columns.push(Score { name: column, kind, element: name.clone(), stored: true });
+        }
         let has_numbers = few.iter().any(|output| is_number(output));
         let has_label = outputs.iter().any(|output| !is_number(output) && output.elements.len() == 1);
         for output in few {
@@ -136,12 +143,5 @@ fn single_name(output: &str) -> &str {
 }
 
 fn column_kind(kind: ElementKind) -> Kind {
-    match kind {
-        ElementKind::F32 => Kind::F32,
-        ElementKind::F64 => Kind::F64,
-        ElementKind::I64 => Kind::I64,
-        ElementKind::I32 => Kind::I32,
-        ElementKind::Bool => Kind::Bool,
-        ElementKind::Str => Kind::Str,
-    }
+    if kind == ElementKind::I32 { Kind::I32 } else { kind.column_kind() }
 }

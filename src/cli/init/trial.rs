@@ -85,6 +85,7 @@ impl Trial {
         let manifest = Manifest::parse("the manifest", &sketch.manifest())?;
         let Signature { inputs, outputs } = Signature::of(model, Some(&manifest))?;
         let version = ModelVersion {
+            rewrite: manifest.rewrite(),
             name: manifest.name,
             version: manifest.version,
             digest: Digest::of(sketch.model_bytes),

@@ -45,18 +45,7 @@ impl MlflowModel {
         let bytes = read_model(&path, &limits)?;
         let inputs = inputs::describe(&Contents::read(&bytes, format, &limits).map_err(in_file)?, &columns)?;
         training.source.get_or_insert_with(|| dir.display().to_string());
-        let manifest = Manifest {
-            format: 1,
-            name: "model".into(),
-            version: 1,
-            file,
-            kind: kind_of(format),
-            backend: None,
-            inputs,
-            outputs: Vec::new(),
-            golden: None,
-            training,
-        };
+        let manifest = Manifest { inputs, training, ..Manifest::new("model", &file, kind_of(format)) };
         Ok(MlflowModel { bytes, manifest })
     }
 }

@@ -20,15 +20,14 @@ use embergrid_engine::Limits;
 
 /// Measure a model on one thread at several batch sizes.
 ///
-/// The rows are its golden samples, repeated; zeros if there are none.
+/// The rows are its golden samples, repeated. Without those they are zeros, a text of `max_tokens` tokens, or an image.
 #[derive(Debug, Args)]
 #[command(after_help = "Example:\n  embergrid model bench models/payments/1 --batch 1,64,1024")]
 pub(super) struct Bench {
     /// A model file or version directory.
     file: PathBuf,
-    /// Batch sizes in rows, separated by commas.
-    #[arg(long, value_name = "ROWS,..", value_delimiter = ',', default_value = "1,8,64,1024",
-        value_parser = clap::value_parser!(u32).range(1..))]
+    /// Batch sizes in rows, separated by commas [default: 1,8,64,1024; only 1 for a model that runs row by row].
+    #[arg(long, value_name = "ROWS,..", value_delimiter = ',', value_parser = clap::value_parser!(u32).range(1..))]
     batch: Vec<u32>,
     #[command(flatten)]
     backend: BackendFlag,
@@ -53,7 +52,12 @@ impl Bench {
             let rows_per_s = (f64::from(*batch) / us_per_call * 1e6).round();
             Ok(Cell { backend: local.model.backend().to_string(), batch: *batch, us_per_call, rows_per_s })
         };
-        let cells: Vec<Cell> = self.batch.iter().map(cell).collect::<Result<_>>()?;
+        let batches: &[u32] = match self.batch[..] {
+            [] if local.model.runs_row_by_row() => &[1],
+            [] => &[1, 8, 64, 1_024],
+            _ => &self.batch,
+        };
+        let cells: Vec<Cell> = batches.iter().map(cell).collect::<Result<_>>()?;
         let mut table = Table::new(["BATCH", "US A CALL", "ROWS/S"]);
         for cell in &cells {
             table.row([count(cell.batch), significant(cell.us_per_call), whole(cell.rows_per_s)]);

@@ -98,7 +98,7 @@ fn costs(local: &Local, limits: &Limits) -> Result<Vec<Cost>> {
         let us_per_row = measure(&local.model, &rows)? / batch as f64;
         Ok(Cost { batch, us_per_row: (us_per_row * 1e3).round() / 1e3 })
     };
-    BATCHES.into_iter().map(cost).collect()
+    BATCHES.into_iter().filter(|batch| *batch == 1 || !local.model.runs_row_by_row()).map(cost).collect()
 }
 
 impl Shown {

@@ -4,14 +4,14 @@ use std::path::{Path, PathBuf};
 
 use clap::Args;
 
-use super::repeat::zeros;
+use super::repeat::trial_rows;
 use crate::{
     command_env::read_text, mlflow::MlflowModel, model::package::bare_model, output_file::parent_of,
 };
 use embergrid_base::types::{Error, Result};
 use embergrid_core::catalog::Manifest;
-use embergrid_engine::{Backend, Format, Limits, Model, Options, read_model};
-use embergrid_node::scoring::{format_of, options_for};
+use embergrid_engine::{Backend, Format, Limits, Model, Options, golden::read_file, read_model};
+use embergrid_node::scoring::{format_of, options_for, rewrite};
 
 /// The option `--backend` of the commands that run a model in this process.
 #[derive(Clone, Copy, Debug, Default, Args)]
@@ -23,9 +23,10 @@ pub(super) struct BackendFlag {
 }
 
 impl BackendFlag {
-    /// The options for loading the model file at `path`.
-    pub(super) fn options_at(self, path: &Path, limits: Limits) -> Result<Options> {
-        self.options(manifest_of(path)?.as_ref(), limits)
+    /// The bytes and the options for loading the model file at `path`.
+    pub(super) fn read_at(self, path: &Path, limits: Limits) -> Result<(Vec<u8>, Options)> {
+        let file = ModelFile::read(path)?;
+        Ok((file.bytes, self.options(file.manifest.as_ref(), limits)?))
     }
 
     /// The options for loading a model with this manifest. The flag overrides its backend.
@@ -39,6 +40,7 @@ impl BackendFlag {
 pub(super) struct ModelFile {
     pub(super) path: PathBuf,
     pub(super) format: Format,
+    /// As a node loads them: with the steps that the manifest adds.
     pub(super) bytes: Vec<u8>,
     /// The manifest, if there is one that describes this file.
     pub(super) manifest: Option<Manifest>,
@@ -70,7 +72,12 @@ impl ModelFile {
         } else {
             (path.to_owned(), manifest_of(path)?)
         };
-        let bytes = read_model(&path, &Limits::default())?;
+        let limits = Limits::default();
+        let mut bytes = read_model(&path, &limits)?;
+        if let Some(manifest) = &manifest {
+            let read = |file: &str| read_file(&folder.join(file), limits.bytes);
+            bytes = rewrite(manifest, &bytes, read, &limits)?.unwrap_or(bytes);
+        }
         let format = match &manifest {
             Some(manifest) => format_of(manifest.kind),
             None => Format::detect(&path, &bytes),
@@ -104,13 +111,13 @@ impl Local {
 
     /// Whether its manifest names the features of its inputs.
     pub(super) fn names_features(&self) -> bool {
-        self.manifest.as_ref().is_some_and(|manifest| !manifest.inputs.is_empty())
+        self.manifest.as_ref().is_some_and(|manifest| manifest.features().next().is_some())
     }
 
     /// The model that this file was loaded as. Its rows are isolated as they would be on a node.
     pub(super) fn of(file: ModelFile, model: Model) -> Self {
         let mut local = Local { model, manifest: file.manifest, folder: file.folder };
-        let row = zeros(&local, 1, &Limits::default()).ok();
+        let row = trial_rows(&local, 1, &Limits::default()).ok();
         local.model.isolate_rows(row.as_deref());
         local
     }

@@ -27,10 +27,11 @@ fn time(model: &Model, rows: &[TensorView<'_>], length: Duration) -> Result<f64>
     let mut calls = 0_u32;
     loop {
         // The clock is read only every few calls, because reading it would distort short ones.
-        for _ in 0..4 {
+        let step = calls.clamp(1, 4);
+        for _ in 0..step {
             std::hint::black_box(model.run_borrowed(std::hint::black_box(rows)).map_err(Error::from)?);
         }
-        calls += 4;
+        calls += step;
         let elapsed = start.elapsed();
         if elapsed >= length {
             return Ok(elapsed.as_secs_f64() * 1e6 / f64::from(calls));

@@ -34,6 +34,9 @@ pub(super) fn read(path: &Path) -> Result<Deployment> {
     let text = read_text(&manifest_path)?;
     let manifest = Manifest::parse(&manifest_path.display().to_string(), &text)?;
     let mut files = vec![(manifest.file.clone(), read_model(&path.join(&manifest.file))?.into())];
+    if let Some(text) = &manifest.text {
+        files.push((text.tokenizer.clone(), read_bytes(&path.join(&text.tokenizer))?));
+    }
     for dir in manifest.golden.iter().flat_map(|golden| &golden.dirs) {
         read_samples(path, dir, &mut files)?;
     }

@@ -3,35 +3,38 @@
 use super::local::Local;
 use embergrid_base::types::{Error, Result};
 use embergrid_engine::{
-    Data, Dim, Limits, Port, Tensor,
+    Dim, Limits, Model, Tensor,
     golden::{Sample, sample_dirs},
 };
 use embergrid_node::scoring::{self, Signature};
 
-/// `rows` rows for each input; zeros where there are no samples.
+/// `rows` rows for each input; trial rows where there are no samples.
 pub(super) fn repeated(local: &Local, rows: usize, limits: &Limits) -> Result<Vec<Tensor>> {
-    let Some(dir) = sample_dirs(&local.folder)?.into_iter().next() else { return zeros(local, rows, limits) };
+    let Some(dir) = sample_dirs(&local.folder)?.into_iter().next() else {
+        return trial_rows(local, rows, limits);
+    };
     let sample = Sample::read(&dir, &local.model, limits)?;
     sample.inputs.iter().map(|tensor| repeat(tensor, rows)).collect()
 }
 
-/// `rows` rows of zeros for each input.
-pub(super) fn zeros(local: &Local, rows: usize, limits: &Limits) -> Result<Vec<Tensor>> {
-    let declared = local.model.inputs().iter().map(|port| declared_zeros(port, rows, limits));
+/// `rows` rows for each input: zeros, or the model's example of a text or an image.
+pub(super) fn trial_rows(local: &Local, rows: usize, limits: &Limits) -> Result<Vec<Tensor>> {
+    let declared =
+        (0..local.model.inputs().len()).map(|input| declared_rows(&local.model, input, rows, limits));
     if let Some(tensors) = declared.collect() {
         return Ok(tensors);
     }
     let signature = Signature::of(&local.model, local.manifest.as_ref())?;
-    Ok(scoring::zero_rows(&local.model, &signature.inputs, rows))
+    Ok(scoring::trial_rows(&local.model, &signature.inputs, rows))
 }
 
-/// Zeros in the input's declared shape; none if any dimension but the number of rows is dynamic.
-fn declared_zeros(port: &Port, rows: usize, limits: &Limits) -> Option<Tensor> {
-    let sizes = port.shape.get(1..)?.iter();
+/// Trial rows in the input's declared shape; none if any dimension but the number of rows is dynamic.
+fn declared_rows(model: &Model, input: usize, rows: usize, limits: &Limits) -> Option<Tensor> {
+    let sizes = model.inputs()[input].shape.get(1..)?.iter();
     let sizes = sizes.map(|dim| if let Dim::Fixed(size) = dim { Some(*size) } else { None });
     let shape: Vec<usize> = std::iter::once(Some(rows)).chain(sizes).collect::<Option<_>>()?;
     let count = shape.iter().try_fold(1_usize, |count, size| count.checked_mul(*size))?;
-    (count <= limits.elements).then(|| Tensor { shape, data: Data::zeros(port.dtype, count) })
+    (count <= limits.elements).then(|| Tensor { shape, data: model.trial_data(input, count) })
 }
 
 fn repeat(tensor: &Tensor, rows: usize) -> Result<Tensor> {

@@ -43,7 +43,10 @@ impl Run {
         for batch in input::read(&self.input, &local, &self.dialect.dialect(), &[])? {
             let Batch { rows, inputs, .. } = batch?;
             let views: Vec<TensorView<'_>> = inputs.iter().map(Tensor::view).collect();
-            let outputs = local.model.run(&views).map_err(Error::from)?;
+            let outputs = local.model.run(&views).map_err(|error| match rows {
+                1 => Error::from(error).within(format_args!("row {row}")),
+                _ => error.into(),
+            })?;
             for at in 0..rows {
                 let values = local.model.outputs().iter().zip(&outputs);
                 let values: Map<String, Value> =
@@ -90,6 +93,7 @@ fn value(data: &Data, at: usize) -> Value {
         Data::U8(data) => data.get(at).map(|number| (*number).into()),
         Data::Bool(data) => data.get(at).map(|flag| (*flag).into()),
         Data::Str(data) => data.get(at).map(|text| text.as_str().into()),
+        Data::Bytes(data) => data.get(at).map(|bytes| scalar_to_json(Scalar::Bytes(bytes))),
     }
     .unwrap_or_default()
 }

@@ -71,8 +71,8 @@ impl Verify {
         let tolerance = Tolerance { rtol: self.rtol.unwrap_or(Tolerance::default().rtol), atol: self.atol };
         // Without its device, the backend of the flag would fail every model for the same reason.
         self.backend.options(None, Limits::attended())?;
-        let options = |file: &Path| self.backend.options_at(file, Limits::attended());
-        let report = verify_dirs_with(&self.dirs, tolerance, &options)?;
+        let read = |file: &Path| self.backend.read_at(file, Limits::attended());
+        let report = verify_dirs_with(&self.dirs, tolerance, &read)?;
         env.output.answer(&report, text(&report))?;
         if report.all_ok() { Ok(()) } else { Err(Failure::Told) }
     }

@@ -251,6 +251,7 @@ fn model(name: &str, bytes: &[u8], features: Vec<String>) -> Command {
         bytes: bytes.len() as u64,
         reference: None,
         has_tree_shap: false,
+        rewrite: Default::default(),
         inputs: vec![input],
         outputs: vec![output],
         training: Default::default(),

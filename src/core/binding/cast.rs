@@ -120,6 +120,19 @@ impl Element for String {
     }
 }
 
+impl Element for Vec<u8> {
+    const NAN: Option<Vec<u8>> = None;
+
+    fn cast(value: Scalar<'_>) -> Option<Vec<u8>> {
+        if let Scalar::Bytes(bytes) = value { Some(bytes.to_vec()) } else { None }
+    }
+
+    /// Never called: a binding that needs this cast does not compile.
+    fn from_f32(_: f32) -> Vec<u8> {
+        Vec::new()
+    }
+}
+
 /// Truncates towards zero. NaN and values out of range become `i32::MIN`.
 fn truncate(value: f64) -> i32 {
     // Values between a bound and the next integer are truncated into the range.

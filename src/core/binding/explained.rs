@@ -5,7 +5,7 @@ use super::{
     compiled::{FeaturePlan, Source},
 };
 use crate::{
-    catalog::{Location, ModelVersion, Quantity},
+    catalog::{Location, ModelVersion, Quantity, Rewrite},
     expr::{self, StepBudget},
 };
 use embergrid_base::{
@@ -106,9 +106,13 @@ impl OutputPlan {
     /// Checks that this score of a version can be explained, as far as the catalog tells.
     ///
     /// # Errors
-    /// `invalid` for a class, and for a version that has neither reference rows nor the covers that TreeSHAP needs.
+    /// `invalid` for a class, for a model of texts or images, and for a version that has neither reference rows nor the covers that TreeSHAP needs.
     pub fn check_explainable(&self, model: &ModelVersion) -> Result<()> {
         let name = format!("{}@{}", model.name, model.version);
+        if model.rewrite == Rewrite::Inputs {
+            return Err(Error::invalid(format!("{name} reads texts or images, and cannot be explained"))
+                .hint("contributions are those of whole features, not of words or pixels"));
+        }
         if !model.outputs[self.output].is_continuous() {
             return Err(Error::invalid(format!("`{}` of {name} cannot be explained", self.quantity(model)))
                 .hint("choose a probability or a predicted number, not a class"));

@@ -61,6 +61,13 @@ pub enum Matrix {
         /// The elements, in row-major order.
         data: Vec<String>,
     },
+    /// Image files.
+    Bytes {
+        /// Elements per row.
+        columns: usize,
+        /// The elements, in row-major order.
+        data: Vec<Vec<u8>>,
+    },
 }
 
 impl Features {
@@ -75,7 +82,7 @@ impl Features {
         self.retain(0, |_| false);
     }
 
-    /// The size of its largest row: 8 bytes for each element, and the bytes of its texts.
+    /// The size of its largest row: 8 bytes for each element, and the bytes of its texts and images.
     pub fn max_row_bytes(&self) -> usize {
         let bytes = |row| self.inputs.iter().map(|input| input.row_bytes(row)).sum();
         (0..self.rows).map(bytes).max().unwrap_or(0)
@@ -98,6 +105,7 @@ impl Matrix {
             ElementKind::I32 => Matrix::I32 { columns, data: Vec::new() },
             ElementKind::Bool => Matrix::Bool { columns, data: Vec::new() },
             ElementKind::Str => Matrix::Str { columns, data: Vec::new() },
+            ElementKind::Bytes => Matrix::Bytes { columns, data: Vec::new() },
         }
     }
 
@@ -109,11 +117,12 @@ impl Matrix {
             | Matrix::I64 { columns, .. }
             | Matrix::I32 { columns, .. }
             | Matrix::Bool { columns, .. }
-            | Matrix::Str { columns, .. } => *columns,
+            | Matrix::Str { columns, .. }
+            | Matrix::Bytes { columns, .. } => *columns,
         }
     }
 
-    /// All elements as numbers; NaN for texts.
+    /// All elements as numbers; NaN for texts and images.
     pub fn numbers(&self) -> Vec<f64> {
         match self {
             Matrix::F32 { data, .. } => data.iter().copied().map(f64::from).collect(),
@@ -122,6 +131,7 @@ impl Matrix {
             Matrix::I32 { data, .. } => data.iter().copied().map(f64::from).collect(),
             Matrix::Bool { data, .. } => data.iter().copied().map(f64::from).collect(),
             Matrix::Str { data, .. } => vec![f64::NAN; data.len()],
+            Matrix::Bytes { data, .. } => vec![f64::NAN; data.len()],
         }
     }
 
@@ -146,6 +156,9 @@ impl Matrix {
             (Matrix::Str { data, .. }, Matrix::Str { data: from, .. }) => {
                 data.extend_from_slice(&from[range])
             }
+            (Matrix::Bytes { data, .. }, Matrix::Bytes { data: from, .. }) => {
+                data.extend_from_slice(&from[range])
+            }
             _ => debug_assert!(false, "the matrices differ in type"),
         }
     }
@@ -153,6 +166,7 @@ impl Matrix {
     fn row_bytes(&self, row: usize) -> usize {
         let texts = match self {
             Matrix::Str { columns, data } => data[row * columns..][..*columns].iter().map(String::len).sum(),
+            Matrix::Bytes { columns, data } => data[row * columns..][..*columns].iter().map(Vec::len).sum(),
             _ => 0,
         };
         self.columns() * size_of::<f64>() + texts
@@ -166,6 +180,7 @@ impl Matrix {
             Matrix::I32 { columns, data } => retain_rows(data, *columns, first, is_kept),
             Matrix::Bool { columns, data } => retain_rows(data, *columns, first, is_kept),
             Matrix::Str { columns, data } => retain_rows(data, *columns, first, is_kept),
+            Matrix::Bytes { columns, data } => retain_rows(data, *columns, first, is_kept),
         }
     }
 }

@@ -134,6 +134,7 @@ impl<const LANES: usize> Input<'_, '_, LANES> {
             Matrix::I32 { data, .. } => self.fill(data),
             Matrix::Bool { data, .. } => self.fill(data),
             Matrix::Str { data, .. } => self.fill(data),
+            Matrix::Bytes { data, .. } => self.fill(data),
         }
     }
 
@@ -313,7 +314,7 @@ impl<const LANES: usize> Input<'_, '_, LANES> {
         let nothing = if self.plan.kind == ElementKind::Str { "''" } else { "0" };
         match (self.plan.null, E::NAN) {
             (NullPolicy::Nan, Some(nan)) => Ok(nan),
-            _ if !self.binding.is_bound() => Err(self.required(feature, "null")),
+            _ if !self.binding.is_bound() || self.plan.kind == ElementKind::Bytes => Err(self.required(feature, "null")),
             _ => Err(Error::invalid(format!("the feature `{}` is null", feature.name))
                 .hint(format!("the model `{}` takes no nulls: write a value, or give the binding `{}` an expression such as `coalesce({}, {nothing})`", self.binding.model.name, self.binding.name, feature.name))),
         }

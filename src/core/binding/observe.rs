@@ -29,7 +29,7 @@ const MAX_CATEGORY_CHARS: usize = 64;
 pub enum Observation {
     /// Null, NaN, or the result of an expression or a model that failed.
     Null,
-    /// A number, or the Euclidean norm of a vector. In 32 bits, 0.1 is the same from a file and from any column.
+    /// A number, the Euclidean norm of a vector, or the bytes of an image. In 32 bits, 0.1 is the same from a file and from any column.
     Number(f32),
     /// A text, a value that the model knows by a code, or a predicted class.
     Category(String),
@@ -87,6 +87,7 @@ fn read(
 fn number(value: Scalar<'_>) -> Option<Observation> {
     let number = match value {
         Scalar::Vector(vector) => vector.iter().map(|element| element * element).sum::<f32>().sqrt(),
+        Scalar::Bytes(bytes) => bytes.len() as f32,
         value => value.as_f32()?,
     };
     (!number.is_nan()).then_some(Observation::Number(number))

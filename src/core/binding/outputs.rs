@@ -39,5 +39,6 @@ fn fits(output: ElementKind, column: Kind) -> bool {
         ElementKind::I64 => column == Kind::I64,
         ElementKind::Bool => column == Kind::Bool,
         ElementKind::Str => column == Kind::Str,
+        ElementKind::Bytes => column == Kind::Bytes,
     }
 }

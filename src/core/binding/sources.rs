@@ -103,6 +103,7 @@ impl Element<'_> {
             return codes.fit(kind);
         }
         match kind {
+            _ if self.kind == ElementKind::Bytes => kind == Kind::Bytes,
             Kind::Bool | Kind::I32 | Kind::I64 => true,
             Kind::F32 | Kind::F64 | Kind::Timestamp => self.kind != ElementKind::Str,
             Kind::Str => self.kind == ElementKind::Str,
@@ -112,13 +113,16 @@ impl Element<'_> {
 
     /// Whether the type is a vector, whose elements can fill it and the next ones.
     fn takes_vector(self, kind: Kind) -> bool {
-        matches!(kind, Kind::Vector(_)) && self.kind != ElementKind::Str && self.codes.is_none()
+        matches!(kind, Kind::Vector(_))
+            && !matches!(self.kind, ElementKind::Str | ElementKind::Bytes)
+            && self.codes.is_none()
     }
 
     fn wanted(self) -> &'static str {
         match self.codes {
             Some(codes) => codes.kind(),
             None if self.kind == ElementKind::Str => "text",
+            None if self.kind == ElementKind::Bytes => "bytes",
             None => "a number",
         }
     }

@@ -73,6 +73,7 @@ pub(super) fn model(inputs: Vec<InputSignature>) -> ModelVersion {
         bytes: 5,
         reference: None,
         has_tree_shap: false,
+        rewrite: Default::default(),
         inputs,
         outputs: vec![
             output("label", ElementKind::I64, OutputRole::Label, &["0"]),

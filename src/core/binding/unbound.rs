@@ -56,8 +56,9 @@ impl Compiled {
         inputs: Vec<InputPlan>,
         outputs: Vec<OutputPlan>,
     ) -> Compiled {
-        let takes_nan =
-            |input: &InputSignature| input.null == NullPolicy::Nan || input.kind == ElementKind::Str;
+        let takes_nan = |input: &InputSignature| {
+            input.null == NullPolicy::Nan || matches!(input.kind, ElementKind::Str | ElementKind::Bytes)
+        };
         Compiled {
             id: UNBOUND,
             revision: 0,

@@ -17,9 +17,10 @@ use std::{
 use prost::Message;
 
 use super::{
-    Data, Error, Labels, Limits, Model, Port, Tensor,
+    DType, Data, Error, Labels, Limits, Model, Port, Tensor,
     budget::Budget,
     onnx::{
+        byte_strings,
         proto::{MapProto, SequenceProto, TensorProto},
         scan_sequence, scan_tensor, tensor,
     },
@@ -27,7 +28,7 @@ use super::{
 use embergrid_types as types;
 
 pub use compare::{Tolerance, compare};
-pub use verify::{Case, Report, Verdict, verify, verify_dirs, verify_dirs_with};
+pub use verify::{Case, ReadModel, Report, Verdict, verify, verify_dirs, verify_dirs_with};
 
 /// One sample: tensors in the order of the model's ports.
 #[derive(Clone, Debug, PartialEq)]
@@ -101,8 +102,12 @@ impl Sample {
             let mut tensors = Vec::with_capacity(ports.len());
             for (file, bytes) in files {
                 // Surplus tensors are reported below.
-                let labels = ports.get(tensors.len()).and_then(|port| port.labels.as_ref());
-                tensors.extend(values(bytes, labels, limits, file)?);
+                let port = ports.get(tensors.len());
+                if port.is_some_and(|port| port.dtype == DType::Bytes) {
+                    tensors.push(byte_strings(tensor_proto(bytes, limits, file)?, file, limits)?);
+                } else {
+                    tensors.extend(values(bytes, port.and_then(|port| port.labels.as_ref()), limits, file)?);
+                }
             }
             if tensors.len() != ports.len() {
                 let reason = format!("{name}: expected {} {what}s, got {}", ports.len(), tensors.len());
@@ -143,12 +148,15 @@ fn values(bytes: &[u8], labels: Option<&Labels>, limits: &Limits, file: &str) ->
         // Not a sequence; try a tensor.
         Err(_) => {}
     }
+    Ok(vec![tensor(&tensor_proto(bytes, limits, file)?, file, limits)?])
+}
+
+fn tensor_proto(bytes: &[u8], limits: &Limits, file: &str) -> Result<TensorProto, Error> {
     scan_tensor(bytes, limits).map_err(|error| match error {
         Error::Decode { reason, .. } => Error::invalid(file, reason),
         other => other,
     })?;
-    let proto = TensorProto::decode(bytes).map_err(|error| Error::invalid(file, error.to_string()))?;
-    Ok(vec![tensor(&proto, file, limits)?])
+    TensorProto::decode(bytes).map_err(|error| Error::invalid(file, error.to_string()))
 }
 
 fn matrix(maps: &[MapProto], labels: &Labels, limits: &Limits, file: &str) -> Result<Tensor, Error> {

@@ -94,15 +94,17 @@ const DEPTH: usize = 16;
 pub fn verify_dirs(dirs: &[PathBuf], tolerance: Tolerance, options: &Options) -> types::Result<Report> {
     // Without it every model would fail for the same reason.
     options.backend.unwrap_or_default().ready()?;
-    verify_dirs_with(dirs, tolerance, &|_| Ok(*options))
+    verify_dirs_with(dirs, tolerance, &|file| Ok((read_model(file, &options.limits)?, *options)))
 }
 
-/// Like [`verify_dirs`], with the options that `options_for` returns for the path of each model file. An error of it fails that
-/// model alone.
+/// Returns the bytes and the options to load for the path of a model file.
+pub type ReadModel<'a> = &'a dyn Fn(&Path) -> types::Result<(Vec<u8>, Options)>;
+
+/// Like [`verify_dirs`], with each model as `read` returns it. An error of it fails that model alone.
 pub fn verify_dirs_with(
     dirs: &[PathBuf],
     tolerance: Tolerance,
-    options_for: &dyn Fn(&Path) -> types::Result<Options>,
+    read: ReadModel<'_>,
 ) -> types::Result<Report> {
     let mut report = Report::default();
     for dir in dirs {
@@ -120,8 +122,14 @@ pub fn verify_dirs_with(
                 Ok(path) => path.display().to_string(),
                 Err(_) => case.display().to_string(),
             };
-            report.add(match options_for(&case.join(file)) {
-                Ok(options) => verify_case(name, &case, file, tolerance, &options),
+            report.add(match read(&case.join(file)) {
+                Ok((bytes, options)) => verify_case(
+                    name,
+                    &case,
+                    Model::load(&bytes, Format::of(file.as_ref()), &options),
+                    tolerance,
+                    &options,
+                ),
                 Err(error) => Case::failed(name, error.to_string()),
             });
         }
@@ -151,27 +159,28 @@ fn search(dir: &Path, depth: usize, found: &mut Vec<(PathBuf, &'static str)>) ->
     Ok(())
 }
 
-fn verify_case(name: String, dir: &Path, file: &str, tolerance: Tolerance, options: &Options) -> Case {
+fn verify_case(
+    name: String,
+    dir: &Path,
+    loaded: Result<Model, Error>,
+    tolerance: Tolerance,
+    options: &Options,
+) -> Case {
     let mut case = Case::failed(name, String::new());
-    let loaded = read_model(&dir.join(file), &options.limits).and_then(|bytes| {
-        match Model::load(&bytes, Format::of(file.as_ref()), options) {
-            Ok(model) => Ok(Some(model)),
-            Err(Error::Unsupported { operators, reasons }) => {
-                case.verdict = Verdict::Unsupported;
-                case.message = reasons.join("; ");
-                case.unsupported = operators;
-                Ok(None)
-            }
-            Err(error) => Err(error.into()),
-        }
-    });
     let judged = match loaded {
-        Ok(None) => return case,
-        Ok(Some(model)) => {
+        Ok(model) => {
             case.backend = Some(model.backend().to_string());
             judge(&model, dir, tolerance, options)
         }
-        Err(error) => Err(error),
+        Err(Error::Unsupported { operators, reasons }) => {
+            return Case {
+                verdict: Verdict::Unsupported,
+                message: reasons.join("; "),
+                unsupported: operators,
+                ..case
+            };
+        }
+        Err(error) => Err(error.into()),
     };
     match judged {
         Ok((max_abs_err, None)) => {

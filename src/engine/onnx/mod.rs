@@ -2,6 +2,7 @@
 
 mod attribute;
 mod build;
+pub(super) mod edit;
 mod external;
 mod function;
 mod port;
@@ -15,11 +16,11 @@ mod tests;
 
 use prost::Message;
 
-use super::{Error, Format, Limits, graph::Graph};
+use super::{Error, Format, Limits, graph::Graph, processing};
 
 pub use external::{file_within, read_model};
 pub(super) use scan::{scan_sequence, scan_tensor};
-pub(super) use tensor::{dtype, element_name, raw, tensor};
+pub(super) use tensor::{byte_strings, dtype, element_name, raw, tensor};
 
 /// Reads an ONNX model and builds its graph: sorted, names resolved, types not yet inferred.
 pub(super) fn decode(bytes: &[u8], limits: &Limits) -> Result<Graph, Error> {
@@ -28,7 +29,9 @@ pub(super) fn decode(bytes: &[u8], limits: &Limits) -> Result<Graph, Error> {
     }
     let census = scan::scan(bytes, limits)?;
     let model = proto::ModelProto::decode(bytes).map_err(|error| unreadable(error.to_string()))?;
-    build::graph(model, census, limits)
+    let mut graph = build::graph(model, census, limits)?;
+    processing::type_images(&mut graph);
+    Ok(graph)
 }
 
 fn unreadable(reason: impl Into<String>) -> Error {

@@ -97,6 +97,18 @@ pub(crate) fn tensor(proto: &TensorProto, place: &str, limits: &Limits) -> Resul
     }
 }
 
+/// Reads a tensor of strings that need not be UTF-8.
+pub(crate) fn byte_strings(proto: TensorProto, place: &str, limits: &Limits) -> Result<Tensor, Error> {
+    let (shape, elements) = shape(&proto, place, limits)?;
+    if proto.data_type != element::STRING || proto.string_data.len() != elements {
+        return Err(Error::invalid(
+            place,
+            format!("expected {elements} strings, each with the bytes of a file"),
+        ));
+    }
+    Ok(Tensor { shape, data: Data::Bytes(proto.string_data) })
+}
+
 /// Decodes little-endian elements; `None` if the length is not a multiple of the element size.
 pub(crate) fn raw(bytes: &[u8], dtype: DType) -> Option<Data> {
     fn chunks<const N: usize, T>(bytes: &[u8], read: fn([u8; N]) -> T) -> Option<Vec<T>> {
@@ -116,7 +128,7 @@ pub(crate) fn raw(bytes: &[u8], dtype: DType) -> Option<Data> {
         DType::U16 => Data::U16(chunks(bytes, u16::from_le_bytes)?),
         DType::U8 => Data::U8(bytes.to_vec()),
         DType::Bool => Data::Bool(bytes.iter().map(|byte| *byte != 0).collect()),
-        DType::Str => return None,
+        DType::Str | DType::Bytes => return None,
     })
 }
 
@@ -143,6 +155,7 @@ fn listed(proto: &TensorProto, dtype: DType) -> Option<Data> {
             let text = |bytes: &Vec<u8>| String::from_utf8(bytes.clone()).ok();
             Data::Str(proto.string_data.iter().map(text).collect::<Option<_>>()?)
         }
+        DType::Bytes => return None,
     })
 }
 

@@ -175,7 +175,7 @@ fn bytes(data: &Data) -> Result<Vec<u8>, Reason> {
             match data {
                 $(Data::$kind(data) => data.iter().flat_map(|value| value.to_le_bytes()).collect(),)*
                 Data::Bool(data) => data.iter().map(|&value| u8::from(value)).collect(),
-                Data::Str(_) => return Err("cannot reinterpret the bits of strings".to_owned()),
+                Data::Str(_) | Data::Bytes(_) => return Err("cannot reinterpret the bits of strings".to_owned()),
             }
         };
     }

@@ -86,6 +86,7 @@ pub(super) fn convert(tensor: Tensor, to: DType) -> Result<Tensor, Reason> {
         Data::U8(data) => integers(data, to),
         Data::Bool(data) => integers(&data.iter().map(|&value| u8::from(value)).collect::<Vec<_>>(), to),
         Data::Str(data) => parsed(data, to)?,
+        Data::Bytes(_) => None,
     };
     match data {
         Some(data) => Ok(Tensor { shape: tensor.shape, data }),
@@ -141,7 +142,7 @@ fn numbers<T: Source>(data: &[T], to: DType) -> Option<Data> {
         DType::U16 => Data::U16(each(data)),
         DType::U8 => Data::U8(each(data)),
         DType::Bool => Data::Bool(each::<T, f64>(data).into_iter().map(|value| value != 0.0).collect()),
-        DType::Str => return None,
+        DType::Str | DType::Bytes => return None,
     })
 }
 
@@ -164,7 +165,7 @@ fn parsed(texts: &[String], to: DType) -> Result<Option<Data>, Reason> {
         DType::U32 => Data::U32(each(texts)?),
         DType::U16 => Data::U16(each(texts)?),
         DType::U8 => Data::U8(each(texts)?),
-        DType::Bool | DType::Str => return Ok(None),
+        DType::Bool | DType::Str | DType::Bytes => return Ok(None),
     }))
 }
 

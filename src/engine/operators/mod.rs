@@ -23,6 +23,8 @@ mod flow;
 mod fourier;
 mod half;
 mod hardmax;
+#[cfg(feature = "media")]
+mod image;
 mod join;
 mod linear;
 mod link;
@@ -59,6 +61,8 @@ mod spec;
 mod swiglu;
 mod table;
 mod text;
+#[cfg(feature = "media")]
+mod tokenizer;
 mod trees;
 mod unary;
 mod unique;
@@ -128,6 +132,15 @@ pub(super) fn types(spec: &Spec<'_>) -> Result<Vec<DType>, Refusal> {
 /// Compiles a node.
 pub(super) fn compile(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
     half::compile(table::find(spec)?, spec)
+}
+
+/// An element of the input of a tokenizer or an image decoder, for trial runs.
+#[cfg(feature = "media")]
+pub(super) fn example(spec: &Spec<'_>) -> Option<crate::Data> {
+    match spec.dtype(0).ok()? {
+        DType::Bytes => image::example(spec),
+        _ => tokenizer::example(spec),
+    }
 }
 
 /// The columnar form of a node's operator, if it has one.

@@ -145,7 +145,7 @@ fn reduce(tensor: TensorView<'_>, op: Fold, folded: &[bool], keep: bool) -> Resu
             Data::Bool(layout.groups(data, |group| group.contains(&true)))
         }
         TensorView::Bool { data, .. } => Data::Bool(layout.groups(data, |group| !group.contains(&false))),
-        TensorView::F16 { .. } | TensorView::Str { .. } => {
+        TensorView::F16 { .. } | TensorView::Str { .. } | TensorView::Bytes { .. } => {
             return Err(format!("expected a numeric input, got {}", tensor.dtype()));
         }
     };

@@ -76,7 +76,7 @@ impl Analysis<'_> {
         let mut first = 0;
         for (value, port) in &self.graph.inputs {
             let width = match port.shape[..] {
-                _ if port.dtype == DType::Str => return None,
+                _ if matches!(port.dtype, DType::Str | DType::Bytes) => return None,
                 [_] => 1,
                 [_, Dim::Fixed(width)] => width,
                 _ => return None,

@@ -25,7 +25,7 @@ use embergrid_core::{
     query::Predictor,
     store::Record,
 };
-use embergrid_engine::{Data, Tensor};
+use embergrid_engine::Tensor;
 
 /// The maximum size of the inputs of all queued and running requests.
 const QUEUE_BYTES: usize = 128 << 20;
@@ -267,11 +267,7 @@ fn row_count(inputs: &[Tensor]) -> usize {
 }
 
 fn tensor_bytes(tensor: &Tensor) -> usize {
-    let texts = match &tensor.data {
-        Data::Str(texts) => texts.iter().map(String::len).sum(),
-        _ => 0,
-    };
-    tensor.data.len() * tensor.dtype().size() + texts
+    tensor.view().bytes()
 }
 
 #[cfg(test)]

@@ -167,6 +167,7 @@ impl<'a> Views<'a> {
             Matrix::I32 { columns, data } => TensorView::I32 { shape, data: &data[cut(*columns)] },
             Matrix::Bool { columns, data } => TensorView::Bool { shape, data: &data[cut(*columns)] },
             Matrix::Str { columns, data } => TensorView::Str { shape, data: &data[cut(*columns)] },
+            Matrix::Bytes { columns, data } => TensorView::Bytes { shape, data: &data[cut(*columns)] },
         }
     }
 }
@@ -201,7 +202,7 @@ fn value_at(data: &Data, at: usize) -> Option<ScoreValue> {
         Data::Bool(data) => ScoreValue::Bool(*data.get(at)?),
         Data::Str(data) => ScoreValue::Str(data.get(at)?.as_str().into()),
         // Refused when the model's signature was read.
-        Data::U64(_) => return None,
+        Data::U64(_) | Data::Bytes(_) => return None,
     })
 }
 

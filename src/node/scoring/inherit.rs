@@ -8,15 +8,22 @@ use super::{
     shape::{declared_width, fits},
 };
 use embergrid_base::types::{Digest, Error, Result};
-use embergrid_core::catalog::{ElementKind, InputFile, InputSignature, ModelVersion, NullPolicy};
+use embergrid_core::catalog::{ElementKind, InputFile, InputSignature, ModelVersion, NullPolicy, Rewrite};
 use embergrid_engine::{Model, Port};
 
 impl Signature {
     /// The signature of `model`, with the features and null policies of `before`. `digest` is that of its
     /// file.
     ///
-    /// Fails if the width of an input has changed and the file does not name its features.
+    /// Fails if the width of an input has changed and the file does not name its features, or if `before` has been rewritten.
     pub fn inherited(model: &Model, digest: Digest, before: &ModelVersion) -> Result<Signature> {
+        if before.rewrite != Rewrite::None {
+            return Err(Error::invalid(format!(
+                "version {} has a tokenizer, an image decoder, pooling or an activation, which a bare file does not inherit",
+                before.version
+            ))
+            .hint("deploy a directory with a manifest"));
+        }
         // A sole input matches whatever its name, because exporters name it differently.
         let is_only = before.inputs.len() == 1 && model.inputs().len() == 1;
         let inputs = model.inputs().iter().filter_map(|port| {

@@ -2,7 +2,7 @@
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use super::{may_refuse_zeros, zero_rows};
+use super::{may_refuse_zeros, trial_rows};
 use embergrid_base::types::Result;
 use embergrid_core::catalog::InputSignature;
 use embergrid_engine::{Model, Tensor};
@@ -39,13 +39,14 @@ impl Loaded {
         }
     }
 
-    /// Warms the model up with rows of zeros, and measures its cost on the clock `now_us`. It blocks.
+    /// Warms the model up with [trial rows](trial_rows), and measures its cost on the clock `now_us`. It blocks.
     ///
     /// # Errors
     /// If the model fails, unless it may accept only the categories that it was trained with.
     pub fn measure(&self, inputs: &[InputSignature], now_us: impl Fn() -> u64) -> Result<()> {
-        for rows in [TRIAL_ROWS, 1] {
-            match self.time_runs(&zero_rows(&self.model, inputs, rows), &now_us) {
+        let batches: &[usize] = if self.model.runs_row_by_row() { &[1] } else { &[TRIAL_ROWS, 1] };
+        for &rows in batches {
+            match self.time_runs(&trial_rows(&self.model, inputs, rows), &now_us) {
                 Ok(elapsed_us) => self.observe(rows, elapsed_us),
                 Err(_) if may_refuse_zeros(&self.model) => break,
                 Err(error) => return Err(error),

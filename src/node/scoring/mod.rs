@@ -6,6 +6,7 @@
 mod backend;
 mod batch;
 mod deadline;
+mod examples;
 mod explainer;
 mod halves;
 mod inherit;
@@ -14,6 +15,7 @@ mod loaded;
 mod models;
 mod names;
 mod outputs;
+mod processing;
 mod shape;
 mod signature;
 
@@ -25,5 +27,6 @@ pub use kind::{format_of, kind_of};
 pub use loaded::Loaded;
 pub use models::Models;
 pub use names::{check_order, find_feature};
+pub use processing::rewrite;
 pub use shape::{declared_width, tensor_shape};
-pub use signature::{Signature, element_kind, isolate_rows, may_refuse_zeros, zero_rows};
+pub use signature::{Signature, element_kind, isolate_rows, may_refuse_zeros, trial_rows};

@@ -116,6 +116,7 @@ fn kind(port: &Port, trial: &Tensor) -> Result<ElementKind> {
         }
         Data::Bool(_) => ElementKind::Bool,
         Data::Str(_) => ElementKind::Str,
+        Data::Bytes(_) => ElementKind::Bytes,
     })
 }
 

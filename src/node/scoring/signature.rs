@@ -4,7 +4,9 @@
 use std::sync::Arc;
 
 use super::{
+    examples::{has_examples, try_examples},
     names::check_order,
+    processing,
     shape::{MAX_WIDTH, declared_width, row_dims, tensor_shape},
 };
 use embergrid_base::types::{Error, Result, nearest};
@@ -24,11 +26,13 @@ pub struct Signature {
 
 impl Signature {
     /// The signature of `model` as `manifest` names its parts. Without a manifest every input must be a named
-    /// scalar, which is then its own feature, or the file must name the columns of its one input.
+    /// scalar, which is then its own feature, or the file must name the columns of its one input. If the manifest [rewrites](super::rewrite)
+    /// the file, `model` is the result.
     pub fn of(model: &Model, manifest: Option<&Manifest>) -> Result<Signature> {
         let Some(manifest) = manifest else { return Signature::described(model, &[], &[]) };
-        check_names(model, manifest)?;
-        Signature::described(model, &manifest.inputs, &manifest.outputs)
+        let (inputs, outputs) = (processing::inputs(manifest), processing::outputs(manifest));
+        check_names(model, &inputs, &outputs)?;
+        Signature::described(model, &inputs, &outputs)
     }
 
     /// The signature of a model, some of whose ports are described.
@@ -42,7 +46,7 @@ impl Signature {
             .iter()
             .map(|port| input(port, model.summary(), inputs))
             .collect::<Result<Vec<InputSignature>>>()?;
-        let trial = try_row(model, &inputs)?;
+        let trial = if has_examples(model) { try_examples(model, &inputs) } else { try_row(model, &inputs) }?;
         let width = trial.iter().fold(0, |sum: usize, tensor| sum.saturating_add(tensor.data.len()));
         if width > MAX_WIDTH {
             let reason = format!("the model outputs {width} elements per row, over the limit of {MAX_WIDTH}");
@@ -53,7 +57,7 @@ impl Signature {
 }
 
 /// Checks that the graph has every input and output that the manifest names.
-fn check_names(model: &Model, manifest: &Manifest) -> Result<()> {
+fn check_names(model: &Model, inputs: &[InputFile], outputs: &[OutputFile]) -> Result<()> {
     let check = |what: &str, name: &str, ports: &[Port]| {
         if ports.iter().any(|port| port.name == name) {
             return Ok(());
@@ -66,8 +70,8 @@ fn check_names(model: &Model, manifest: &Manifest) -> Result<()> {
             None => error.hint(format!("the graph has {}", names.join(", "))),
         })
     };
-    manifest.inputs.iter().try_for_each(|input| check("input", &input.name, model.inputs()))?;
-    manifest.outputs.iter().try_for_each(|output| check("output", &output.name, model.outputs()))
+    inputs.iter().try_for_each(|input| check("input", &input.name, model.inputs()))?;
+    outputs.iter().try_for_each(|output| check("output", &output.name, model.outputs()))
 }
 
 /// `summary` has the column names and categories from the model file.
@@ -173,6 +177,7 @@ pub fn element_kind(port: &Port) -> Result<ElementKind> {
         DType::I32 => Ok(ElementKind::I32),
         DType::Bool => Ok(ElementKind::Bool),
         DType::Str => Ok(ElementKind::Str),
+        DType::Bytes => Ok(ElementKind::Bytes),
         other => Err(Error::invalid(format!("input `{}` has elements of type {other}", port.name))
             .hint("a binding fills inputs of f32, f64, i64, i32, bool and str")),
     }
@@ -182,7 +187,7 @@ pub fn element_kind(port: &Port) -> Result<ElementKind> {
 /// may reject a category that it was not trained with, such as 0 or an empty string. In that case the
 /// declared widths are used.
 fn try_row(model: &Model, inputs: &[InputSignature]) -> Result<Vec<Tensor>> {
-    let zeros = zero_rows(model, inputs, 1);
+    let zeros = trial_rows(model, inputs, 1);
     let views: Vec<TensorView<'_>> = zeros.iter().map(Tensor::view).collect();
     let refused = match model.run(&views) {
         Ok(outputs) => return Ok(outputs),
@@ -222,28 +227,17 @@ fn row_of(port: &Port, width: usize) -> Tensor {
 
 /// Makes each score of a model with these inputs depend on its row alone: see [`Model::isolate_rows`].
 pub fn isolate_rows(model: &mut Model, inputs: &[InputSignature]) {
-    let row = zero_rows(model, inputs, 1);
+    let row = trial_rows(model, inputs, 1);
     model.isolate_rows(Some(&row));
 }
 
-/// `rows` rows of zeros for each input.
-pub fn zero_rows(model: &Model, inputs: &[InputSignature], rows: usize) -> Vec<Tensor> {
-    model.inputs().iter().zip(inputs).map(|(port, input)| zeros(port, input, rows)).collect()
-}
-
-/// `rows` rows of zeros for one input.
-fn zeros(port: &Port, input: &InputSignature, rows: usize) -> Tensor {
-    let shape = tensor_shape(port, rows, input.width, &input.shape).to_vec();
-    let len = rows * input.width;
-    let data = match input.kind {
-        ElementKind::F32 => Data::F32(vec![0.0; len]),
-        ElementKind::F64 => Data::F64(vec![0.0; len]),
-        ElementKind::I64 => Data::I64(vec![0; len]),
-        ElementKind::I32 => Data::I32(vec![0; len]),
-        ElementKind::Bool => Data::Bool(vec![false; len]),
-        ElementKind::Str => Data::Str(vec![String::new(); len]),
+/// `rows` rows for each input: zeros, or the model's [example](Model::example) of a text or an image.
+pub fn trial_rows(model: &Model, inputs: &[InputSignature], rows: usize) -> Vec<Tensor> {
+    let tensor = |(at, (port, input)): (usize, (&Port, &InputSignature))| Tensor {
+        shape: tensor_shape(port, rows, input.width, &input.shape).to_vec(),
+        data: model.trial_data(at, rows * input.width),
     };
-    Tensor { shape, data }
+    model.inputs().iter().zip(inputs).enumerate().map(tensor).collect()
 }
 
 #[cfg(test)]

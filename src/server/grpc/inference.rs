@@ -179,6 +179,7 @@ fn typed(kind: ElementKind, contents: v2::InferTensorContents) -> Result<Data> {
         ElementKind::I32 => Data::I32(contents.int_contents),
         ElementKind::I64 => Data::I64(contents.int64_contents),
         ElementKind::Bool => Data::Bool(contents.bool_contents),
+        ElementKind::Bytes => Data::Bytes(contents.bytes_contents.iter().map(|file| file.to_vec()).collect()),
         ElementKind::Str => Data::Str(
             contents.bytes_contents.iter().map(|bytes| tensor::string(bytes)).collect::<Result<_>>()?,
         ),

@@ -53,6 +53,7 @@ fn empty(output: &OutputSignature) -> v1::PredictedOutput {
         ElementKind::I32 | ElementKind::I64 => v1::Kind::I64,
         ElementKind::Bool => v1::Kind::Bool,
         ElementKind::Str => v1::Kind::Str,
+        ElementKind::Bytes => v1::Kind::Bytes,
     };
     v1::PredictedOutput {
         name: output.name.clone(),

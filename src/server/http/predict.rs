@@ -110,7 +110,7 @@ impl Feature {
                 Ok(integer) => self.values.add_integer(integer),
                 Err(_) => self.values.add(Kind::F64),
             },
-            Some(b'"') if self.input == Kind::Str => self.values.add(Kind::Str),
+            Some(b'"') if matches!(self.input, Kind::Str | Kind::Bytes) => self.values.add(self.input),
             Some(b'"') if special_float(value.trim_matches('"')).is_some() => self.values.add(Kind::F64),
             Some(b'"') if is_integer(value.trim_matches('"')) => self.add(value.trim_matches('"')),
             Some(b'[') => {

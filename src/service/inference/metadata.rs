@@ -115,6 +115,6 @@ fn data_type(kind: ElementKind) -> DataType {
         ElementKind::I32 => DataType::TypeInt32,
         ElementKind::I64 => DataType::TypeInt64,
         ElementKind::Bool => DataType::TypeBool,
-        ElementKind::Str => DataType::TypeString,
+        ElementKind::Str | ElementKind::Bytes => DataType::TypeString,
     }
 }

@@ -12,7 +12,7 @@ pub fn datatype(kind: ElementKind) -> &'static str {
         ElementKind::I32 => "INT32",
         ElementKind::I64 => "INT64",
         ElementKind::Bool => "BOOL",
-        ElementKind::Str => "BYTES",
+        ElementKind::Str | ElementKind::Bytes => "BYTES",
     }
 }
 
@@ -22,7 +22,7 @@ pub(super) fn element_bytes(kind: ElementKind) -> usize {
         ElementKind::Bool => 1,
         ElementKind::F32 | ElementKind::I32 => 4,
         ElementKind::F64 | ElementKind::I64 => 8,
-        ElementKind::Str => size_of::<String>() + 8,
+        ElementKind::Str | ElementKind::Bytes => size_of::<String>() + 8,
     }
 }
 
@@ -34,7 +34,10 @@ pub fn from_bytes(kind: ElementKind, shape: &[usize], bytes: &[u8]) -> Result<Da
         ElementKind::I32 => fixed(bytes, i32::from_le_bytes).map(Data::I32),
         ElementKind::I64 => fixed(bytes, i64::from_le_bytes).map(Data::I64),
         ElementKind::Bool => fixed(bytes, |[byte]| byte != 0).map(Data::Bool),
-        ElementKind::Str => strings(bytes, shape.iter().product()).map(Data::Str),
+        ElementKind::Str => prefixed(bytes, shape.iter().product(), string).map(Data::Str),
+        ElementKind::Bytes => {
+            prefixed(bytes, shape.iter().product(), |file| Ok(file.to_vec())).map(Data::Bytes)
+        }
     }
 }
 
@@ -43,7 +46,7 @@ fn fixed<T, const N: usize>(bytes: &[u8], decode: impl Fn([u8; N]) -> T) -> Resu
     Ok(elements.iter().copied().map(decode).collect())
 }
 
-fn strings(mut bytes: &[u8], max_elements: usize) -> Result<Vec<String>> {
+fn prefixed<T>(mut bytes: &[u8], max_elements: usize, decode: fn(&[u8]) -> Result<T>) -> Result<Vec<T>> {
     let mut strings = Vec::new();
     while !bytes.is_empty() {
         if strings.len() == max_elements {
@@ -52,7 +55,7 @@ fn strings(mut bytes: &[u8], max_elements: usize) -> Result<Vec<String>> {
             )));
         }
         let (len, mut rest) = bytes.split_first_chunk().ok_or_else(truncated)?;
-        strings.push(string(rest.split_off(..u32::from_le_bytes(*len) as usize).ok_or_else(truncated)?)?);
+        strings.push(decode(rest.split_off(..u32::from_le_bytes(*len) as usize).ok_or_else(truncated)?)?);
         bytes = rest;
     }
     Ok(strings)

@@ -59,6 +59,7 @@ pub(crate) fn version(number: u32) -> ModelVersion {
         bytes: 9,
         reference: None,
         has_tree_shap: false,
+        rewrite: Default::default(),
         inputs: vec![InputSignature {
             name: "X".into(),
             kind: ElementKind::F32,

@@ -1,5 +1,6 @@
 //! Converts the values of a file to tensor elements.
 
+use base64::{Engine as _, engine::general_purpose::STANDARD};
 use serde_json::{Map, Value};
 
 use super::{
@@ -161,7 +162,7 @@ fn parse(text: &str) -> Option<Given> {
 }
 
 fn refused(feature: &Feature, given: &str) -> Error {
-    Error::invalid(format!("column `{}`: {given} is not a valid value", feature.name))
+    Error::invalid(format!("column `{}`: {given:.80} is not a valid value", feature.name))
 }
 
 impl Given {
@@ -207,6 +208,7 @@ fn push(data: &mut Data, given: &Given) -> Option<()> {
         Data::U8(data) => data.push(given.whole()?.try_into().ok()?),
         Data::Bool(data) => data.push(given.real()? != 0.0),
         Data::Str(data) => data.push(given.text()?),
+        Data::Bytes(data) => data.push(STANDARD.decode(given.text()?.trim()).ok()?),
     }
     Some(())
 }

@@ -103,7 +103,7 @@ fn jsonl(file: File, local: &Local, expect: Vec<String>) -> Result<Batches> {
 fn batches(plan: Plan, mut add: impl FnMut(&mut Gathering<'_>) -> Result<bool> + 'static) -> Batches {
     let mut next = move || {
         let mut gathering = Gathering::new(&plan);
-        while gathering.rows() < ROWS && add(&mut gathering)? {}
+        while gathering.rows() < plan.batch_rows && add(&mut gathering)? {}
         Ok(gathering.finish())
     };
     let batches = std::iter::from_fn(move || match next() {

@@ -77,7 +77,7 @@ fn decode(dtype: DType, bytes: &[u8]) -> Data {
         DType::I8 => Data::I8(bytes.iter().map(|byte| *byte as i8).collect()),
         DType::Bool => Data::Bool(bytes.iter().map(|byte| *byte != 0).collect()),
         // `kind` names no strings.
-        DType::U8 | DType::Str => Data::U8(bytes.to_vec()),
+        DType::U8 | DType::Str | DType::Bytes => Data::U8(bytes.to_vec()),
     }
 }
 

@@ -13,6 +13,8 @@ use embergrid_node::scoring::{Signature, find_feature};
 #[derive(Debug)]
 pub(super) struct Plan {
     pub(super) inputs: Vec<Input>,
+    /// The rows that are run together.
+    pub(super) batch_rows: usize,
 }
 
 /// One input of the model.
@@ -33,7 +35,7 @@ pub(super) struct Feature {
     pub(super) name: String,
     /// Its place in a CSV line.
     pub(super) cell: usize,
-    /// Whether its values are strings.
+    /// Whether its values are strings. Images are base64.
     pub(super) is_text: bool,
     pub(super) codes: Option<Codes>,
 }
@@ -77,7 +79,7 @@ impl Plan {
             }
             (Err(error), _) => return Err(error),
         };
-        Ok(Plan { inputs })
+        Ok(Plan { inputs, batch_rows: if local.model.runs_row_by_row() { 1 } else { super::ROWS } })
     }
 }
 
@@ -88,8 +90,9 @@ fn features(local: &Local, port: &Port, names: &[String], header: Option<&[Strin
         Ok(Feature {
             name: header.map_or(name, |header| &header[cell]).clone(),
             cell,
-            is_text: categories
-                .map_or(port.dtype == DType::Str, |known| matches!(known.values, CategoryValues::Texts(_))),
+            is_text: categories.map_or(matches!(port.dtype, DType::Str | DType::Bytes), |known| {
+                matches!(known.values, CategoryValues::Texts(_))
+            }),
             codes: categories.map(Codes::new),
         })
     };

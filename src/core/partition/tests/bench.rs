@@ -496,6 +496,7 @@ pub(crate) fn model(version: u32, feature: &str) -> ModelVersion {
         bytes: 4,
         reference: None,
         has_tree_shap: true,
+        rewrite: Default::default(),
         inputs: vec![InputSignature {
             name: "X".into(),
             kind: ElementKind::F32,

@@ -1,10 +1,14 @@
-//! The operators for images, audio and attention, which need the cargo feature `media`.
+//! The operators for texts, images, audio and attention, which need the cargo feature `media`.
 
 use super::{ALL, Compile, FLOATS, InferTypes, Operator, row};
-use crate::operators::Refusal;
 #[cfg(feature = "media")]
 use crate::operators::{
-    attention, conv, float, fourier, loss, non_max_suppression, pool, resize, sample, windows,
+    attention, conv, float, fourier, image, loss, non_max_suppression, pool, resize, sample, tokenizer,
+    windows,
+};
+use crate::{
+    operators::Refusal,
+    processing::{DECODE_IMAGE, TOKENIZE},
 };
 
 /// A function that exists only with the feature. The rows exist without it, so that refusals and the reference know them.
@@ -54,6 +58,12 @@ pub(super) const OPERATORS: &[Operator] = &[
     media(&["NonMaxSuppression"], gated!(non_max_suppression::types), gated!(non_max_suppression::kernel)),
     media(&["BlackmanWindow", "HammingWindow", "HannWindow"], gated!(windows::types), gated!(windows::window)),
     media(&["MelWeightMatrix"], gated!(windows::types), gated!(windows::mel)),
+];
+
+/// Those of `ai.embergrid`, which a deploy adds for `[text]` and `[image]`.
+pub(super) const PREPROCESSING: &[Operator] = &[
+    media(&[DECODE_IMAGE], gated!(image::types), gated!(image::kernel)),
+    media(&[TOKENIZE], gated!(tokenizer::types), gated!(tokenizer::kernel)),
 ];
 
 /// Those of `ai.onnx.preview`.

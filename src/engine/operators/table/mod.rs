@@ -13,6 +13,7 @@ use crate::{
     DType::{self, *},
     columnar::{Form, Rule},
     plan::Kernel,
+    processing,
 };
 
 /// A set of operators, with the newest version of it that the engine implements.
@@ -22,7 +23,7 @@ struct Domain {
     operators: &'static [&'static [Operator]],
 }
 
-static DOMAINS: [Domain; 5] = [
+static DOMAINS: [Domain; 6] = [
     Domain {
         name: "ai.onnx",
         newest: 28,
@@ -31,6 +32,7 @@ static DOMAINS: [Domain; 5] = [
     Domain { name: "ai.onnx.ml", newest: 5, operators: &[extensions::ML] },
     Domain { name: "ai.onnx.preview", newest: 1, operators: &[media::PREVIEW] },
     Domain { name: "com.microsoft", newest: 1, operators: &[extensions::MICROSOFT] },
+    Domain { name: processing::DOMAIN, newest: 1, operators: &[media::PREPROCESSING] },
     Domain { name: OWN, newest: i64::MAX, operators: &[extensions::FUSED] },
 ];
 

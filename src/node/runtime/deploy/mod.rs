@@ -1,7 +1,8 @@
 //! Model deployment: every node loads and tests the version beside the serving ones before it is added to the catalog. A deploy
 //! that fails on any node changes nothing.
 //!
-//! The coordinating node goes first, because most faults of a model show on any node. It then uploads the files to every other
+//! The coordinating node goes first, because most faults of a model show on any node. It alone adds the manifest's tokenizer,
+//! decoder and pooling to the graph. It then uploads the files to every other
 //! live node, and each loads the model and runs its golden samples, since results may differ between CPUs. A node that is
 //! down fetches the file later, when it sees the version in the catalog. A model that names a backend which some nodes may lack
 //! is deployed only while all nodes are up.
@@ -56,6 +57,12 @@ pub struct Package {
     pub reference: Option<ReferenceFile>,
 }
 
+impl Package {
+    fn bytes(&self) -> u64 {
+        self.files.values().map(|file| file.len() as u64).sum()
+    }
+}
+
 /// The result of a deploy.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Deployed {
@@ -98,7 +105,7 @@ struct DeployId {
 
 impl Grid {
     /// Loads and tests a model on every node, and only then adds it to the catalog, as deployed `by` this user.
-    pub async fn deploy(&self, mut package: Package, by: Option<UserId>) -> Result<Deployed> {
+    pub async fn deploy(&self, package: Package, by: Option<UserId>) -> Result<Deployed> {
         let deploys = &self.inner.deploys;
         let _one_at_a_time = deploys.turn.lock().await;
         let deploy = DeployId {
@@ -109,6 +116,7 @@ impl Grid {
         let others = self.others_up();
         let deployed = async {
             self.check_backend(package.clone(), &others).await?;
+            let mut package = self.rewrite_model(package).await?;
             let mut version = self.try_model(deploy, package.clone()).await?;
             // Fixes the version number, so that other nodes do not choose one.
             package.version = Some(version.version);
@@ -172,11 +180,19 @@ impl Grid {
         backend.map_or(Ok(()), |backend| backend.check_down_nodes(&down))
     }
 
+    /// Applies the manifest to the model file.
+    async fn rewrite_model(&self, package: Package) -> Result<Package> {
+        let _one_at_a_time = self.inner.deploys.loading.lock().await;
+        check_memory_to_load(self, package.bytes())?;
+        let limits = self.inner.options.engine.limits;
+        try_blocking("failed to rewrite the model", move || trial::rewritten(package, &limits)).await
+    }
+
     /// Loads and tests a model on this node, and keeps it loaded.
     async fn try_model(&self, deploy: DeployId, package: Package) -> Result<ModelVersion> {
         let deploys = &self.inner.deploys;
         let _one_at_a_time = deploys.loading.lock().await;
-        check_memory_to_load(self, package.files.values().map(|file| file.len() as u64).sum())?;
+        check_memory_to_load(self, package.bytes())?;
         let known = self.catalog().models().get(&package.name).cloned().unwrap_or_default();
         let (engine, clock) = (self.inner.options.engine, self.inner.shared.clock);
         let prepared = try_blocking("failed to load the model", move || {

@@ -5,12 +5,12 @@ use bytes::Bytes;
 use super::Package;
 use crate::{
     runtime::Clock,
-    scoring::{Loaded, Signature, format_of, isolate_rows, kind_of, options_for},
+    scoring::{Loaded, Signature, format_of, isolate_rows, kind_of, options_for, rewrite},
 };
 use embergrid_base::types::{Digest, Error, Result};
 use embergrid_core::catalog::{self, BackendKind, Manifest, ModelVersion};
 use embergrid_engine::{
-    self, Format, Model,
+    self, Format, Limits, Model,
     golden::{Sample, Tolerance, verify},
 };
 
@@ -24,6 +24,24 @@ pub(super) struct Prepared {
 /// The time limit for all golden samples together, in microseconds.
 const SAMPLES_US: u64 = 60_000_000;
 
+/// Replaces the package's model file with the one that nodes load, and drops the tokenizer's file, which is then a part of it. Blocks.
+pub(super) fn rewritten(mut package: Package, limits: &Limits) -> Result<Package> {
+    let Some(manifest) = manifest(&package)? else { return Ok(package) };
+    let read = |path: &str| Ok(uploaded(&package, "the tokenizer", path)?.to_vec());
+    let model = uploaded(&package, "the model file", &manifest.file)?;
+    if let Some(model) = rewrite(&manifest, model, read, limits)? {
+        if let Some(text) = &manifest.text {
+            package.files.remove(&text.tokenizer);
+        }
+        package.files.insert(manifest.file, model.into());
+    }
+    Ok(package)
+}
+
+fn uploaded<'p>(package: &'p Package, what: &str, path: &str) -> Result<&'p Bytes> {
+    package.files.get(path).ok_or_else(|| Error::invalid(format!("the upload lacks {what} `{path}`")))
+}
+
 /// Loads and tests the package's model, a new version of `known`. Blocks for long: do not call it on a serving thread.
 pub(super) fn prepare(
     package: &Package,
@@ -36,11 +54,7 @@ pub(super) fn prepare(
     let options = &options_for(backend, options)?;
     let number = agree(package, manifest.as_ref(), known.next_version())?;
     let file = manifest.as_ref().map_or(package.model_file.as_str(), |manifest| manifest.file.as_str());
-    let bytes = package
-        .files
-        .get(file)
-        .ok_or_else(|| Error::invalid(format!("the upload lacks the model file `{file}`")))?
-        .clone();
+    let bytes = uploaded(package, "the model file", file)?.clone();
     let kind =
         manifest.as_ref().map_or(kind_of(Format::detect(file.as_ref(), &bytes)), |manifest| manifest.kind);
     let place = |error: Error| error.within(file);
@@ -65,6 +79,7 @@ pub(super) fn prepare(
         bytes: bytes.len() as u64,
         reference: None,
         has_tree_shap: loaded.model.has_tree_shap(),
+        rewrite: manifest.as_ref().map(Manifest::rewrite).unwrap_or_default(),
         inputs: signature.inputs,
         outputs: signature.outputs,
         training: manifest.map(|manifest| manifest.training).unwrap_or_default(),

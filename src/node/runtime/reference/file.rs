@@ -109,6 +109,7 @@ fn feature_kind(input: &InputSignature, at: usize) -> Result<Kind> {
     Ok(match (categories, input.kind) {
         (Some(CategoryValues::Texts(_)), _) | (None, ElementKind::Str) => Kind::Str,
         (Some(CategoryValues::Integers(_)), _) | (None, ElementKind::I32 | ElementKind::I64) => Kind::I64,
+        (None, ElementKind::Bytes) => Kind::Bytes,
         _ => Kind::F64,
     })
 }

@@ -2,6 +2,7 @@
 
 use std::fmt;
 
+use base64::{Engine as _, engine::general_purpose::STANDARD};
 use serde::{
     Deserializer, Serialize, Serializer,
     de::{self, DeserializeSeed, SeqAccess, Visitor},
@@ -27,8 +28,14 @@ pub(super) fn decode(kind: ElementKind, shape: &[usize], json: &RawValue) -> typ
         ElementKind::I64 => elements(json, shape, |text| text.parse().ok()).map(Data::I64),
         ElementKind::Bool => elements(json, shape, |text| text.parse().ok()).map(Data::Bool),
         ElementKind::Str => elements(json, shape, |text| serde_json::from_str(text).ok()).map(Data::Str),
+        ElementKind::Bytes => elements(json, shape, file).map(Data::Bytes),
     };
     data.map_err(|error| Error::invalid(format!("`data`: {error}")))
+}
+
+/// JSON cannot hold the bytes of an image, so they are a string of base64.
+fn file(text: &str) -> Option<Vec<u8>> {
+    STANDARD.decode(serde_json::from_str::<String>(text).ok()?).ok()
 }
 
 fn float(kind: Kind, text: &str) -> Option<f64> {

@@ -1,0 +1,100 @@
+//! Antialiased resizing with the results of Pillow's `Image.resize`: a horizontal and then a vertical convolution with fixed-point
+//! weights, each rounded to 8 bits.
+//!
+//! Only the pixels of the crop are computed, so a long strip costs no more than a square.
+
+use std::ops::Range;
+
+use super::decode::Rgb;
+use crate::{budget, plan::Reason, processing::Interpolation};
+
+/// The fraction bits of a weight. They leave 8 bits for a sample, and 2 for the overshoot of the cubic filter.
+const FRACTION_BITS: u32 = 22;
+/// The initial value of a sum, which makes the final shift round to nearest.
+const HALF: i32 = 1 << (FRACTION_BITS - 1);
+
+/// The geometry along one side, in pixels.
+pub(super) struct Axis {
+    pub(super) source: usize,
+    pub(super) resized: usize,
+    /// The part of the resized side that is computed. It is not empty.
+    pub(super) kept: Range<usize>,
+}
+
+/// The source pixels of one resized pixel.
+struct Taps {
+    source: Range<usize>,
+    weights: Vec<i32>,
+}
+
+/// Returns the kept pixels in row-major order.
+pub(super) fn resize(
+    image: &Rgb,
+    [vertical, horizontal]: &[Axis; 2],
+    filter: Interpolation,
+) -> Result<Vec<[u8; 3]>, Reason> {
+    let (rows, columns) = (vertical.taps(filter), horizontal.taps(filter));
+    let (top, bottom) = (rows[0].source.start, rows[rows.len() - 1].source.end);
+    let products = |taps: &[Taps]| 3 * taps.iter().map(|taps| taps.weights.len()).sum::<usize>();
+    budget::check_memory(3 * columns.len() * (bottom - top + rows.len()))?;
+    budget::work((bottom - top) * products(&columns) + columns.len() * products(&rows))?;
+
+    let mut narrowed = Vec::with_capacity((bottom - top) * columns.len());
+    for line in image.bytes.as_chunks::<3>().0.chunks_exact(image.width).take(bottom).skip(top) {
+        narrowed.extend(columns.iter().map(|taps| taps.apply(line[taps.source.clone()].iter())));
+    }
+    let mut resized = Vec::with_capacity(rows.len() * columns.len());
+    for taps in &rows {
+        let lines = &narrowed[(taps.source.start - top) * columns.len()..];
+        resized.extend((0..columns.len()).map(|at| taps.apply(lines[at..].iter().step_by(columns.len()))));
+    }
+    Ok(resized)
+}
+
+impl Axis {
+    fn taps(&self, filter: Interpolation) -> Vec<Taps> {
+        let scale = self.source as f64 / self.resized as f64;
+        // To antialias, the filter widens by the factor that the image shrinks by.
+        let stretch = scale.max(1.0);
+        let radius = radius(filter) * stretch;
+        let of_pixel = |at: usize| {
+            let centre = (at as f64 + 0.5) * scale;
+            let source = (centre - radius + 0.5) as usize..self.source.min((centre + radius + 0.5) as usize);
+            let weights = source.clone().map(|x| weight(filter, (x as f64 - centre + 0.5) * stretch.recip()));
+            let sum: f64 = weights.clone().sum();
+            let fixed = |weight: f64| (weight / sum * f64::from(1 << FRACTION_BITS)).round() as i32;
+            Taps { weights: weights.map(fixed).collect(), source }
+        };
+        self.kept.clone().map(of_pixel).collect()
+    }
+}
+
+impl Taps {
+    #[inline]
+    fn apply<'a>(&self, pixels: impl Iterator<Item = &'a [u8; 3]>) -> [u8; 3] {
+        let mut sums = [HALF; 3];
+        for (weight, [red, green, blue]) in self.weights.iter().zip(pixels) {
+            sums[0] += weight * i32::from(*red);
+            sums[1] += weight * i32::from(*green);
+            sums[2] += weight * i32::from(*blue);
+        }
+        sums.map(|sum| (sum >> FRACTION_BITS).clamp(0, 255) as u8)
+    }
+}
+
+fn radius(filter: Interpolation) -> f64 {
+    match filter {
+        Interpolation::Bilinear => 1.0,
+        Interpolation::Bicubic => 2.0,
+    }
+}
+
+/// The cubic is that of Keys, "Cubic convolution interpolation for digital image processing" (1981), with a = -0.5.
+fn weight(filter: Interpolation, distance: f64) -> f64 {
+    match (filter, distance.abs()) {
+        (Interpolation::Bilinear, x @ ..1.0) => 1.0 - x,
+        (Interpolation::Bicubic, x @ ..1.0) => (1.5 * x - 2.5) * x * x + 1.0,
+        (Interpolation::Bicubic, x @ ..2.0) => ((-0.5 * x + 2.5) * x - 4.0) * x + 2.0,
+        _ => 0.0,
+    }
+}

@@ -1,0 +1,125 @@
+//! `Tokenize`: the text of one row as token ids, attention mask and token types, by Hugging Face's library `tokenizers`.
+//!
+//! The library has no limits of its own, so [`config`] bounds a tokenizer's cost before the library builds it.
+
+mod config;
+
+use std::panic::{AssertUnwindSafe, catch_unwind};
+
+use smallvec::smallvec;
+use tokenizers::{EncodeOptions, Encoding, Inputs, Tokenizer, TruncationParams};
+
+use self::config::Bounds;
+use super::{Refusal, Spec};
+use crate::{
+    DType, Data, Error, Tensor, TensorView,
+    plan::{Kernel, Reason},
+    processing::MAX_TOKENS,
+};
+use embergrid_types::count;
+
+pub(super) fn types(spec: &Spec<'_>) -> Result<Vec<DType>, Refusal> {
+    match spec.dtype(0)? {
+        DType::Str => Ok(vec![DType::I64; 3]),
+        dtype => Err(Refusal::invalid(format!("expected an input of strings, got {dtype}"))),
+    }
+}
+
+pub(super) fn kernel(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
+    let encoder = Encoder::new(spec)?;
+    Ok(Kernel::host_many(move |args| {
+        let encoding = encoder.encode(args.view(0)?)?;
+        let len = encoding.len();
+        let ids = encoding.ids().iter().copied().map(i64::from).collect();
+        let types = match encoding.type_ids() {
+            Some(types) => types.iter().copied().map(i64::from).collect(),
+            None => vec![0; len],
+        };
+        let row = |values| Tensor::i64([1, len], values);
+        Ok(smallvec![row(ids), row(vec![1; len]), row(types)])
+    }))
+}
+
+/// A text that reaches `max_tokens`.
+pub(super) fn example(spec: &Spec<'_>) -> Option<Data> {
+    Some(Data::Str(vec!["a 1 ".repeat(max_tokens(spec).ok()?)]))
+}
+
+fn max_tokens(spec: &Spec<'_>) -> Result<usize, Refusal> {
+    let tokens = usize::try_from(spec.int("max_tokens", 0)?).ok();
+    tokens
+        .filter(|tokens| (1..=MAX_TOKENS).contains(tokens))
+        .ok_or_else(|| Refusal::invalid(format!("expected `max_tokens` within 1 to {MAX_TOKENS}")))
+}
+
+struct Encoder {
+    tokenizer: Tokenizer,
+    bounds: Bounds,
+    options: EncodeOptions,
+    prefix: String,
+    max_text_bytes: usize,
+}
+
+impl Encoder {
+    fn new(spec: &Spec<'_>) -> Result<Encoder, Refusal> {
+        let (json, max_tokens) = (spec.text("tokenizer", "")?, max_tokens(spec)?);
+        let (tokenizer, bounds) = catch_unwind(AssertUnwindSafe(|| build(json)))
+            .unwrap_or_else(|_| Err("the library fails on it".to_owned()))
+            .map_err(|reason| Refusal::invalid(format!("the tokenizer cannot be used: {reason:.300}")))?;
+        let (processor, texts) = (tokenizer.get_post_processor(), spec.int("texts", 1)?);
+        let template = if texts == 2 { processor.pair() } else { processor.single() };
+        if max_tokens <= template.n_special() {
+            return Err(Refusal::invalid(format!(
+                "max_tokens = {max_tokens} leaves no token for the text beside the {} special ones",
+                template.n_special()
+            )));
+        }
+        let special = template.prefix.iter().chain(&template.infix).chain(&template.suffix);
+        let ids = tokenizer.get_vocab(true).map(|(_, id)| id).chain(special.map(|(token, _)| token.id()));
+        let (highest, table_rows) = (ids.max().unwrap_or(0), spec.int("table_rows", i64::MAX)?);
+        if i64::from(highest) >= table_rows {
+            return Err(Refusal::invalid(format!(
+                "the tokenizer does not fit the model: it has ids up to {}, but the embedding table has {} rows",
+                count(highest),
+                count(table_rows.unsigned_abs())
+            )));
+        }
+        Ok(Encoder {
+            tokenizer,
+            bounds,
+            options: EncodeOptions::default().with_truncation(TruncationParams::new(max_tokens)),
+            prefix: spec.text("prefix", "")?.to_owned(),
+            max_text_bytes: spec.limits().text,
+        })
+    }
+
+    /// Whole texts are tokenized, and only then cut: where a pair is cut depends on both lengths.
+    fn encode(&self, row: TensorView<'_>) -> Result<Encoding, Reason> {
+        let TensorView::Str { shape: [1, _], data: texts @ ([first] | [first, _]) } = row else {
+            return Err(format!("expected one row of one or two texts, got the shape {:?}", row.shape()));
+        };
+        Error::limit("the length of a text in bytes", row.longest_text().unwrap_or(0), self.max_text_bytes)
+            .map_err(|error| error.to_string())?;
+        let bytes = self.prefix.len() + texts.iter().map(String::len).sum::<usize>();
+        self.bounds
+            .charge(bytes)
+            .map_err(|reason| format!("a text of {} bytes is too long: {reason}", count(bytes as u64)))?;
+        let first = format!("{}{first}", self.prefix);
+        let input = match texts.get(1) {
+            Some(second) => Inputs::from((first, second.clone())),
+            None => Inputs::from(first),
+        };
+        let encodings = self.tokenizer.encode(input, &self.options).wait();
+        let encoding = encodings.map_err(|error| format!("the tokenizer fails: {error}"))?.pop();
+        encoding.filter(|encoding| !encoding.is_empty()).ok_or_else(|| "the text has no tokens".to_owned())
+    }
+}
+
+/// Reads a `tokenizer.json` of any version.
+fn build(json: &str) -> Result<(Tokenizer, Bounds), Reason> {
+    let mut config = config::parse(json)?;
+    tokenizers::canonicalize_value(&mut config).map_err(|error| error.to_string())?;
+    let bounds = Bounds::of(&config)?;
+    let canonical = std::mem::take(&mut config).to_string();
+    Ok((tokenizers::from_json(&canonical).map_err(|error| error.to_string())?, bounds))
+}

@@ -1,0 +1,92 @@
+//! Puts a tokenizer before a graph.
+
+use std::collections::{HashMap, HashSet};
+
+use super::{DOMAIN, MAX_TOKENS, TEXT, TOKENIZE, rows};
+use crate::{
+    Dim,
+    onnx::{
+        edit::{Declared, Editor, int, string},
+        proto::{GraphProto, element},
+    },
+};
+use embergrid_types::{Error, Result};
+
+/// The inputs that the operator's outputs fill, in order. Only the first is required.
+const INPUTS: [&str; 3] = ["input_ids", "attention_mask", "token_type_ids"];
+/// Operators that exporters put between the token ids and the embedding table.
+const KEEP_IDS: [&str; 6] = ["Cast", "Flatten", "Identity", "Reshape", "Squeeze", "Unsqueeze"];
+/// Operators that exporters put between the weights of that table and the lookup.
+const KEEP_ROWS: [&str; 3] = ["Cast", "DequantizeLinear", "Identity"];
+
+/// A tokenizer and its options.
+#[derive(Clone, Copy, Debug)]
+pub struct Text<'a> {
+    /// The contents of a `tokenizer.json`. Its padding and truncation are ignored.
+    pub tokenizer: &'a str,
+    /// Whether a row has two texts.
+    pub is_pair: bool,
+    /// The most tokens of a row, with the special ones. Texts lose their ends; in a pair, the longer one does first.
+    pub max_tokens: usize,
+    /// Precedes the first text of each row.
+    pub prefix: &'a str,
+}
+
+impl Text<'_> {
+    pub(super) fn embed(&self, editor: &mut Editor) -> Result<()> {
+        if !(1..=MAX_TOKENS).contains(&self.max_tokens) {
+            let max_tokens = self.max_tokens;
+            return Err(Error::invalid(format!("max_tokens = {max_tokens} is not within 1 to {MAX_TOKENS}")));
+        }
+        if editor.inputs().all(|input| input.name != INPUTS[0]) {
+            return Err(Error::invalid("the graph has no input `input_ids` for the tokens of [text]")
+                .hint(format!("export it with that name; it has {}", editor.describe_inputs())));
+        }
+        let texts = 1 + usize::from(self.is_pair);
+        let mut attributes = vec![
+            string("tokenizer", self.tokenizer),
+            int("texts", texts as i64),
+            int("max_tokens", self.max_tokens as i64),
+            string("prefix", self.prefix),
+        ];
+        attributes.extend(table_rows(editor.graph(), INPUTS[0]).map(|rows| int("table_rows", rows)));
+        let text = editor.add_input(TEXT, element::STRING, vec![rows(), Dim::Fixed(texts)]);
+        let tokens: [String; 3] = editor.custom((DOMAIN, TOKENIZE), TEXT, &text, attributes);
+        for (name, value) in INPUTS.into_iter().zip(tokens) {
+            let Some(input) = editor.take_input(name) else { continue };
+            check_shape(&input)?;
+            editor.feed(&input, &value);
+        }
+        Ok(())
+    }
+}
+
+fn check_shape(input: &Declared) -> Result<()> {
+    match input.shape[..] {
+        [] | [Dim::Named(_) | Dim::Unknown | Dim::Fixed(1), Dim::Named(_) | Dim::Unknown] => Ok(()),
+        _ => Err(Error::invalid(format!("the input {input} cannot take one text of any length"))
+            .hint("texts are not padded: export the model with dynamic axes for the batch and the sequence")),
+    }
+}
+
+/// The rows of the smallest constant table that the input `ids` indexes; `None` if none is found.
+fn table_rows(graph: &GraphProto, ids: &str) -> Option<i64> {
+    let sized = graph.initializer.iter().filter_map(|tensor| Some((&*tensor.name, *tensor.dims.first()?)));
+    let (mut tables, mut ids) = (HashMap::<&str, i64>::from_iter(sized), HashSet::from([ids]));
+    let mut sizes = Vec::new();
+    for node in &graph.node {
+        let ([first, rest @ ..], [output, ..]) = (&node.input[..], &node.output[..]) else { continue };
+        let (operator, table) = (node.op_type.as_str(), tables.get(first.as_str()).copied());
+        if KEEP_IDS.contains(&operator) && ids.contains(first.as_str()) {
+            ids.insert(output);
+        } else if KEEP_ROWS.contains(&operator) {
+            tables.extend(table.map(|rows| (output.as_str(), rows)));
+        } else if operator == "Gather"
+            && rest.first().is_some_and(|indices| ids.contains(indices.as_str()))
+            && node.attribute.iter().all(|axis| axis.i == 0)
+        {
+            sizes.extend(table);
+        }
+    }
+    sizes.into_iter().min()
+}

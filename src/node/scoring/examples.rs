@@ -1,0 +1,43 @@
+//! The trial run of a model that reads texts or images.
+
+use super::trial_rows;
+use embergrid_base::types::{Error, Result};
+use embergrid_core::catalog::InputSignature;
+use embergrid_engine::{Data, Model, Tensor};
+
+/// Whether the model tokenizes or decodes an input.
+pub(super) fn has_examples(model: &Model) -> bool {
+    (0..model.inputs().len()).any(|input| model.example(input).is_some())
+}
+
+/// Returns the outputs for the model's examples. Fails unless it takes the longest text, and gives as many elements for a short one.
+pub(super) fn try_examples(model: &Model, inputs: &[InputSignature]) -> Result<Vec<Tensor>> {
+    let run = |row: &[Tensor]| model.run(&Vec::from_iter(row.iter().map(Tensor::view))).map_err(Error::from);
+    let mut row = trial_rows(model, inputs, 1);
+    let Some(text) = (0..row.len()).find(|input| matches!(model.example(*input), Some(Data::Str(_)))) else {
+        return run(&row).map_err(|error| {
+            error
+                .within("the model fails on an image")
+                .hint("set `size` and `crop` under [image] as in training")
+        });
+    };
+    let longest = run(&row).map_err(|error| {
+        error
+            .within("the model fails on a text of `max_tokens` tokens")
+            .hint("lower `max_tokens` to the model's positions, and check that the tokenizer belongs to it")
+    })?;
+    row[text].data = Data::Str(vec!["a 1".to_owned(); inputs[text].width]);
+    let shortest = run(&row).map_err(|error| {
+        error
+            .within("the model fails on a short text")
+            .hint("texts are not padded: export the model with a dynamic axis for the sequence")
+    })?;
+    match longest.iter().zip(&shortest).position(|(long, short)| long.data.len() != short.data.len()) {
+        None => Ok(longest),
+        Some(at) => Err(Error::invalid(format!(
+            "the width of the output `{}` depends on the length of the text",
+            model.outputs()[at].name
+        ))
+        .hint("set `pooling` for the vectors of tokens, or remove the output from the manifest")),
+    }
+}
