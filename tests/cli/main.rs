@@ -28,6 +28,7 @@ mod node;
 mod parameters;
 #[path = "../ports/mod.rs"]
 mod ports;
+mod pretrained;
 mod process;
 mod reasons;
 mod removal;

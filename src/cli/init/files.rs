@@ -8,6 +8,7 @@ use std::{
 use super::{
     existing::{Document, Existing},
     features::{Features, Found, Input},
+    pretrained::Pretrained,
     scores::{Score, Scores},
     table::Table,
 };
@@ -28,6 +29,8 @@ pub(super) struct Sketch<'a> {
     pub(super) map: &'a str,
     pub(super) model: &'a str,
     pub(super) model_bytes: &'a [u8],
+    /// The preprocessing of a model of texts or images.
+    pub(super) pretrained: Option<&'a Pretrained>,
     /// Whether the model can be explained without reference rows.
     pub(super) has_tree_shap: bool,
     pub(super) deadline_ms: u64,
@@ -137,17 +140,9 @@ impl Sketch<'_> {
         if self.format == Format::Xgboost {
             text.push_str("# After early stopping, an estimator's file predicts up to `best_iteration`, a Booster's with all trees.\n");
         }
-        for input in &self.features.inputs {
-            manifest_input(&mut text, input);
-        }
-        for (name, labels) in &self.scores.labelled {
-            let labels: Vec<String> = labels.iter().map(|label| literal(label)).collect();
-            let _ = write!(
-                text,
-                "\n[[outputs]]\nname = {}\nlabels = [{}] # in class order\n",
-                literal(name),
-                labels.join(", ")
-            );
+        match self.pretrained {
+            Some(pretrained) => text += &format!("\n{}", pretrained.toml(&self.features.columns())),
+            None => self.write_ports(&mut text),
         }
         if *self.training != Training::default() {
             text.push('\n');
@@ -158,6 +153,21 @@ impl Sketch<'_> {
              # [golden]\n# dirs = [\"test_data_set_0\"]\n",
         );
         text
+    }
+
+    fn write_ports(&self, text: &mut String) {
+        for input in &self.features.inputs {
+            manifest_input(text, input);
+        }
+        for (name, labels) in &self.scores.labelled {
+            let labels: Vec<String> = labels.iter().map(|label| literal(label)).collect();
+            let _ = write!(
+                text,
+                "\n[[outputs]]\nname = {}\nlabels = [{}] # in class order\n",
+                literal(name),
+                labels.join(", ")
+            );
+        }
     }
 
     /// A new binding to `target`: an alias or a version.
@@ -171,9 +181,11 @@ impl Sketch<'_> {
             Some(_) => "\"store_unscored\" # rolling features have counted the row by then",
             None => "\"reject\" # or \"store_unscored\"",
         };
+        // A text or an image takes milliseconds, so a load would miss most deadlines.
+        let (mode, when) = if self.pretrained.is_some() { ("async", "after") } else { ("sync", "before") };
         let mut text = format!(
-            "# Every row written to `{map}` is scored before the write is acknowledged.\n\
-             format = 1\nname = {name}\nmap = {map_literal}\nmodel = {model} # an alias is followed, a number stays\nmode = \"sync\"\n\
+            "# Every row written to `{map}` is scored {when} the write is acknowledged.\n\
+             format = 1\nname = {name}\nmap = {map_literal}\nmodel = {model} # an alias is followed, a number stays\nmode = \"{mode}\"\n\
              deadline_ms = {deadline_ms}\non_deadline = {on_deadline}\nnan = \"{nan}\"\n\n\
              # A feature that is not listed is the column of the same name. Any SQL expression may stand for one:\n\
              [features]\n",
@@ -183,7 +195,7 @@ impl Sketch<'_> {
             deadline_ms = self.deadline_ms,
             model = literal(&format!("{}@{target}", self.model)),
         );
-        let first = self.features.inputs.first();
+        let first = self.features.inputs.first().filter(|input| input.kind != ElementKind::Bytes);
         if let Some((input, feature)) = first.and_then(|input| {
             Some((input, input.columns.iter().find(|name| Some(*name) != self.features.key.as_ref())?))
         }) {

@@ -6,13 +6,17 @@ mod files;
 mod matching;
 mod order;
 mod output_dir;
+mod pretrained;
 mod scores;
 mod sections;
 mod survey;
 mod table;
 mod trial;
 
-use std::{fmt::Write as _, path::PathBuf};
+use std::{
+    fmt::Write as _,
+    path::{Path, PathBuf},
+};
 
 use clap::Args;
 use serde_json::json;
@@ -22,6 +26,7 @@ use self::{
     features::{Features, Trained},
     files::Sketch,
     output_dir::OutputDir,
+    pretrained::{Overrides, Pretrained},
     scores::Scores,
     table::Table,
     trial::{Outcome, Trial},
@@ -33,7 +38,7 @@ use crate::{clock::now, model::read_model};
 use embergrid_api::resource::model::Training;
 use embergrid_base::{
     row::Kind,
-    types::{self, Error, check_name},
+    types::{self, check_name},
 };
 use embergrid_engine::{Format, Model, Options};
 use embergrid_node::scoring::{Loaded, Signature, format_of, isolate_rows, suggested_deadline_ms};
@@ -42,22 +47,26 @@ use embergrid_node::scoring::{Loaded, Signature, format_of, isolate_rows, sugges
 ///
 /// Features are found by name where the model names them, else by order; guesses are marked in the files. Every row is
 /// scored locally, and rows that the model refuses are reported. If the directory or the cluster already has the model, its next version is written.
+///
+/// For a downloaded model of texts or images, the length, size, pooling and labels come from its configuration, and only the first
+/// rows are scored.
 #[derive(Debug, Args)]
 #[command(
     after_help = "Example:\n  embergrid init churn.onnx --rows customers.csv --map customers --out customers"
 )]
 pub(super) struct Init {
-    /// The model: an ONNX file, the safetensors file of a burn module, a model file of XGBoost or LightGBM, or an MLflow directory.
+    /// The model: an ONNX file, the safetensors file of a burn module, a model file of XGBoost or LightGBM, an MLflow directory, or a
+    /// directory from Hugging Face with an ONNX file.
     model: PathBuf,
     /// A CSV file of sample rows, with a header.
     #[arg(long, value_name = "FILE")]
     rows: PathBuf,
-    /// The map that will hold the rows.
+    /// The map that will hold the rows [default: the name of their file].
     #[arg(long, value_name = "NAME")]
-    map: String,
-    /// The output directory. Existing files are never overwritten.
+    map: Option<String>,
+    /// The output directory. Existing files are never overwritten [default: the map's name].
     #[arg(long, value_name = "DIR")]
-    out: PathBuf,
+    out: Option<PathBuf>,
     /// The key column [default: a column of unique values with a name such as `id`].
     #[arg(long, value_name = "COLUMN")]
     key: Option<String>,
@@ -67,6 +76,9 @@ pub(super) struct Init {
     /// The model's feature columns, in training order.
     #[arg(long, value_name = "A,B", value_delimiter = ',')]
     features: Vec<String>,
+    /// The tokens that a text is cut to [default: the length in the model's configuration].
+    #[arg(long, value_name = "N")]
+    max_tokens: Option<usize>,
     /// Columns with the predictions of the model's own library, to compare every row with: one for each class, or one with the
     /// score or the class.
     #[arg(long, value_name = "COLUMN,..", value_delimiter = ',')]
@@ -75,38 +87,64 @@ pub(super) struct Init {
     dialect: DialectArgs,
 }
 
+/// The model as it was given.
+struct Source {
+    bytes: Vec<u8>,
+    format: Format,
+    training: Training,
+    pretrained: Option<Pretrained>,
+}
+
+impl Source {
+    /// Loads it as a node would.
+    fn load(&self) -> types::Result<Model> {
+        let rewritten = self.pretrained.as_ref().map(|it| it.rewrite(&self.bytes)).transpose()?.flatten();
+        Ok(Model::load(rewritten.as_ref().unwrap_or(&self.bytes), self.format, &Options::default())?)
+    }
+}
+
 impl Init {
     pub(super) fn run(mut self, env: &CommandEnv) -> Result {
-        check_name("map", &self.map)?;
-        let (bytes, format, training) = self.read_model()?;
-        let mut model = Model::load(&bytes, format, &Options::default())
-            .map_err(|error| Error::from(error).within(self.model.display()))?;
+        check_name("map", self.map())?;
+        let source = self.read_model()?;
+        let mut model = source.load().map_err(|error| error.within(self.model.display()))?;
+        let Source { bytes, format, training, pretrained } = source;
         let (name, existing) = self.existing(env)?;
         let mut table = self.table(&existing)?;
         if let Some(schema) = existing.map.as_ref().and_then(|map| map.schema.as_ref()) {
             table.set_scores_aside(schema);
+        }
+        if let Some(pretrained) = pretrained.as_ref().filter(|_| self.features.is_empty()) {
+            self.features = pretrained.guess_columns(&table, &existing.features)?;
+            let columns = self.features.join("` and `");
+            env.output.note(format_args!("The model reads `{columns}`: `--features` names other columns."));
         }
         let features = self.features(&table, &model, &existing)?;
         if let Some(schema) = existing.map.as_ref().and_then(|map| map.schema.as_ref()) {
             features.check_existing(&table, schema)?;
         }
         table.dialect.verbatim.extend(features.verbatim(&model.summary().categories, &table.dialect.nulls));
-        let signature = Signature::of(&model, Some(&features.manifest(&name, format)))?;
+        let manifest = match &pretrained {
+            Some(pretrained) => pretrained.manifest(&features.columns()),
+            None => features.manifest(&name, format),
+        };
+        let signature = Signature::of(&model, Some(&manifest))?;
         isolate_rows(&mut model, &signature.inputs);
         let (loaded, start) = (Loaded::new(model), now());
         loaded.measure(&signature.inputs, || start.elapsed().as_micros() as u64)?;
         let scores = Scores::choose(&table, &signature.outputs)?;
         let held = scores.held(&existing).filter(|_| existing.binding.is_none());
         let sketch = Sketch {
-            map: &self.map,
+            map: self.map(),
             model: &name,
             model_bytes: &bytes,
+            pretrained: pretrained.as_ref(),
             has_tree_shap: loaded.model.has_tree_shap(),
             deadline_ms: suggested_deadline_ms(loaded.latency_us().unwrap_or(0)),
             format,
             training: &training,
             rows: &self.rows,
-            out: &self.out,
+            out: self.out(),
             table: &table,
             features: &features,
             scores: held.as_ref().unwrap_or(&scores),
@@ -122,33 +160,45 @@ impl Init {
         finish(env, &dir, &outcome.map_err(|error| error.within(self.rows.display()))?)
     }
 
+    fn map(&self) -> &str {
+        self.map.as_deref().or_else(|| self.rows.file_stem()?.to_str()).unwrap_or_default()
+    }
+
+    fn out(&self) -> &Path {
+        self.out.as_deref().unwrap_or(Path::new(self.map()))
+    }
+
     /// Reads the model file. The signature of an MLflow directory becomes the default of `--features`.
-    fn read_model(&mut self) -> types::Result<(Vec<u8>, Format, Training)> {
-        let Some(MlflowModel { bytes, manifest }) = MlflowModel::read(&self.model)? else {
-            let bytes = read_model(&self.model)?;
-            let format = Format::detect(&self.model, &bytes);
-            return Ok((bytes, format, Training::default()));
-        };
-        if self.features.is_empty() {
-            self.features = manifest.inputs.into_iter().flat_map(|input| input.features).collect();
+    fn read_model(&mut self) -> types::Result<Source> {
+        if let Some(MlflowModel { bytes, manifest }) = MlflowModel::read(&self.model)? {
+            if self.features.is_empty() {
+                self.features = manifest.features().cloned().collect();
+            }
+            let (format, training) = (format_of(manifest.kind), manifest.training);
+            return Ok(Source { bytes, format, training, pretrained: None });
         }
-        Ok((bytes, format_of(manifest.kind), manifest.training))
+        let is_dir = self.model.is_dir();
+        let file = if is_dir { pretrained::model_file(&self.model)? } else { self.model.clone() };
+        let bytes = read_model(&file)?;
+        let overrides = Overrides { features: self.features.len(), max_tokens: self.max_tokens };
+        let pretrained = is_dir.then(|| Pretrained::read(&self.model, &bytes, overrides)).transpose()?;
+        Ok(Source { format: Format::detect(&file, &bytes), bytes, training: Training::default(), pretrained })
     }
 
     /// Resolves the model's name, and looks up its earlier versions and its map.
     fn existing(&self, env: &CommandEnv) -> types::Result<(String, Existing)> {
-        let mut existing = Existing::of_map(&self.out, &self.map)?;
+        let mut existing = Existing::of_map(self.out(), self.map())?;
         let name = self.name.clone().or(existing.bound_model()?).unwrap_or_else(|| self.model_name());
         check_name("model", &name)?;
-        existing.read_versions(&self.out.join(&name))?;
-        existing.ask_cluster(env, &self.map, &name);
-        existing.find_looked_up(env, &self.out, &self.map)?;
+        existing.read_versions(&self.out().join(&name))?;
+        existing.ask_cluster(env, self.map(), &name);
+        existing.find_looked_up(env, self.out(), self.map())?;
         Ok((name, existing))
     }
 
     /// Reads the sample. The key is that of the existing map, if the file has that column.
     fn table(&self, existing: &Existing) -> types::Result<Table> {
-        let read = |key| Table::read(&self.rows, &self.map, key, &self.dialect.dialect());
+        let read = |key| Table::read(&self.rows, self.map(), key, &self.dialect.dialect());
         let table = read(self.key.as_deref())?;
         match existing.map.as_ref().and_then(|map| map.key_name.as_deref()) {
             Some(key) if self.key.is_none() && table.columns.iter().any(|column| column.name == key) => {
@@ -179,7 +229,7 @@ impl Init {
         let plain = |c: char| if c.is_ascii_alphanumeric() || c == '_' || c == '-' { c } else { '-' };
         let name: String = stem.chars().map(plain).take(64).collect();
         let name = name.trim_matches('-');
-        if name.is_empty() || name == "model" { self.map.clone() } else { name.to_owned() }
+        if name.is_empty() || name == "model" { self.map().to_owned() } else { name.to_owned() }
     }
 }
 
@@ -267,7 +317,7 @@ fn notes(dir: &OutputDir<'_>, outcome: &Outcome) -> Vec<String> {
     }
     if outcome.refused.rows > 0 {
         let reasons: String = outcome.refused.reasons.iter().map(|reason| format!("\n  {reason}")).collect();
-        let (refused, rows) = (count(outcome.refused.rows), count(table.rows));
+        let (refused, rows) = (count(outcome.refused.rows), count(outcome.rows));
         notes.push(format!("{refused} of {rows} rows cannot be scored, among them:{reasons}"));
     }
     notes.extend(outcome.report.iter().map(|report| report.text()));

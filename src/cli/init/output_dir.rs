@@ -8,7 +8,7 @@ use std::{
 
 use tempfile::NamedTempFile;
 
-use super::{existing::Document, files::Sketch, sections::carry_over, trial::Outcome};
+use super::{existing::Document, files::Sketch, pretrained::TOKENIZER, sections::carry_over, trial::Outcome};
 use crate::{
     rows::{Cell, Dialect, Format, Records, csv_line, dialect_options, unreadable, unwritable},
     shell::quoted,
@@ -79,6 +79,9 @@ impl<'a> OutputDir<'a> {
             if is_new {
                 files.push((path, Box::new(bytes)));
             }
+        }
+        if let Some(tokenizer) = sketch.pretrained.and_then(|pretrained| pretrained.tokenizer.as_deref()) {
+            files.push((version.join(TOKENIZER), Box::new(tokenizer)));
         }
         if let Some((copy, path)) = &self.numbered {
             files.push((

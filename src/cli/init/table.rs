@@ -47,6 +47,8 @@ pub(super) struct ColumnStats {
     is_identifier: bool,
     pub(super) empty: u64,
     filled: u64,
+    /// The length of all its cells.
+    pub(super) bytes: u64,
     min: f64,
     max: f64,
     /// Cells with a null marker such as `NA`. They also count as empty.
@@ -244,6 +246,7 @@ impl ColumnStats {
             is_identifier: false,
             empty: 0,
             filled: 0,
+            bytes: 0,
             min: f64::INFINITY,
             max: f64::NEG_INFINITY,
             words: 0,
@@ -266,6 +269,7 @@ impl ColumnStats {
             return;
         }
         self.filled += 1;
+        self.bytes += cell.len() as u64;
         self.is_identifier |= is_identifier(cell);
         let Some(number) = cells.read(cell, Kind::F64).ok().and_then(|text| text.parse::<f64>().ok()) else {
             self.values.add(match cell {
@@ -325,7 +329,9 @@ impl ColumnStats {
 
     /// Whether every cell can be read as `element`.
     pub(super) fn fills(&self, element: ElementKind) -> bool {
-        element == ElementKind::Str || self.first_text.is_none() || self.kind() == Kind::Bool
+        matches!(element, ElementKind::Str | ElementKind::Bytes)
+            || self.first_text.is_none()
+            || self.kind() == Kind::Bool
     }
 
     /// Like [`fills`](Self::fills), but tolerates text in less than half of the cells. The trial reports those rows.

@@ -25,6 +25,8 @@ use embergrid_node::scoring::{Loaded, Models, Signature, kind_of, score_rows};
 
 /// The number of rows per batch.
 const BATCH_ROWS: usize = 1024;
+/// The rows that a model of texts or images is tried on, unless they are compared.
+const SLOW_ROWS: usize = 32;
 /// The maximum number of refused rows to report.
 const MAX_REPORTED: usize = 10;
 
@@ -37,6 +39,8 @@ pub(super) struct Trial {
 
 /// The result of scoring the sample.
 pub(super) struct Outcome {
+    /// The rows that were tried.
+    pub(super) rows: u64,
     pub(super) refused: Refused,
     /// The file's columns that the grid computes, unless `map load` skips them by itself.
     pub(super) computed: Vec<String>,
@@ -140,7 +144,7 @@ impl Trial {
         Ok(Trial { binding: Arc::new(binding), outputs: version.outputs, shape })
     }
 
-    /// Scores every row, and compares with the columns `expect`. Fails if most rows are refused.
+    /// Scores the rows, and compares with the columns `expect`. Fails if most rows are refused.
     pub(super) fn run(&self, dir: &OutputDir<'_>, model: Loaded, expect: &[String]) -> Result<Outcome> {
         let schema = &self.shape.schema;
         let columns = expect.iter().map(|name| schema.require(name)).collect::<Result<Vec<_>>>()?;
@@ -150,7 +154,9 @@ impl Trial {
         models.insert(self.binding.model.load_key, model);
         let (path, _) = dir.rows();
         let file = File::open(path).map_err(|error| unreadable(path, &error))?;
-        let mut lines = rows::read(Box::new(file), Format::Csv, &self.shape)?.peekable();
+        let max_rows =
+            if dir.sketch.pretrained.is_some() && expect.is_empty() { SLOW_ROWS } else { usize::MAX };
+        let mut lines = rows::read(Box::new(file), Format::Csv, &self.shape)?.take(max_rows).peekable();
         let (mut not_numbers, mut refused) = (0, Refused::default());
         while lines.peek().is_some() {
             for line in self.score(&models, lines.by_ref().take(BATCH_ROWS))? {
@@ -166,9 +172,10 @@ impl Trial {
             }
         }
         let table = dir.sketch.table;
-        refused.check(table.rows)?;
+        let rows = table.rows.min(max_rows as u64);
+        refused.check(rows)?;
         let report = comparison.map(Comparison::finish).transpose()?;
-        Ok(Outcome { refused, computed: self.computed(table), not_numbers, report })
+        Ok(Outcome { rows, refused, computed: self.computed(table), not_numbers, report })
     }
 
     fn computed(&self, table: &Table) -> Vec<String> {

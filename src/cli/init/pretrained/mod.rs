@@ -1,0 +1,197 @@
+//! Reads a model directory as Hugging Face's libraries save it, and derives the manifest's `[text]` or `[image]` and its output.
+//! A configuration that the manifest cannot express is refused.
+
+mod image;
+mod text;
+
+use std::{
+    cmp::Reverse,
+    collections::HashSet,
+    fs,
+    path::{Path, PathBuf},
+};
+
+use serde::Serialize;
+use serde_json::Value;
+
+use super::table::Table;
+use crate::{command_env::read_text, rows::unreadable};
+use embergrid_base::{
+    row::Kind,
+    types::{Error, Result},
+};
+use embergrid_core::catalog::{Activation, ImageFile, Manifest, ModelKind, OutputFile, TextFile};
+use embergrid_engine::{Contents, Format, Limits};
+use embergrid_node::scoring::rewrite;
+
+/// The tokenizer's file, here and in the version's directory.
+pub(super) const TOKENIZER: &str = "tokenizer.json";
+const MODEL_FILES: [&str; 2] = ["model.onnx", "onnx/model.onnx"];
+
+/// The options of `init` that override the configuration.
+#[derive(Clone, Copy)]
+pub(super) struct Overrides {
+    /// The number of `--features`; 0 without that option.
+    pub(super) features: usize,
+    pub(super) max_tokens: Option<usize>,
+}
+
+/// The preprocessing and the output of a downloaded model.
+#[derive(Debug)]
+pub(super) struct Pretrained {
+    sections: Sections,
+    /// `None` for a model of images.
+    pub(super) tokenizer: Option<Vec<u8>>,
+}
+
+/// The end of a manifest. Its features have no names until columns are chosen.
+#[derive(Clone, Debug, Serialize)]
+struct Sections {
+    text: Option<TextFile>,
+    image: Option<ImageFile>,
+    outputs: [OutputFile; 1],
+}
+
+/// The ONNX file of a directory.
+pub(super) fn model_file(dir: &Path) -> Result<PathBuf> {
+    MODEL_FILES.iter().map(|file| dir.join(file)).find(|file| file.is_file()).ok_or_else(|| {
+        Error::not_found(format!("{}: it has neither model.onnx nor onnx/model.onnx", dir.display()))
+            .hint("download the model's ONNX file too, or load it in Python and call `grid.deploy`, which exports it")
+    })
+}
+
+impl Pretrained {
+    /// Reads the configuration of `model`, the ONNX file of `dir`.
+    pub(super) fn read(dir: &Path, model: &[u8], overrides: Overrides) -> Result<Self> {
+        let config = json(dir, "config.json")?;
+        if config.is_null() {
+            return Err(Error::not_found(format!("{}: it has no config.json", dir.display())).hint(
+                "download it too; for a model of tables, name the model file instead of its directory",
+            ));
+        }
+        let in_dir = |error: Error| error.within(dir.display());
+        let contents = Contents::read(model, Format::Onnx, &Limits::default());
+        let graph = contents.map_err(Error::from).map_err(in_dir)?;
+        if graph.inputs.iter().all(|input| input.name != "input_ids") {
+            let (image, output) = image::describe(dir, &config, &graph.outputs).map_err(in_dir)?;
+            let sections = Sections { text: None, image: Some(image), outputs: [output] };
+            return Ok(Pretrained { sections, tokenizer: None });
+        }
+        let (text, output) = text::describe(dir, &config, &graph.outputs, overrides).map_err(in_dir)?;
+        let path = dir.join(TOKENIZER);
+        let tokenizer = fs::read(&path).map_err(|error| unreadable(&path, &error))?;
+        let sections = Sections { text: Some(text), image: None, outputs: [output] };
+        Ok(Pretrained { sections, tokenizer: Some(tokenizer) })
+    }
+
+    /// The file that nodes will load.
+    pub(super) fn rewrite(&self, model: &[u8]) -> Result<Option<Vec<u8>>> {
+        let tokenizer = |_: &str| Ok(self.tokenizer.clone().unwrap_or_default());
+        rewrite(&self.manifest(&[]), model, tokenizer, &Limits::default())
+    }
+
+    /// The columns to read if none are named: those of the previous version, or else those with the longest cells.
+    pub(super) fn guess_columns(&self, table: &Table, previous: &[String]) -> Result<Vec<String>> {
+        let wanted = self.sections.text.as_ref().map_or(1, |text| text.features.len());
+        let mut texts =
+            Vec::from_iter(table.columns.iter().enumerate().filter(|(_, it)| it.kind() == Kind::Str));
+        if previous.len() == wanted
+            && previous.iter().all(|name| texts.iter().any(|(_, it)| it.name == *name))
+        {
+            return Ok(previous.to_vec());
+        }
+        if texts.len() < wanted {
+            return Err(Error::invalid(format!(
+                "the file has {} columns of text, and the model reads {wanted}",
+                texts.len()
+            ))
+            .hint("name them with `--features`; an image is the base64 of its file"));
+        }
+        texts.sort_by_key(|(_, column)| Reverse(column.bytes));
+        texts.truncate(wanted);
+        texts.sort_by_key(|(at, _)| *at);
+        Ok(texts.into_iter().map(|(_, column)| column.name.clone()).collect())
+    }
+
+    /// A manifest whose features are these columns.
+    pub(super) fn manifest(&self, columns: &[String]) -> Manifest {
+        let Sections { text, image, outputs } = self.sections(columns);
+        Manifest {
+            text,
+            image,
+            outputs: outputs.into(),
+            ..Manifest::new("model", MODEL_FILES[0], ModelKind::Onnx)
+        }
+    }
+
+    /// The sections of that manifest as TOML.
+    pub(super) fn toml(&self, columns: &[String]) -> String {
+        // Serialising plain structs cannot fail.
+        toml::to_string(&self.sections(columns)).unwrap_or_default()
+    }
+
+    fn sections(&self, columns: &[String]) -> Sections {
+        let mut sections = self.sections.clone();
+        let of_text = sections.text.iter_mut().flat_map(|text| &mut text.features);
+        let features = of_text.chain(sections.image.iter_mut().map(|image| &mut image.feature));
+        features.zip(columns).for_each(|(feature, column)| feature.clone_from(column));
+        sections
+    }
+}
+
+/// A JSON file of the directory; null if there is none.
+fn json(dir: &Path, file: &str) -> Result<Value> {
+    let path = dir.join(file);
+    if !path.exists() {
+        return Ok(Value::Null);
+    }
+    serde_json::from_str(&read_text(&path)?)
+        .map_err(|error| Error::invalid(format!("{file}: invalid JSON: {error}")))
+}
+
+fn number(value: &Value) -> Option<usize> {
+    usize::try_from(value.as_u64()?).ok()
+}
+
+fn unsupported(what: impl std::fmt::Display) -> Error {
+    Error::invalid(format!("`init` cannot translate {what} into a manifest"))
+        .hint("write the manifest by hand, if the graph computes the rest: see the reference of files")
+}
+
+/// The logits of a classifier, with the activation that transformers' pipelines apply.
+fn classifier(name: &str, config: &Value) -> OutputFile {
+    let names: Vec<&str> = match config["label_names"].as_array() {
+        Some(names) => names.iter().map_while(Value::as_str).collect(),
+        None => (0_usize..).map_while(|class| config["id2label"][class.to_string()].as_str()).collect(),
+    };
+    let activation = match config["problem_type"].as_str() {
+        Some("regression") => None,
+        Some("multi_label_classification") => Some(Activation::Sigmoid),
+        _ if names.len() == 1 => Some(Activation::Sigmoid),
+        _ => Some(Activation::Softmax),
+    };
+    // Labels must differ, but ImageNet has a bird and a machine named `crane`.
+    let mut seen = HashSet::new();
+    let distinct = |(class, name): (usize, &&str)| match seen.insert(name.to_string()) {
+        true => name.to_string(),
+        false => format!("{name} ({class})"),
+    };
+    let labels = if names.len() > 1 { names.iter().enumerate().map(distinct).collect() } else { Vec::new() };
+    OutputFile { name: name.to_owned(), labels, activation, ..OutputFile::default() }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn labels_follow_their_numbers_and_differ() {
+        let output = classifier("logits", &json!({"id2label": {"2": "crane", "0": "crane", "1": "cat"}}));
+        assert_eq!(output.labels, ["crane", "cat", "crane (2)"]);
+        assert_eq!(output.activation, Some(Activation::Softmax));
+        let output = classifier("logits", &json!({"id2label": {"0": "LABEL_0"}}));
+        assert_eq!((output.activation, output.labels.len()), (Some(Activation::Sigmoid), 0));
+    }
+}
