@@ -12,7 +12,8 @@ use embergrid_base::types::{
     Error, Result, canonical_label, class_number, is_same_class, named_class, nearest,
 };
 
-/// One value that a model gives for a row, such as the probability of the class `fraud`. It is displayed as a binding file names it.
+/// One value that a model gives for a row, such as the probability of the class `fraud`, or an embedding. It is displayed as a binding
+/// file names it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Quantity {
     role: OutputRole,
@@ -32,6 +33,8 @@ enum Element {
     },
     /// An element without a label. Its position means nothing in an output of another width.
     Position { at: usize, width: usize },
+    /// All elements, as a vector.
+    All { width: usize },
 }
 
 /// The location of a quantity in the outputs of one model version.
@@ -39,18 +42,12 @@ enum Element {
 pub struct Location {
     /// The index of the output.
     pub output: usize,
-    /// The index of the element in a row of that output.
+    /// The index of the element in a row of that output; of a vector, the first.
     pub element: usize,
-    /// Whether the quantity is one minus that element.
+    /// Whether the quantity is one minus that element. A vector then has both: the complement, and the element.
     pub is_complement: bool,
-}
-
-impl Location {
-    /// `label` is a position among the labels of `signature`, the output with the index `output`.
-    fn of_label(output: usize, signature: &OutputSignature, label: usize) -> Location {
-        let element = label.checked_sub(signature.negative_class.iter().len());
-        Location { output, element: element.unwrap_or(0), is_complement: element.is_none() }
-    }
+    /// The length of the quantity, if it is a vector.
+    pub vector_len: Option<u32>,
 }
 
 impl Quantity {
@@ -78,23 +75,26 @@ impl Quantity {
         views.iter().find_map(select).ok_or_else(|| unknown(text, &views, model))
     }
 
-    /// Finds what [`select`](Self::select) resolves, or else all elements of the output of floats that `text` names.
-    pub fn locate_all(text: &str, model: &ModelVersion) -> Result<Vec<Location>> {
+    /// Resolves the name of an output of several floats to all of them, as a vector, and any other text as [`select`](Self::select) does.
+    pub fn select_any(text: &str, model: &ModelVersion) -> Result<Quantity> {
         let is_vector = |view: &View<'_>| {
             let has_floats = matches!(view.output.kind, ElementKind::F32 | ElementKind::F64);
             view.name == text && has_floats && view.labels().nth(1).is_some()
         };
         let Some(view) = View::all(&model.outputs).into_iter().find(is_vector) else {
-            return Ok(vec![Quantity::select(text, model)?.locate(model)?]);
+            return Quantity::select(text, model);
         };
-        let output = model.outputs.iter().take_while(|other| other.name != view.output.name).count();
-        let labels = view.skipped..view.output.labels().count();
-        Ok(labels.map(|label| Location::of_label(output, view.output, label)).collect())
+        Ok(Quantity {
+            role: view.output.role,
+            output: view.output.name.clone(),
+            is_standard: view.output.standard_name(&model.outputs) == Some(text),
+            element: Element::All { width: view.labels().count() },
+        })
     }
 
-    /// As [`select`](Self::select), for a score column. Refuses a position if the column is named like another class.
+    /// As [`select_any`](Self::select_any), for a score column. Refuses a position if the column is named like another class.
     pub(super) fn select_for(column: &str, text: &str, model: &ModelVersion) -> Result<Quantity> {
-        let quantity = Quantity::select(text, model)?;
+        let quantity = Quantity::select_any(text, model)?;
         if !quantity.is_text_by_position(text) {
             return Ok(quantity);
         }
@@ -131,7 +131,14 @@ impl Quantity {
         let at = at.ok_or_else(|| self.lacks_output(model))?;
         let output = &outputs[at];
         let label = self.element.position(output).ok_or_else(|| self.lacks_element(output, model))?;
-        Ok(Location::of_label(at, output, label))
+        let element = label.checked_sub(output.negative_class.iter().len());
+        let vector_len = if let Element::All { width } = self.element { Some(width as u32) } else { None };
+        Ok(Location {
+            output: at,
+            element: element.unwrap_or(0),
+            is_complement: element.is_none(),
+            vector_len,
+        })
     }
 
     fn lacks_output(&self, model: &ModelVersion) -> Error {
@@ -158,7 +165,7 @@ impl Quantity {
                     "has other classes, {labels}, among which the label `{label}` may stand for another one"
                 )
             }
-            Element::Position { width, .. } => {
+            Element::Position { width, .. } | Element::All { width } => {
                 format!("has {} elements there, not {width}", output.elements.len())
             }
         };
@@ -170,19 +177,23 @@ impl Quantity {
             (Element::Label { .. }, true) => {
                 "if these numbers stand for the same classes, name them with `labels` in the manifest, or `classes=` in Python"
             }
+            (Element::All { .. }, _) => "declare a score column of the new length, and bind the version to that",
             _ => "apply a binding without this column first, or delete the binding",
         })
     }
 }
 
 impl Element {
-    /// Its position among the labels of an output.
+    /// Its position among the labels of an output; of a vector, the first.
     fn position(&self, output: &OutputSignature) -> Option<usize> {
         match self {
             Element::Label { label, numbering: bound } => {
                 find_label(output.labels(), label).filter(|_| *bound == numbering(output))
             }
             Element::Position { at, width } => (output.elements.len() == *width).then_some(*at),
+            Element::All { width } => {
+                output.labels().count().checked_sub(*width).filter(|_| *width >= output.elements.len())
+            }
         }
     }
 }
@@ -192,7 +203,7 @@ impl fmt::Display for Quantity {
         f.write_str(if self.is_standard { self.role.name() } else { &self.output })?;
         match &self.element {
             Element::Label { label, .. } => write!(f, ".{label}"),
-            Element::Position { width: 1, .. } => Ok(()),
+            Element::Position { width: 1, .. } | Element::All { .. } => Ok(()),
             Element::Position { at, .. } => write!(f, "[{at}]"),
         }
     }

@@ -6,7 +6,7 @@ use serde::Serialize;
 
 use crate::wire::v1::{self, score_value::Value};
 use embergrid_base::{
-    row::{Scalar, Schema},
+    row::{Scalar, Schema, VectorRef},
     types::{BindingId, Error, Result, SchemaId},
 };
 
@@ -168,6 +168,7 @@ fn scalar(value: Option<&Value>) -> Scalar<'_> {
         Some(Value::Int(value)) => Scalar::I64(*value),
         Some(Value::Bool(value)) => Scalar::Bool(*value),
         Some(Value::Str(value)) => Scalar::Str(value),
+        Some(Value::Vector(bytes)) => Scalar::Vector(VectorRef::from_le_bytes(bytes)),
     }
 }
 

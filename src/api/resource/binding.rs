@@ -50,7 +50,8 @@ pub struct BindingSpec {
     /// The SQL expression of each feature. A feature that is not listed is read from the column of the same name.
     #[serde(default)]
     pub features: BTreeMap<String, String>,
-    /// The output element for each score column, such as `probabilities.malignant` or `prediction`. A model needs at least one.
+    /// The output element for each score column, such as `probabilities.malignant` or `prediction`; for a column of the type
+    /// `vector<f32,N>`, a whole output such as `embedding`. A model needs at least one.
     #[serde(default)]
     pub outputs: BTreeMap<String, String>,
     /// The rules that decide each write.

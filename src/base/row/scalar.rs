@@ -65,6 +65,14 @@ impl<'a> Scalar<'a> {
         }
     }
 
+    /// Whether it is free of NaN and infinities. So is every value without floats.
+    pub fn is_finite(&self) -> bool {
+        match self {
+            Scalar::Vector(vector) => vector.iter().all(f32::is_finite),
+            value => value.as_f64().is_none_or(f64::is_finite),
+        }
+    }
+
     /// The text, if it is text.
     pub fn as_str(&self) -> Option<&'a str> {
         match self {

@@ -73,7 +73,7 @@ pub(super) fn show(path: &Path, backend: BackendFlag, env: &CommandEnv) -> Resul
 }
 
 fn port(port: &Port) -> String {
-    let labels = port.labels.as_ref().map(|labels| format!(": {}", labels.names().join(", ")));
+    let labels = port.labels.as_ref().map(|labels| format!(": {}", super::elements(&labels.names())));
     format!("{} {}{}", port.name, port.text(), labels.unwrap_or_default())
 }
 

@@ -2,7 +2,7 @@
 
 use clap::{Args, Subcommand};
 
-use super::{command_env::CommandEnv, failure::Result};
+use super::{command_env::CommandEnv, failure::Result, figures::count};
 use embergrid_api::resource::model::ModelSpec;
 
 mod alias;
@@ -70,4 +70,13 @@ impl Model {
 /// A model's aliases, each with the version that it names.
 fn aliases(spec: &ModelSpec) -> Vec<String> {
     spec.aliases.iter().map(|(alias, version)| format!("{alias} = {version}")).collect()
+}
+
+/// The names of an output's elements. Of an embedding or of many classes, only the first ones and their number.
+fn elements(names: &[String]) -> String {
+    const MAX_LISTED: usize = 20;
+    match names.len() {
+        ..=MAX_LISTED => names.join(", "),
+        all => format!("{}, .. ({} elements)", names[..3].join(", "), count(all as u64)),
+    }
 }

@@ -98,7 +98,12 @@ fn text(model: &Typed<ModelSpec>) -> String {
             let labels = if output.classes.is_empty() { &output.elements } else { &output.classes };
             let standard = output.standard_name.as_ref().filter(|name| **name != output.name);
             let standard = standard.map(|name| format!(" (in bindings: {name})")).unwrap_or_default();
-            lines.push(format!("  output {} {}: {}{standard}", output.name, output.kind, labels.join(", ")));
+            lines.push(format!(
+                "  output {} {}: {}{standard}",
+                output.name,
+                output.kind,
+                super::elements(labels)
+            ));
         }
         lines.extend(version.changes.iter().map(|change| format!("  changed: {change}")));
     }

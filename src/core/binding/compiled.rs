@@ -1,6 +1,6 @@
 //! A compiled binding: a plan without names.
 
-use std::sync::Arc;
+use std::{ops::Range, sync::Arc};
 
 use super::{codes::Codes, former::Former, reads::ReadSet, reasons::ReasonsPlan};
 use crate::{
@@ -73,7 +73,7 @@ impl From<&ModelVersion> for ModelKey {
     }
 }
 
-/// Maps one element of the model's outputs to a score column.
+/// Maps one element of the model's outputs to a score column, or a range of them to a vector column.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct OutputPlan {
     /// The index of the score column, in the schema that the binding was compiled for.
@@ -82,10 +82,21 @@ pub struct OutputPlan {
     pub kind: Kind,
     /// The index of the output.
     pub output: usize,
-    /// The index of the element in a row of that output.
+    /// The index of the element in a row of that output; of a vector, the first.
     pub element: usize,
-    /// Whether the column holds one minus the element: the other class of a binary classifier.
+    /// Whether the column holds one minus the element: the other class of a binary classifier. A vector then has both
+    /// classes: the complement, and the element.
     pub is_complement: bool,
+}
+
+impl OutputPlan {
+    /// The elements that it reads, in a row of its output.
+    pub fn elements(&self) -> Range<usize> {
+        match self.kind {
+            Kind::Vector(len) if !self.is_complement => self.element..self.element + len as usize,
+            _ => self.element..self.element + 1,
+        }
+    }
 }
 
 /// The source of one input of the model.

@@ -5,7 +5,7 @@ use super::{
     compiled::{FeaturePlan, Source},
 };
 use crate::{
-    catalog::{Location, ModelVersion, Quantity, Rewrite},
+    catalog::{ModelVersion, Quantity, Rewrite},
     expr::{self, StepBudget},
 };
 use embergrid_base::{
@@ -125,8 +125,7 @@ impl OutputPlan {
     pub fn explained(model: &ModelVersion, output: Option<&str>) -> Result<OutputPlan> {
         let quantity =
             output.map_or_else(|| only(&default_scores(model)), |text| Quantity::select(text, model))?;
-        let Location { output, element, is_complement } = quantity.locate(model)?;
-        Ok(OutputPlan { column: 0, kind: Kind::F64, output, element, is_complement })
+        Ok(OutputPlan { kind: Kind::F64, ..OutputPlan::at(0, quantity.locate(model)?, model) })
     }
 
     /// Its meaning in the version that it was planned for.

@@ -37,8 +37,10 @@ pub enum Observation {
 
 impl From<&Score> for Observation {
     fn from(score: &Score) -> Self {
-        let convert =
-            if matches!(score.value, ScoreValue::F32(_) | ScoreValue::F64(_)) { number } else { text };
+        let convert = match score.value {
+            ScoreValue::F32(_) | ScoreValue::F64(_) | ScoreValue::Vector(_) => number,
+            _ => text,
+        };
         convert(score.value.scalar()).unwrap_or(Observation::Null)
     }
 }

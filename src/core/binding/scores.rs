@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use smallvec::SmallVec;
 
-use embergrid_base::row::Scalar;
+use embergrid_base::row::{Scalar, VectorRef};
 
 /// The scores of one row under one binding.
 pub type Scores = SmallVec<[Score; 2]>;
@@ -18,7 +18,7 @@ pub struct Score {
     pub value: ScoreValue,
 }
 
-/// One element of a model's output.
+/// One element of a model's output, or a vector of them.
 #[derive(Clone, Debug, PartialEq)]
 pub enum ScoreValue {
     /// No value.
@@ -35,9 +35,16 @@ pub enum ScoreValue {
     F64(f64),
     /// Text: the label of a class.
     Str(Arc<str>),
+    /// A vector, such as an embedding: little-endian `f32`, as a row stores them.
+    Vector(Box<[u8]>),
 }
 
 impl ScoreValue {
+    /// The vector of these elements.
+    pub fn vector(elements: impl IntoIterator<Item = f32>) -> Self {
+        ScoreValue::Vector(elements.into_iter().flat_map(f32::to_le_bytes).collect())
+    }
+
     /// The value as a row stores it.
     pub fn scalar(&self) -> Scalar<'_> {
         match self {
@@ -48,6 +55,7 @@ impl ScoreValue {
             ScoreValue::F32(value) => Scalar::F32(*value),
             ScoreValue::F64(value) => Scalar::F64(*value),
             ScoreValue::Str(text) => Scalar::Str(text),
+            ScoreValue::Vector(bytes) => Scalar::Vector(VectorRef::from_le_bytes(bytes)),
         }
     }
 }

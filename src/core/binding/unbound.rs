@@ -14,7 +14,7 @@ use crate::{
     expr::Expr,
 };
 use embergrid_base::{
-    row::Schema,
+    row::{Kind, Schema},
     types::{BindingId, Error, MapId, Result},
 };
 
@@ -86,13 +86,11 @@ impl Compiled {
 }
 
 impl OutputPlan {
-    /// One element, in its own type.
-    pub fn at(
-        column: usize,
-        Location { output, element, is_complement }: Location,
-        model: &ModelVersion,
-    ) -> Self {
-        OutputPlan { column, kind: model.outputs[output].kind.column_kind(), output, element, is_complement }
+    /// One element in its own type, or a vector.
+    pub fn at(column: usize, location: Location, model: &ModelVersion) -> Self {
+        let Location { output, element, is_complement, vector_len } = location;
+        let kind = vector_len.map_or(model.outputs[output].kind.column_kind(), Kind::Vector);
+        OutputPlan { column, kind, output, element, is_complement }
     }
 
     /// All elements of all outputs in the model's order, each with its index as its column.

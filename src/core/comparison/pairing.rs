@@ -10,7 +10,7 @@ use crate::{
     store::Record,
 };
 use embergrid_base::{
-    row::{Kind, RowRef, Schema, with_scores},
+    row::{Kind, RowRef, Scalar, Schema, with_scores},
     types::{Error, KeyRef, Result},
 };
 
@@ -63,7 +63,9 @@ impl Contender {
     /// Its numeric score columns.
     pub(super) fn scores(&self) -> impl Iterator<Item = usize> {
         let outputs = self.binding.iter().flat_map(|binding| &binding.outputs);
-        outputs.filter(|output| output.kind != Kind::Str).map(|output| output.column)
+        outputs
+            .filter(|output| !matches!(output.kind, Kind::Str | Kind::Vector(_)))
+            .map(|output| output.column)
     }
 }
 
@@ -120,12 +122,15 @@ impl Pairing {
 
     fn check_finite(&self, row: &[u8]) -> Result<()> {
         let row = RowRef::trusted(&self.schema, row)?;
-        match self.candidate.scores().find(|column| !row.f64(*column).is_some_and(f64::is_finite)) {
-            Some(at) => {
-                Err(Error::invalid(format!("the score `{}` is {}", self.column_name(at), row.value(at))))
-            }
-            None => Ok(()),
-        }
+        let outputs = self.candidate.binding.iter().flat_map(|binding| &binding.outputs);
+        let mut columns = outputs.filter(|output| output.kind != Kind::Str).map(|output| output.column);
+        let Some(at) = columns.find(|at| row.is_null(*at) || !row.value(*at).is_finite()) else {
+            return Ok(());
+        };
+        Err(Error::invalid(match row.value(at) {
+            Scalar::Vector(_) => format!("the score `{}` has NaN or an infinity", self.column_name(at)),
+            value => format!("the score `{}` is {value}", self.column_name(at)),
+        }))
     }
 
     /// The score columns whose distributions are kept.

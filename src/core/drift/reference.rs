@@ -9,6 +9,7 @@ use crate::{
     binding::{Compiled, Observation, OutputPlan},
     catalog::ModelVersion,
 };
+use embergrid_base::row::Kind;
 
 /// The fewest rows on each side of a comparison. With fewer, sampling noise passes for drift.
 pub const MIN_ROWS: usize = 1_000;
@@ -77,9 +78,10 @@ impl Reference {
         }
     }
 
-    /// The histogram of a score.
+    /// The histogram of a score. A vector has none.
     pub(super) fn output(&self, plan: &OutputPlan) -> Option<&ReferenceHistogram> {
-        self.outputs.iter().find(|(of, _)| *of == element(plan)).map(|(_, histogram)| histogram)
+        let found = self.outputs.iter().find(|(of, _)| *of == element(plan));
+        found.filter(|_| !matches!(plan.kind, Kind::Vector(_))).map(|(_, histogram)| histogram)
     }
 }
 

@@ -36,7 +36,7 @@ impl Predictor {
             Some(schema) => schema.clone(),
             None => Schema::new(SchemaId::default(), Vec::new())?.into(),
         };
-        let outputs = outputs(&prediction.output, &version)?;
+        let outputs = vec![plan(&prediction.output, &version)?];
         let compiled = Compiled::for_query(&schema, &version, &prediction.features, outputs)
             .map_err(|error| error.within(format_args!("the model `{}`", version.name)))?;
         Ok(Predictor { version, compiled: compiled.into(), schema })
@@ -44,25 +44,15 @@ impl Predictor {
 
     /// The value of the call for a row with these scores.
     pub fn value(scores: &Scores) -> Value<'static> {
-        match scores.as_slice() {
-            [only] => Value::from(only.value.scalar()).into_owned(),
-            all => {
-                let elements = all.iter().map(|score| score.value.scalar().as_f32().unwrap_or(f32::NAN));
-                Value::Vector(elements.flat_map(f32::to_le_bytes).collect())
-            }
-        }
+        scores.first().map_or(Value::Null, |score| Value::from(score.value.scalar()).into_owned())
     }
 }
 
 /// The type of the values of an output.
 pub(super) fn kind_of(output: &str, version: &ModelVersion) -> Result<Kind> {
-    Ok(match outputs(output, version)?.as_slice() {
-        [only] => only.kind,
-        all => Kind::Vector(all.len() as u32),
-    })
+    Ok(plan(output, version)?.kind)
 }
 
-fn outputs(output: &str, version: &ModelVersion) -> Result<Vec<OutputPlan>> {
-    let plan = |(column, location)| OutputPlan::at(column, location, version);
-    Ok(Quantity::locate_all(output, version)?.into_iter().enumerate().map(plan).collect())
+fn plan(output: &str, version: &ModelVersion) -> Result<OutputPlan> {
+    Ok(OutputPlan::at(0, Quantity::select_any(output, version)?.locate(version)?, version))
 }

@@ -9,7 +9,7 @@ use embergrid_base::{
     row::{Kind, RowRef},
     types::{Error, KeyRef, Result},
 };
-use embergrid_core::binding::{Compiled, Features, Matrix, Score, ScoreValue, Scores};
+use embergrid_core::binding::{Compiled, Features, Matrix, OutputPlan, Score, ScoreValue, Scores};
 use embergrid_engine::{CowTensor, Data, Model, TensorView};
 
 /// A row to score with its key, or the error of reading it.
@@ -120,13 +120,11 @@ pub(super) fn run(
     let mut scores = Vec::from_iter(rows.clone().map(|_| Scores::new()));
     for plan in &binding.outputs {
         for (row, scores) in scores.iter_mut().enumerate() {
-            let value =
-                outputs.get(plan.output).and_then(|tensor| element(tensor, row, rows.len(), plan.element));
+            let value = outputs.get(plan.output).and_then(|tensor| score(tensor, row, rows.len(), plan));
             let Some(value) = value else {
                 return Err(Error::internal("an output lacks its element").within(place()));
             };
-            let value = if plan.is_complement { complement(value) } else { value };
-            scores.push(Score { column: plan.column, value: cast(value, plan.kind) });
+            scores.push(Score { column: plan.column, value });
         }
     }
     Ok(scores)
@@ -170,6 +168,31 @@ impl<'a> Views<'a> {
             Matrix::Bytes { columns, data } => TensorView::Bytes { shape, data: &data[cut(*columns)] },
         }
     }
+}
+
+/// The score of row `row` of a tensor whose first dimension is `rows`.
+#[inline]
+fn score(tensor: &CowTensor<'_>, row: usize, rows: usize, plan: &OutputPlan) -> Option<ScoreValue> {
+    if let Kind::Vector(len) = plan.kind {
+        return vector(tensor, row, rows, plan, len as usize);
+    }
+    let value = element(tensor, row, rows, plan.element)?;
+    Some(cast(if plan.is_complement { complement(value) } else { value }, plan.kind))
+}
+
+/// The same for a vector of `len` elements.
+fn vector(
+    tensor: &CowTensor<'_>,
+    row: usize,
+    rows: usize,
+    plan: &OutputPlan,
+    len: usize,
+) -> Option<ScoreValue> {
+    let value = |at| element(tensor, row, rows, at);
+    let other_class = plan.is_complement.then(|| value(plan.element).map(complement));
+    let values = other_class.into_iter().chain(plan.elements().map(value)).take(len);
+    let floats: Option<Vec<f32>> = values.map(|value| value?.scalar().as_f32()).collect();
+    floats.map(ScoreValue::vector)
 }
 
 /// Element `element` of row `row` of a tensor whose first dimension is `rows`.

@@ -71,7 +71,7 @@ fn push(output: &mut v1::PredictedOutput, value: &ScoreValue) {
         ScoreValue::I64(value) => output.i64.push(*value),
         ScoreValue::Bool(value) => output.bool.push(*value),
         ScoreValue::Str(text) => output.str.push(text.to_string()),
-        // Models give no nulls.
-        ScoreValue::Null => {}
+        // Models give no nulls, and a prediction takes each element by itself.
+        ScoreValue::Null | ScoreValue::Vector(_) => {}
     }
 }

@@ -28,6 +28,7 @@ mod field {
     pub(super) const VALUE_INT: u8 = 4;
     pub(super) const VALUE_BOOL: u8 = 5;
     pub(super) const VALUE_STR: u8 = 6;
+    pub(super) const VALUE_VECTOR: u8 = 7;
     pub(super) const DECISION_COLUMN: u8 = 1;
     pub(super) const DECISION_VALUE: u8 = 2;
 }
@@ -101,8 +102,9 @@ impl ReplyEncoder {
                 Scalar::I64(value) => this.number(field::VALUE_INT, value.cast_unsigned()),
                 Scalar::Bool(value) => this.number(field::VALUE_BOOL, value.into()),
                 Scalar::Str(value) => this.bytes(field::VALUE_STR, value.as_bytes()),
+                Scalar::Vector(value) => this.bytes(field::VALUE_VECTOR, value.as_le_bytes()),
                 // No score column holds these.
-                Scalar::Null | Scalar::Bytes(_) | Scalar::Timestamp(_) | Scalar::Vector(_) => {}
+                Scalar::Null | Scalar::Bytes(_) | Scalar::Timestamp(_) => {}
             }
         });
     }
@@ -206,6 +208,7 @@ impl ReplyEncoder {
 
 #[cfg(test)]
 mod tests {
+    use embergrid_base::row::VectorRef;
     use v1::score_value::Value;
 
     use super::*;
@@ -220,6 +223,7 @@ mod tests {
             (Scalar::I32(-1), Some(Value::Int(-1))),
             (Scalar::I64(i64::MAX), Some(Value::Int(i64::MAX))),
             (Scalar::Bool(false), Some(Value::Bool(false))),
+            (Scalar::Vector(VectorRef::from_le_bytes(&[7; 1536])), Some(Value::Vector(vec![7; 1536].into()))),
         ]
         .into_iter()
         .chain(

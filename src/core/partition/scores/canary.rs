@@ -135,5 +135,5 @@ impl MapView {
 }
 
 fn are_finite(scores: &Scores) -> bool {
-    scores.iter().all(|score| score.value.scalar().as_f64().is_none_or(f64::is_finite))
+    scores.iter().all(|score| score.value.scalar().is_finite())
 }
