@@ -244,7 +244,7 @@ fn catalog() -> Catalog {
         Command::Found(Founding::alone(1, PARTITIONS as u16, node)),
         Command::apply_map(&MapFile::plain("plain")),
         Command::apply_map(&MapFile { schema: Some(schema), ..MapFile::plain("cards") }),
-        Command::AddModel { version, alias: None, at: Default::default(), by: None },
+        Command::AddModel { version, alias: None, at: Default::default(), by: None, force: false },
         Command::apply_binding(&BindingFile::parse("risk", binding).expect("a sound binding")),
     ] {
         catalog.apply(&command).expect("the commands fit");

@@ -93,9 +93,9 @@ class AsyncGrid:
         version, drift = await upload(self._session, name, replace(exported, backend=backend), file, alias, tolerance)
         return Deployed(name, version.version, alias, list(version.features), list(version.columns()), drift)
 
-    async def set_alias(self, name: str, alias: str, version: int) -> None:
+    async def set_alias(self, name: str, alias: str, version: int, *, force: bool = False) -> None:
         """See `Grid.set_alias`."""
-        await move_alias(self._session, name, alias, version)
+        await move_alias(self._session, name, alias, version, force)
 
     async def predict(
         self, model: str, frame: Any, *, score: str | Mapping[str, Any] | None = None, timezone: Zone = None

@@ -65,17 +65,21 @@ class AsyncBinding:
         await self._session.run((await self._session.client()).wait_for_job(job))
         return to_comparison(await self._session.call("BacktestReport", job=job))
 
-    async def canary(self, percent: float, *, by: str | None = None, revision: int | None = None) -> Applied:
+    async def canary(
+        self, percent: float, *, by: str | None = None, revision: int | None = None, force: bool = False
+    ) -> Applied:
         """See `Binding.canary`."""
-        return Applied(**await self._call("Canary", percent=percent, by=by, revision=revision))
+        return Applied(**await self._call("Canary", percent=percent, by=by, revision=revision, force=force))
 
-    async def promote(self, *, guarded: bool = False, revision: int | None = None) -> Applied:
+    async def promote(self, *, guarded: bool = False, revision: int | None = None, force: bool = False) -> Applied:
         """See `Binding.promote`."""
-        return Applied(**await self._call("Promote", guarded=guarded, revision=revision))
+        return Applied(**await self._call("Promote", guarded=guarded, revision=revision, force=force))
 
-    async def rollback(self, *, only_candidate: bool = False, revision: int | None = None) -> Applied:
+    async def rollback(
+        self, *, only_candidate: bool = False, revision: int | None = None, force: bool = False
+    ) -> Applied:
         """See `Binding.rollback`."""
-        return Applied(**await self._call("Rollback", only_candidate=only_candidate, revision=revision))
+        return Applied(**await self._call("Rollback", only_candidate=only_candidate, revision=revision, force=force))
 
     async def drift(
         self, *, where: str | None = None, parameters: Parameters = None, candidate: bool = False
@@ -191,30 +195,35 @@ class Binding:
             )
         )
 
-    def canary(self, percent: float, *, by: str | None = None, revision: int | None = None) -> Applied:
+    def canary(
+        self, percent: float, *, by: str | None = None, revision: int | None = None, force: bool = False
+    ) -> Applied:
         """Lets the candidate serve a share of the traffic. This ends a guarded rollout.
 
         Args:
             percent: From 0 (shadow) to 100. A higher one only adds entities.
             by: The column that names the entity. By default it stays: at first the affinity, or else the key.
+            force: Accepts that another model version fills a vector column.
         """
-        return complete(self._binding.canary(percent, by=by, revision=revision))
+        return complete(self._binding.canary(percent, by=by, revision=revision, force=force))
 
-    def promote(self, *, guarded: bool = False, revision: int | None = None) -> Applied:
+    def promote(self, *, guarded: bool = False, revision: int | None = None, force: bool = False) -> Applied:
         """Makes the candidate the stable revision, which then follows no alias.
 
         Args:
             guarded: Starts the steps of the candidate's `[rollout]`, and returns. `revisions` shows the progress.
+            force: Accepts that another model version fills a vector column.
         """
-        return complete(self._binding.promote(guarded=guarded, revision=revision))
+        return complete(self._binding.promote(guarded=guarded, revision=revision, force=force))
 
-    def rollback(self, *, only_candidate: bool = False, revision: int | None = None) -> Applied:
+    def rollback(self, *, only_candidate: bool = False, revision: int | None = None, force: bool = False) -> Applied:
         """Drops the candidate; without one, returns to the revision before.
 
         Args:
             only_candidate: Fails unless there is a candidate. One that was promoted meanwhile keeps its number.
+            force: Accepts that another model version fills a vector column.
         """
-        return complete(self._binding.rollback(only_candidate=only_candidate, revision=revision))
+        return complete(self._binding.rollback(only_candidate=only_candidate, revision=revision, force=force))
 
     def drift(
         self, *, where: str | None = None, parameters: Parameters = None, candidate: bool = False

@@ -153,14 +153,18 @@ class Grid:
             )
         )
 
-    def set_alias(self, name: str, alias: str, version: int) -> None:
+    def set_alias(self, name: str, alias: str, version: int, *, force: bool = False) -> None:
         """Moves an alias: to go live after a trial, or to roll back.
+
+        Args:
+            force: Also moves a binding that fills a vector column, which is otherwise a `ConflictError`. Vectors of two
+                versions cannot be compared, so score the stored rows again.
 
         Example::
 
             grid.set_alias("fraud", "champion", 2)
         """
-        complete(self._grid.set_alias(name, alias, version))
+        complete(self._grid.set_alias(name, alias, version, force=force))
 
     def predict(
         self, model: str, frame: Any, *, score: str | Mapping[str, Any] | None = None, timezone: Zone = None

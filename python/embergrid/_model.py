@@ -231,9 +231,9 @@ def _identifier(text: str) -> str:
     return re.sub(r"\W", "_", text)
 
 
-async def move_alias(session: Session, name: str, alias: str, version: int) -> None:
-    """Warns if a binding no longer follows the alias."""
-    changes = await session.run((await session.client()).set_alias(name, alias, version))
+async def move_alias(session: Session, name: str, alias: str, version: int, force: bool = False) -> None:
+    """Warns if a binding no longer follows the alias, or its stored vectors are of another version."""
+    changes = await session.run((await session.client()).set_alias(name, alias, version, force))
     # The first one is the move itself.
     for change in changes[1:]:
         warnings.warn(change, stacklevel=2)

@@ -182,9 +182,9 @@ impl Client {
         )
     }
 
-    fn set_alias(&self, name: String, alias: String, version: u32) -> Call {
+    fn set_alias(&self, name: String, alias: String, version: u32, force: bool) -> Call {
         let client = self.0.clone();
-        Call::new(async move { Ok(client.set_alias(&name, &alias, version).await?.changes) })
+        Call::new(async move { Ok(client.set_alias_with(&name, &alias, version, force).await?.changes) })
     }
 
     /// Gives an `Explanation` as JSON. The rows are as for `predict`.

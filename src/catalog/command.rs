@@ -128,6 +128,8 @@ pub enum Command {
         at: Timestamp,
         /// The user who deploys it; none in a cluster without users.
         by: Option<UserId>,
+        /// Whether the alias may move a binding that fills a vector column.
+        force: bool,
     },
     /// Removes a model version that no alias and no binding refers to.
     RemoveModel {

@@ -33,8 +33,8 @@ pub(super) struct Apply {
     /// Check everything and print the differences and the first rows of new or changed sources, but change nothing.
     #[arg(long)]
     dry_run: bool,
-    /// Accept a change after which a binding cannot be rolled back, and a source that reads records again
-    /// although they may then count twice in rolling features.
+    /// Accept a change after which a binding cannot be rolled back or another model version fills a vector column,
+    /// and a source that reads records again although they may then count twice in rolling features.
     #[arg(long)]
     force: bool,
 }

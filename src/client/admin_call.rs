@@ -19,7 +19,7 @@ impl Client {
     /// for applied in client.call(Apply::document("grid.toml", "map.cache.kind = 'plain'")).await?.applied {
     ///     println!("{}: {}", applied.resource.name, applied.outcome.name());
     /// }
-    /// client.call(Promote { binding: "fraud".into(), guarded: true, revision: None }).await?;
+    /// client.call(Promote { binding: "fraud".into(), guarded: true, ..Promote::default() }).await?;
     /// # Ok(()) }
     /// ```
     pub async fn call<C: AdminCall>(&self, request: C) -> Result<C::Reply> {

@@ -7,7 +7,7 @@ use crate::wire::v1::{self, deploy_request::Part};
 use embergrid_api::{
     admin::{Apply, Effect, RemoveModel, Status},
     report::status::ClusterStatus,
-    resource::{Applied, Spec, Typed, binding::BindingSpec, map::MapSpec, model::ModelSpec},
+    resource::{Applied, Json, Spec, Typed, binding::BindingSpec, map::MapSpec, model::ModelSpec},
 };
 use embergrid_base::types::{Class, Result, Timestamp};
 
@@ -25,6 +25,8 @@ pub struct Deployment {
     pub trained_until: Option<Timestamp>,
     /// An alias to move to this version.
     pub alias: Option<String>,
+    /// Moves the alias even if a binding that follows it fills a vector column.
+    pub force: bool,
     /// The text of the manifest.
     pub manifest: Option<String>,
     /// The path of the model among the files.
@@ -81,6 +83,7 @@ impl Client {
             version: model.version,
             trained_until_ms: model.trained_until.map(|until| until.0),
             alias: model.alias,
+            force: model.force,
             manifest: model.manifest,
             model_file: model.model_file,
             reference: model.reference,
@@ -108,7 +111,20 @@ impl Client {
 
     /// Moves a model's alias to a version.
     pub async fn set_alias(&self, model: &str, alias: &str, version: u32) -> Result<Applied> {
-        self.apply_spec(model, &ModelSpec::alias(alias, version)).await
+        self.set_alias_with(model, alias, version, false).await
+    }
+
+    /// Like [`set_alias`](Self::set_alias). With `force`, it also moves a binding that fills a vector column.
+    pub async fn set_alias_with(
+        &self,
+        model: &str,
+        alias: &str,
+        version: u32,
+        force: bool,
+    ) -> Result<Applied> {
+        let spec = Json::of(&ModelSpec::alias(alias, version)).to_string();
+        let request = Apply::document("spec", spec).defining(ModelSpec::KIND, Some(model));
+        self.apply_one(Effect::Once, Apply { force, ..request }).await
     }
 
     /// Removes one version of a model, or with `None` the whole model. Every node frees its memory and its file.
@@ -126,7 +142,8 @@ impl Client {
         self.apply_binding_with(definition, false).await
     }
 
-    /// Like [`apply_binding`](Self::apply_binding). With `force`, it accepts a change after which a binding cannot be rolled back.
+    /// Like [`apply_binding`](Self::apply_binding). With `force`, it accepts a change after which a binding cannot be rolled back,
+    /// or another model version fills a vector column.
     pub async fn apply_binding_with(&self, definition: &str, force: bool) -> Result<(Applied, u64)> {
         let request = Apply::document("binding", definition).defining(BindingSpec::KIND, None);
         let applied = self.apply_one(Effect::Once, Apply { force, ..request }).await?;

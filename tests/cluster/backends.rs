@@ -86,7 +86,9 @@ async fn a_node_without_the_backend_refuses_a_deploy_and_never_falls_back() {
     // The catalog as a node finds it that joins a cluster with GPUs.
     let first = ModelVersion::clone(before.model_versions().next().unwrap());
     let version = ModelVersion { version: 2, backend: Some(BackendKind::Wgpu), ..first };
-    grid.propose(Command::AddModel { version, alias: None, at: Default::default(), by: None }).await.unwrap();
+    grid.propose(Command::AddModel { version, alias: None, at: Default::default(), by: None, force: false })
+        .await
+        .unwrap();
     assert_eq!(client.status(false).await.unwrap().unavailable_models, ["breast-cancer@2"]);
     let execution = client.model(MODEL).await.unwrap().status.versions.remove(1).execution.unwrap();
     assert!(execution.starts_with("unavailable: ") && execution.contains("--features gpu"), "{execution}");

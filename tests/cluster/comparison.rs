@@ -108,7 +108,13 @@ async fn shadows_and_backtests_add_up_over_the_nodes() {
     control(
         &cluster,
         &client,
-        Canary { binding: BINDING.into(), revision: None, percent: "100".parse().unwrap(), by: None },
+        Canary {
+            binding: BINDING.into(),
+            revision: None,
+            percent: "100".parse().unwrap(),
+            by: None,
+            force: false,
+        },
     )
     .await;
     write(&client, &patients[100..150], 150).await;
@@ -124,8 +130,7 @@ async fn shadows_and_backtests_add_up_over_the_nodes() {
         assert_eq!(run(&client, options).await.unwrap().skipped, served_by_it);
     }
 
-    control(&cluster, &client, Rollback { binding: BINDING.into(), revision: None, only_candidate: false })
-        .await;
+    control(&cluster, &client, Rollback { binding: BINDING.into(), ..Rollback::default() }).await;
     over(&client, client.start_job("screening", BINDING, Sql::new("__key <= 30")).await.unwrap().job).await;
     for (baseline, scored_by_job) in [(Baseline::Served, 30), (Baseline::Stable, 0)] {
         let report = run(&client, Backtest { baseline, ..backtest() }).await.unwrap();

@@ -56,7 +56,13 @@ fn commands() -> Vec<Command> {
         Command::apply_map(&MapFile::plain(PLAIN)),
         Command::apply_map(&feature_map(STRICT)),
         Command::apply_map(&feature_map(LENIENT)),
-        Command::AddModel { version: model(1), alias: alias(), at: Default::default(), by: None },
+        Command::AddModel {
+            version: model(1),
+            alias: alias(),
+            at: Default::default(),
+            by: None,
+            force: false,
+        },
         Command::apply_binding(&binding(STRICT, "reject")),
         Command::apply_binding(&binding(LENIENT, "store_unscored")),
         deploy(2),
@@ -81,6 +87,7 @@ pub(crate) fn birth(founding: Founding) -> Vec<Command> {
         alias: Some("champion".to_owned()),
         at: Default::default(),
         by: None,
+        force: false,
     };
     std::iter::once(Command::Found(founding))
         .chain(plain)
@@ -97,6 +104,7 @@ pub(crate) fn upgrade(version: u32) -> Command {
         alias: Some("champion".to_owned()),
         at: Default::default(),
         by: None,
+        force: false,
     }
 }
 
@@ -105,7 +113,7 @@ pub(crate) const ROLLED_OUT: [u32; 3] = [1, 2, 3];
 
 /// A version of the model that no alias names.
 pub(crate) fn deploy(version: u32) -> Command {
-    Command::AddModel { version: model(version), alias: None, at: Default::default(), by: None }
+    Command::AddModel { version: model(version), alias: None, at: Default::default(), by: None, force: false }
 }
 
 fn feature_map(name: &str) -> MapFile {

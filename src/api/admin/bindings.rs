@@ -47,6 +47,9 @@ pub struct Canary {
     pub by: Option<String>,
     /// Acts only if this revision is the candidate.
     pub revision: Option<u32>,
+    /// Accepts that another model version fills a vector column.
+    #[serde(default)]
+    pub force: bool,
 }
 
 /// Makes the candidate the stable revision, at once or by a guarded rollout.
@@ -60,6 +63,9 @@ pub struct Promote {
     pub guarded: bool,
     /// Acts only if this revision is the candidate.
     pub revision: Option<u32>,
+    /// Accepts that another model version fills a vector column.
+    #[serde(default)]
+    pub force: bool,
 }
 
 /// Drops the candidate, or else returns to the revision before.
@@ -73,6 +79,9 @@ pub struct Rollback {
     pub only_candidate: bool,
     /// Acts only if this is the revision that would be rolled back.
     pub revision: Option<u32>,
+    /// Accepts that another model version fills a vector column.
+    #[serde(default)]
+    pub force: bool,
 }
 
 /// The candidate compared with the stable revision on live writes.

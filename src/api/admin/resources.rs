@@ -20,8 +20,8 @@ pub struct Apply {
     /// Fails with a conflict if one of the resources exists.
     #[serde(default)]
     pub create_only: bool,
-    /// Accepts a change after which a binding cannot be rolled back, and a source that reads records again although they may
-    /// then count twice in rolling features.
+    /// Accepts a change after which a binding cannot be rolled back or another model version fills a vector column, and a
+    /// source that reads records again although they may then count twice in rolling features.
     #[serde(default)]
     pub force: bool,
     /// The one resource that the documents must define.

@@ -86,7 +86,7 @@ pub(super) fn apply(catalog: &mut Catalog, command: &Command) -> Result<Response
             (Response::Applied(outcomes), changed)
         }),
         Command::Delete { kind, name } => delete(catalog, kind, name),
-        Command::AddModel { version, alias, at, by } => {
+        Command::AddModel { version, alias, at, by, force: _ } => {
             let by = by.and_then(|id| catalog.user_by_id(id)).map(|user| user.name.clone());
             let origin = VersionOrigin { at: *at, by };
             models::add(catalog, version, alias.as_deref(), origin).inspect(|(_, changed)| {

@@ -110,7 +110,13 @@ const REFERENCES: &[Sample] = &[
 fn catalog() -> Catalog {
     let mut catalog = founded();
     catalog
-        .apply(&Command::AddModel { version: sample_version(1), alias: None, at: Timestamp(0), by: None })
+        .apply(&Command::AddModel {
+            version: sample_version(1),
+            alias: None,
+            at: Timestamp(0),
+            by: None,
+            force: false,
+        })
         .unwrap();
     apply(&mut catalog, &format!("{OTHERS}{MAP}")).unwrap();
     catalog

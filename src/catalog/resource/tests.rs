@@ -42,7 +42,15 @@ fn deployed() -> Catalog {
     let mut catalog = Catalog::default();
     catalog.apply(&Command::Found(Founding::alone(5, 1, node))).unwrap();
     for version in [version(1), wider] {
-        catalog.apply(&Command::AddModel { version, alias: None, at: Default::default(), by: None }).unwrap();
+        catalog
+            .apply(&Command::AddModel {
+                version,
+                alias: None,
+                at: Default::default(),
+                by: None,
+                force: false,
+            })
+            .unwrap();
     }
     catalog
 }
@@ -311,7 +319,8 @@ fn each_change_is_one_line_of_the_log() {
             version: version(3),
             alias: Some("champion".into()),
             at: Default::default(),
-            by: None
+            by: None,
+            force: false
         }),
         [
             "the model `cancer` was changed; version 3 was deployed; the alias `champion` is version 3 from now on",

@@ -250,6 +250,7 @@ impl Candidate {
             revision: self.binding.revision,
             change,
             at,
+            force: false,
         })
     }
 }

@@ -72,6 +72,8 @@ pub struct RolloutCommand {
     pub change: RolloutChange,
     /// The present time.
     pub at: Timestamp,
+    /// Whether another model version may begin to fill a vector column.
+    pub force: bool,
 }
 
 /// The change of a [`RolloutCommand`].
@@ -116,8 +118,19 @@ impl Binding {
 
     /// The command for a user's request, which fails if another revision has come or gone meanwhile.
     pub fn command(&self, action: RolloutAction, at: Timestamp) -> Command {
+        self.command_with(action, at, false)
+    }
+
+    /// Like [`command`](Self::command), with a value for [`force`](RolloutCommand::force).
+    pub fn command_with(&self, action: RolloutAction, at: Timestamp, force: bool) -> Command {
         let (binding, revision) = (self.name.clone(), self.newest_revision());
-        Command::Rollout(RolloutCommand { binding, revision, change: RolloutChange::Action(action), at })
+        Command::Rollout(RolloutCommand {
+            binding,
+            revision,
+            change: RolloutChange::Action(action),
+            at,
+            force,
+        })
     }
 
     /// The spec of a candidate for it.

@@ -71,6 +71,9 @@ struct Target {
     /// Act only on this revision: the candidate, or the stable one if there is none. It makes a retry safe.
     #[arg(long, value_name = "N")]
     revision: Option<u32>,
+    /// Accept that another model version fills a vector column. Vectors of two versions cannot be compared.
+    #[arg(long)]
+    force: bool,
 }
 
 impl Shadow {
@@ -82,22 +85,22 @@ impl Shadow {
 
 impl Canary {
     pub(super) async fn run(self, env: &CommandEnv) -> Result {
-        let Target { name: binding, revision } = self.target;
-        send(env, admin::Canary { binding, revision, percent: self.percent, by: self.by }).await
+        let Target { name: binding, revision, force } = self.target;
+        send(env, admin::Canary { binding, revision, force, percent: self.percent, by: self.by }).await
     }
 }
 
 impl Promote {
     pub(super) async fn run(self, env: &CommandEnv) -> Result {
-        let Target { name: binding, revision } = self.target;
-        send(env, admin::Promote { binding, revision, guarded: self.guarded }).await
+        let Target { name: binding, revision, force } = self.target;
+        send(env, admin::Promote { binding, revision, force, guarded: self.guarded }).await
     }
 }
 
 impl Rollback {
     pub(super) async fn run(self, env: &CommandEnv) -> Result {
-        let Target { name: binding, revision } = self.target;
-        send(env, admin::Rollback { binding, revision, only_candidate: self.only_candidate }).await
+        let Target { name: binding, revision, force } = self.target;
+        send(env, admin::Rollback { binding, revision, force, only_candidate: self.only_candidate }).await
     }
 }
 

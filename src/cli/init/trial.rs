@@ -121,6 +121,7 @@ impl Trial {
                 alias: Some(ALIAS.into()),
                 at: Default::default(),
                 by: None,
+                force: false,
             },
             Command::apply_binding(&file),
         ] {

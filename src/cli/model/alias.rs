@@ -16,11 +16,15 @@ pub(super) struct Alias {
     alias: String,
     /// The version that it names from now on.
     version: u32,
+    /// Move the alias even if it fills a vector column. Vectors of two versions cannot be compared: run `job score` next.
+    #[arg(long)]
+    force: bool,
 }
 
 impl Alias {
     pub(super) async fn run(self, env: &CommandEnv) -> Result {
-        let applied = env.connect().await?.set_alias(&self.name, &self.alias, self.version).await?;
+        let applied =
+            env.connect().await?.set_alias_with(&self.name, &self.alias, self.version, self.force).await?;
         let object = json!({ "name": self.name, "alias": self.alias, "version": self.version, "changes": applied.changes });
         let text = format!("{}@{} is version {}", self.name, self.alias, self.version);
         // The first one is the move itself.

@@ -31,6 +31,9 @@ pub(super) struct Deploy {
     /// Move this alias to the version once it is deployed.
     #[arg(long, value_name = "NAME")]
     alias: Option<String>,
+    /// Move the alias even if it fills a vector column. Vectors of two versions cannot be compared: run `job score` next.
+    #[arg(long, requires = "alias")]
+    force: bool,
     /// Reference rows for drift reports and explanations, such as the training data: a CSV, JSONL or Parquet file with at least
     /// 1,000 rows, and a column for each feature.
     #[arg(long, value_name = "FILE")]
@@ -48,6 +51,7 @@ impl Deploy {
             version: self.version,
             trained_until: self.trained_until,
             alias: self.alias,
+            force: self.force,
             ..files
         };
         if let Some(path) = &self.reference {

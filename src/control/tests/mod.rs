@@ -256,7 +256,7 @@ fn model(name: &str, bytes: &[u8], features: Vec<String>) -> Command {
         outputs: vec![output],
         training: Default::default(),
     };
-    Command::AddModel { version, alias: None, at: Default::default(), by: None }
+    Command::AddModel { version, alias: None, at: Default::default(), by: None, force: false }
 }
 
 /// Starts nodes that bootstrap a cluster together. The first is the seed of all others.

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use super::{Compiled, Decider, TrafficSplit, compile, reasons, rollback};
+use super::{Compiled, Decider, TrafficSplit, compile, reasons, rollback, vectors};
 use crate::catalog::{Binding, Catalog, Command, Map, RolloutChange, RolloutCommand};
 use embergrid_api::resource::rollout::{CandidateSource, RolloutAction};
 use embergrid_base::types::{Error, Result};
@@ -36,10 +36,22 @@ pub fn admit(catalog: &Catalog, command: &Command) -> Result<Catalog> {
     if matches!(command, Command::Apply(set) if !set.force) {
         rollback::check_kept(catalog, &after)?;
     }
+    if needs_same_vectors(command) {
+        vectors::check_unmixed(catalog, &after)?;
+    }
     if needs_room(command) {
         catalog.check_room_for_revisions(&after)?;
     }
     Ok(after)
+}
+
+/// Whether a command can change the model version of a binding, and lacks `force`.
+fn needs_same_vectors(command: &Command) -> bool {
+    match command {
+        Command::Apply(set) => !set.force,
+        Command::AddModel { force, .. } | Command::Rollout(RolloutCommand { force, .. }) => !force,
+        _ => false,
+    }
 }
 
 /// Whether a full revision log refuses the revisions of a command. A rollback is urgent, and cannot be repeated.

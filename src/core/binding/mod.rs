@@ -29,6 +29,7 @@ mod split;
 #[cfg(test)]
 mod tests;
 mod unbound;
+mod vectors;
 mod windowless;
 
 pub use admit::{admit, compile_all, preview};
@@ -44,6 +45,7 @@ pub use reasons::{ReasonsPlan, describe_reasons};
 pub use rollback::{LostRollback, lost_rollbacks, rollbacks_lost_by_deletion};
 pub use scores::{Score, ScoreValue, Scores};
 pub use split::TrafficSplit;
+pub use vectors::{MixedVectors, mixed_vectors};
 pub(crate) use windowless::{is_windowless, set_created};
 
 pub use crate::catalog::{Mode, Nan, OnDeadline};

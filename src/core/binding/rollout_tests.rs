@@ -44,6 +44,7 @@ fn deploy(version: u32, alias: &str) -> Command {
         alias: Some(alias.into()),
         at: Timestamp(0),
         by: None,
+        force: false,
     }
 }
 
@@ -528,7 +529,7 @@ fn an_alias_moves_to_a_new_feature_only_with_read_on_the_map() {
     let deploy = |number, feature: &str, alias: &str, by| {
         let mut version = sample_version(number);
         version.inputs[0].features[0] = feature.into();
-        Command::AddModel { version, alias: Some(alias.into()), at: Timestamp(0), by }
+        Command::AddModel { version, alias: Some(alias.into()), at: Timestamp(0), by, force: false }
     };
     cluster.run(&deploy(3, "radius", "champion", vendor));
     cluster.refuses(&deploy(4, "patient", "champion", vendor), "the new feature `patient`");

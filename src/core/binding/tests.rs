@@ -527,8 +527,15 @@ fn cluster() -> Catalog {
             alias: Some("champion".into()),
             at: Default::default(),
             by: None,
+            force: false,
         },
-        Command::AddModel { version: version(4, "amuont"), alias: None, at: Default::default(), by: None },
+        Command::AddModel {
+            version: version(4, "amuont"),
+            alias: None,
+            at: Default::default(),
+            by: None,
+            force: false,
+        },
     ] {
         admit(&catalog, &command).unwrap();
         catalog.apply(&command).unwrap();

@@ -193,6 +193,7 @@ fn bundled(name: &str, version: u32) -> Package {
         version: None,
         trained_until: None,
         alias: Some("champion".to_owned()),
+        force: false,
         manifest: Some(manifest),
         model_file: "model.onnx".to_owned(),
         files,

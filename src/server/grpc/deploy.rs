@@ -64,6 +64,7 @@ async fn receive_files(
             .map(|until| rows::time("trained_until_ms", until))
             .transpose()?,
         alias: head.alias,
+        force: head.force,
         manifest: head.manifest,
         model_file: head.model_file,
         files,

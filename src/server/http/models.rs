@@ -54,6 +54,7 @@ pub(super) async fn deploy(call: Call) -> Result<Response> {
 async fn package(call: &Call) -> Result<Package> {
     let (version, alias) = (call.parse(parameter::VERSION)?, call.text(parameter::ALIAS).map(str::to_owned));
     let trained_until = call.text(parameter::TRAINED_UNTIL).map(Training::parse_end).transpose()?;
+    let force = call.flag(parameter::FORCE)?;
     let Upload { mut files } = receive(call).await?;
     call.check(Need::Deploy)?;
     let reference =
@@ -72,6 +73,7 @@ async fn package(call: &Call) -> Result<Package> {
         version,
         trained_until,
         alias,
+        force,
         manifest,
         model_file,
         files,

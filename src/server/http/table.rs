@@ -215,11 +215,12 @@ fn deployed_models() -> Vec<Route> {
             .gives::<Explanation>(200),
         Route::new("POST version", "/v1/models/{model}/versions", Deploy, models::deploy)
             .says("Deploys a version from its files.")
-            .query(&[&VERSION, &ALIAS, &REFERENCE, &TRAINED_UNTIL])
+            .query(&[&VERSION, &ALIAS, &FORCE, &REFERENCE, &TRAINED_UNTIL])
             .takes_as::<models::Upload>("multipart/form-data")
             .gives::<models::DeployedModel>(200),
         Route::new("PUT alias", "/v1/models/{model}/aliases/{alias}", Deploy, resources::put_alias)
             .says("Moves an alias, and the bindings that follow it.")
+            .query(&[&FORCE])
             .takes::<resources::Alias>()
             .gives::<Applied>(200),
         Route::new("DELETE model", "/v1/models/{model}", Deploy, resources::delete)

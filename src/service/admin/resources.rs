@@ -15,7 +15,7 @@ use embergrid_api::{
 use embergrid_base::types::{AccessToken, Error, Result, shown_name};
 use embergrid_control::random_token;
 use embergrid_core::{
-    binding::{admit, describe_reasons, lost_rollbacks, rollbacks_lost_by_deletion},
+    binding::{admit, describe_reasons, lost_rollbacks, mixed_vectors, rollbacks_lost_by_deletion},
     catalog::{Action, Catalog, ChangeSet, Command, Need, ResourceKind, Response, kind_named, kinds},
 };
 
@@ -137,6 +137,7 @@ impl Service {
             if set.force {
                 warn_of_lost_rollbacks(&catalog, &after, &mut report);
                 warn_of_alias_evictions(&catalog, &after, &mut report);
+                warn_of_mixed_vectors(&catalog, &after, &mut report);
             }
             for applied in report.iter_mut().filter(|applied| applied.resource.kind == BindingSpec::KIND) {
                 let binding = after.binding(&applied.resource.name)?;
@@ -247,6 +248,20 @@ fn warn_of_lost_rollbacks(before: &Catalog, after: &Catalog, report: &mut [Appli
 fn warn_of_alias_evictions(before: &Catalog, after: &Catalog, report: &mut [Applied]) {
     for applied in report.iter_mut().filter(|applied| applied.resource.kind == ModelSpec::KIND) {
         applied.changes.extend(after.alias_eviction_warning(before, &applied.resource.name));
+    }
+}
+
+/// Adds each warning to the changed binding, or else to the model whose alias it follows.
+fn warn_of_mixed_vectors(before: &Catalog, after: &Catalog, report: &mut [Applied]) {
+    for mixed in mixed_vectors(before, after) {
+        let is_cause = |Resource { kind, name, .. }: &Resource| match kind.as_str() {
+            BindingSpec::KIND => *name == mixed.binding.name,
+            ModelSpec::KIND => Some(name.as_str()) == mixed.binding.spec.model_name(),
+            _ => false,
+        };
+        if let Some(applied) = report.iter_mut().rfind(|applied| is_cause(&applied.resource)) {
+            applied.changes.push(mixed.to_string());
+        }
     }
 }
 

@@ -14,38 +14,38 @@ use embergrid_api::{
 };
 use embergrid_base::types::{Error, Result};
 use embergrid_core::{
-    binding::admit,
+    binding::{admit, mixed_vectors},
     catalog::{Action, Binding, GuardVerdict, Need, RULE_ORDER, Response, kind_named},
 };
 
 impl Handle<Shadow> for Service {
     async fn handle(&self, cx: &mut Context, Shadow { binding, model, file }: Shadow) -> Result<Applied> {
-        self.control_rollout(cx, &binding, RolloutAction::shadow(model.as_deref(), file)?, None).await
+        self.control_rollout(cx, &binding, RolloutAction::shadow(model.as_deref(), file)?, None, false).await
     }
 }
 
 impl Handle<Canary> for Service {
     async fn handle(&self, cx: &mut Context, request: Canary) -> Result<Applied> {
-        let Canary { binding, percent, by, revision } = request;
+        let Canary { binding, percent, by, revision, force } = request;
         if by.is_some() {
             let map = cx.catalog.binding(&binding)?.spec.map.clone();
             cx.check(Need::Direct(Action::Read(&map)))?;
         }
-        self.control_rollout(cx, &binding, RolloutAction::Canary { percent, by }, revision).await
+        self.control_rollout(cx, &binding, RolloutAction::Canary { percent, by }, revision, force).await
     }
 }
 
 impl Handle<Promote> for Service {
     async fn handle(&self, cx: &mut Context, request: Promote) -> Result<Applied> {
-        let Promote { binding, guarded, revision } = request;
-        self.control_rollout(cx, &binding, RolloutAction::Promote { guarded }, revision).await
+        let Promote { binding, guarded, revision, force } = request;
+        self.control_rollout(cx, &binding, RolloutAction::Promote { guarded }, revision, force).await
     }
 }
 
 impl Handle<Rollback> for Service {
     async fn handle(&self, cx: &mut Context, request: Rollback) -> Result<Applied> {
-        let Rollback { binding, only_candidate, revision } = request;
-        self.control_rollout(cx, &binding, RolloutAction::Rollback { only_candidate }, revision).await
+        let Rollback { binding, only_candidate, revision, force } = request;
+        self.control_rollout(cx, &binding, RolloutAction::Rollback { only_candidate }, revision, force).await
     }
 }
 
@@ -89,13 +89,15 @@ impl Service {
     /// With `revision`, it acts only if that is the candidate, or the stable revision of a binding without one.
     ///
     /// # Errors
-    /// `invalid` for a candidate that does not fit; `conflict` if the binding is in another state than the action needs.
+    /// `invalid` for a candidate that does not fit; `conflict` if the binding is in another state than the action needs, or if
+    /// another model version would fill a vector column without `force`.
     async fn control_rollout(
         &self,
         cx: &mut Context,
         name: &str,
         action: RolloutAction,
         revision: Option<u32>,
+        force: bool,
     ) -> Result<Applied> {
         let catalog = cx.catalog.clone();
         let binding = catalog.binding(name)?.clone();
@@ -112,7 +114,7 @@ impl Service {
                 caller.check_candidate(&binding, source)?;
             }
             let adds_candidate = matches!(action, RolloutAction::Shadow(_));
-            let command = binding.command(action, now);
+            let command = binding.command_with(action, now, force);
             let after = admit(&catalog, &command)?;
             if adds_candidate {
                 service.check_footprint(&catalog, &after)?;
@@ -120,6 +122,7 @@ impl Service {
             let mut report = kind_named(BindingSpec::KIND)?.report(&catalog, &after, &binding.name, now)?;
             report.resource.spec = caller.disclose_binding(&binding.name, &report.resource.spec)?;
             report.changes.extend(after.revision_log_warning(&catalog, binding.map));
+            report.changes.extend(mixed_vectors(&catalog, &after).map(|mixed| mixed.to_string()));
             if !caller.may(Action::Read(&binding.spec.map)) {
                 report.diff.clear();
                 report.changes.retain(|change| !change.contains(RULE_ORDER));
@@ -132,6 +135,7 @@ impl Service {
             return Err(outdated(name, "has just changed"));
         }
         cx.act.add_details(revisions);
+        cx.act.add_details(force.then(|| "forced".to_owned()));
         Ok(report)
     }
 }

@@ -182,7 +182,9 @@ fn a_job_follows_its_binding_while_that_is_there() {
         version: 2,
         ..crate::ModelVersion::clone(catalog.model_version("cancer", 1).unwrap())
     };
-    catalog.apply(&Command::AddModel { version, alias: None, at: Default::default(), by: None }).unwrap();
+    catalog
+        .apply(&Command::AddModel { version, alias: None, at: Default::default(), by: None, force: false })
+        .unwrap();
     catalog.apply(&alias(2)).unwrap();
     assert_eq!(job(&catalog, FIRST).state, JobState::Running);
 

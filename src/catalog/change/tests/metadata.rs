@@ -86,6 +86,7 @@ fn add(number: u32, alias: Option<&str>) -> Command {
         alias: alias.map(str::to_owned),
         at: Default::default(),
         by: None,
+        force: false,
     }
 }
 
@@ -272,7 +273,13 @@ fn versions_of_a_model_are_immutable() {
     assert_eq!(
         refused(
             &mut catalog,
-            &Command::AddModel { version: other, alias: None, at: Default::default(), by: None }
+            &Command::AddModel {
+                version: other,
+                alias: None,
+                at: Default::default(),
+                by: None,
+                force: false
+            }
         ),
         "conflict: version 1 of the model `cancer` is there and differs (versions are never reused: deploy it as \
          version 2)"
@@ -307,7 +314,10 @@ fn malformed_signatures_are_refused() {
     let mut refusal = |edit: &dyn Fn(&mut ModelVersion)| {
         let mut version = version(1);
         edit(&mut version);
-        refused(&mut catalog, &Command::AddModel { version, alias: None, at: Default::default(), by: None })
+        refused(
+            &mut catalog,
+            &Command::AddModel { version, alias: None, at: Default::default(), by: None, force: false },
+        )
     };
     assert_eq!(
         refusal(&|version| version.inputs.push(version.inputs[0].clone())),
@@ -383,7 +393,9 @@ fn a_binding_is_applied_once_and_replaced_by_another_definition() {
 fn a_binding_remembers_its_last_definitions_and_whether_their_model_was_removed() {
     let mut catalog = toured();
     let version = ModelVersion { name: "challenger".into(), ..version(1) };
-    catalog.apply(&Command::AddModel { version, alias: None, at: Default::default(), by: None }).unwrap();
+    catalog
+        .apply(&Command::AddModel { version, alias: None, at: Default::default(), by: None, force: false })
+        .unwrap();
     let former = |catalog: &Catalog| catalog.binding("screen").unwrap().former.clone();
     catalog.apply(&Command::apply_binding(&binding("screen", "malignant", "challenger@1"))).unwrap();
     assert_eq!(former(&catalog)[0].model, "cancer");

@@ -40,6 +40,7 @@ impl Bound {
             alias: alias.map(str::to_owned),
             at: Default::default(),
             by: None,
+            force: false,
         }
     }
 
@@ -165,7 +166,13 @@ fn an_expression_for_a_feature_that_no_version_has_read_keeps_the_id() {
         wider.inputs[0].features.push("area".into());
         wider.inputs[0].width = 2;
         catalog
-            .apply(&Command::AddModel { version: wider, alias: None, at: Default::default(), by: None })
+            .apply(&Command::AddModel {
+                version: wider,
+                alias: None,
+                at: Default::default(),
+                by: None,
+                force: false,
+            })
             .unwrap();
         let mut file = binding("screen", "malignant", "cancer@2");
         file.spec.features =

@@ -117,6 +117,7 @@ impl Bench {
             alias: Some("champion".into()),
             at: Default::default(),
             by: None,
+            force: false,
         });
     }
 

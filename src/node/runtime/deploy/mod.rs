@@ -31,7 +31,10 @@ use super::{
 use crate::scoring::options_for;
 use embergrid_base::types::{Digest, Error, Incarnation, NodeId, Result, Timestamp};
 use embergrid_control::try_blocking;
-use embergrid_core::catalog::{Command, LoadKey, ModelVersion, UserId};
+use embergrid_core::{
+    binding::mixed_vectors,
+    catalog::{Command, LoadKey, ModelVersion, UserId},
+};
 
 /// The timeout for notifying another node that a deploy has finished.
 const SETTLE_WITHIN: Duration = Duration::from_secs(10);
@@ -47,6 +50,8 @@ pub struct Package {
     pub trained_until: Option<Timestamp>,
     /// An alias that names it from now on.
     pub alias: Option<String>,
+    /// Whether the alias may move a binding that fills a vector column.
+    pub force: bool,
     /// The manifest's text.
     pub manifest: Option<String>,
     /// The path of the model file.
@@ -78,7 +83,7 @@ pub struct Deployed {
     pub nodes: u32,
     /// The version whose features, nulls and backend a file without a manifest has inherited.
     pub inherited_from: Option<u32>,
-    /// The differences from the previous version, one sentence each; then a warning if a binding has left the alias.
+    /// The differences from the previous version, one sentence each; then warnings about the bindings of the alias.
     pub changes: Vec<String>,
     /// A sentence that says whether it has a drift report, if it came with reference rows or the previous version did.
     pub drift: Option<String>,
@@ -143,9 +148,19 @@ impl Grid {
             let inherited = model.version_before(number).filter(|_| package.manifest.is_none());
             let inherited_from = inherited.map(|before| before.version);
             let before = self.catalog();
-            self.propose(Command::AddModel { version, alias: alias.clone(), at: self.time_of_day(), by })
-                .await?;
-            changes.extend(self.catalog().unfollowed_moves(&before, &name));
+            self.propose(Command::AddModel {
+                version,
+                alias: alias.clone(),
+                at: self.time_of_day(),
+                by,
+                force: package.force,
+            })
+            .await?;
+            let after = self.catalog();
+            changes.extend(after.unfollowed_moves(&before, &name));
+            let mixed =
+                mixed_vectors(&before, &after).filter(|it| it.binding.spec.model_name() == Some(&name));
+            changes.extend(mixed.map(|mixed| mixed.to_string()));
             Ok(Deployed {
                 name,
                 version: number,

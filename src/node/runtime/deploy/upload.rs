@@ -165,6 +165,7 @@ async fn prepare_here(node: &Grid, from: Peer, prepare: Prepare) -> Result<Model
         version,
         trained_until: None,
         alias: None,
+        force: false,
         manifest,
         model_file,
         files,

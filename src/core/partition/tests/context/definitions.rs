@@ -74,6 +74,7 @@ fn empty() -> Catalog {
             alias: None,
             at: Default::default(),
             by: None,
+            force: false,
         })
         .unwrap();
     catalog
@@ -275,7 +276,13 @@ fn an_alias_does_not_move_to_a_model_that_reads_a_label_by_its_name() {
     let leaky = model(2, "fraud");
     let error = admit(
         &catalog,
-        &Command::AddModel { version: leaky, alias: Some("live".into()), at: Default::default(), by: None },
+        &Command::AddModel {
+            version: leaky,
+            alias: Some("live".into()),
+            at: Default::default(),
+            by: None,
+            force: false,
+        },
     )
     .unwrap_err();
     assert!(error.message.contains("the column `fraud` is a label"), "{error}");

@@ -23,6 +23,7 @@ export function Dialogs({ children }) {
  *
  * - `grant`: without it the button is disabled. `tone`: `primary`, or `danger` if data or work is lost.
  * - `fields`: inputs, each with `name`, `label` and optionally `value`, `hint` and `options`.
+ * - `canForce`: after a refusal that `--force` overrides, the dialog offers that option, as `values.force`.
  * - `command(values)`: the command line. `run(values)`: acts, and may return markup, which is shown until the user closes it.
  */
 export function Action({ grant, small, ...action }) {
@@ -33,7 +34,7 @@ export function Action({ grant, small, ...action }) {
       onClick=${() => open({ ...action })}>${action.label}</button>`;
 }
 
-function Dialog({ label, title, text, tone, fields = [], command, run, onClose }) {
+function Dialog({ label, title, text, tone, fields = [], canForce, command, run, onClose }) {
   const dialog = useRef(null);
   const [values, setValues] = useState(() => Object.fromEntries(fields.map(({ name, value, options }) => [name, value ?? options?.[0] ?? ""])));
   const [{ isBusy, error, result }, setState] = useState({});
@@ -54,6 +55,7 @@ function Dialog({ label, title, text, tone, fields = [], command, run, onClose }
       if (result) setState({ result });
       else dialog.current?.close();
     } catch (error) {
+      if (canForce && error.hint?.includes("--force")) setValues({ force: false, ...values });
       const hint = "it is unknown whether the action took effect: check before you repeat it";
       setState({ error: error.kind === "unreachable" ? new ApiError(error.kind, error.message, hint) : error });
     }
@@ -67,6 +69,7 @@ function Dialog({ label, title, text, tone, fields = [], command, run, onClose }
     ${fields.map((field) => html`<${Field} ...${field} value=${values[field.name]} onInput=${edit(field.name)} />`)}
     <${Command} text=${command(values)} />
     ${error && html`<${Problem} error=${error} />`}
+    ${"force" in values && html`<label class="check"><input type="checkbox" checked=${values.force} onChange=${(event) => setValues({ ...values, force: event.target.checked })} />Do it anyway</label>`}
     <div class="tools">
       <button type="button" onClick=${close} disabled=${isBusy} autofocus=${fields.length === 0}>Not now</button>
       <button class=${tone === "danger" ? "primary danger" : "primary"} aria-disabled=${isBusy}>${isBusy ? "Working…" : label}</button>

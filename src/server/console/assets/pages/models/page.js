@@ -71,13 +71,13 @@ function Model({ model: { name, spec, status }, bindings }) {
 }
 
 function SetAlias({ model, version, aliases }) {
-  async function run({ alias }) {
-    const { changes } = await request("PUT", path`models/${model}/aliases/${alias}`, { body: { version } });
-    const unfollowed = changes.filter((change) => change.includes("no longer follows"));
-    return unfollowed.length > 0 && html`<p>The alias is set.</p><${Warnings} of=${unfollowed} />`;
+  async function run({ alias, force }) {
+    const { changes } = await request("PUT", path`models/${model}/aliases/${alias}`, { query: { force }, body: { version } });
+    const warnings = changes.filter((change) => /no longer follows|cannot be compared/.test(change));
+    return warnings.length > 0 && html`<p>The alias is set.</p><${Warnings} of=${warnings} />`;
   }
   return html`
-    <${Action} small grant="deploy:${model}" label="Set alias" title="Point an alias at ${model}@${version}?"
+    <${Action} small canForce grant="deploy:${model}" label="Set alias" title="Point an alias at ${model}@${version}?"
       text="Every binding that follows the alias scores with this version at once, without a comparison."
-      fields=${[{ name: "alias", label: "Alias", value: aliases[0] }]} command=${({ alias }) => cli("model alias", [model, alias, version])} run=${run} />`;
+      fields=${[{ name: "alias", label: "Alias", value: aliases[0] }]} command=${({ alias, force }) => cli("model alias", [model, alias, version], { force })} run=${run} />`;
 }

@@ -56,8 +56,9 @@ function Rules({ decision, other }) {
 
 /** The properties of an `Action` that calls a verb of the binding. Its options are those of the command. */
 const verb = (name, binding, options) => ({
-  command: (values) => cli(`binding ${name}`, [binding], options(values)),
-  run: async (values) => void (await post(path`bindings/${binding}/${name}`, numeric(options(values)))),
+  canForce: name !== "shadow",
+  command: (values) => cli(`binding ${name}`, [binding], { ...options(values), force: values.force }),
+  run: async (values) => void (await post(path`bindings/${binding}/${name}`, numeric({ ...options(values), ...(values.force && { force: true }) }))),
 });
 
 function numeric({ percent, ...options }) {
