@@ -224,6 +224,10 @@ mutants! {
     RescoresEveryWrite,
     /// Rule 57: a write that changes an input keeps the score.
     KeepsStaleScores,
+    /// Rule 102: a write keeps a later score, although the earlier one is computed again.
+    KeepsLaterScores,
+    /// Rule 102: a job replaces an earlier score, and leaves the later one.
+    JobKeepsLaterScores,
     /// Rule 23: a row without its score is not marked.
     StoresUnmarked,
     /// Rule 23: a new primary does not look for marks.

@@ -10,6 +10,7 @@ mod backup;
 mod bad_input;
 mod bounds;
 mod burn;
+mod chain;
 mod closing;
 mod comparison;
 mod context;

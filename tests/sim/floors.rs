@@ -73,8 +73,8 @@ pub(crate) const ROLLOUTS: [(&str, u64); 4] =
     [("canary_rows", 1_000), ("steps_passed", 50), ("steps_failed", 30), ("stale_verdicts", 50)];
 
 /// The same with processors.
-pub(crate) const PROCESSORS: [(&str, u64); 3] =
-    [("updated_rows", 10_000), ("rescored_rows", 2_000), ("updates_cut", 1_000)];
+pub(crate) const PROCESSORS: [(&str, u64); 4] =
+    [("updated_rows", 10_000), ("rescored_rows", 2_000), ("updates_cut", 1_000), ("chained_rows", 2_000)];
 
 /// The same with erasures.
 pub(crate) const ERASURES: [(&str, u64); 2] = [("erased_addresses", 500), ("erased_copies", 500)];

@@ -132,7 +132,7 @@ fn feature_map(name: &str) -> MapFile {
     MapFile { key_name: Some("id".into()), schema, ..MapFile::plain(name) }
 }
 
-fn model(version: u32) -> ModelVersion {
+pub(crate) fn model(version: u32) -> ModelVersion {
     let input = InputSignature {
         name: "X".into(),
         kind: ElementKind::I64,

@@ -37,6 +37,7 @@ mod arguments;
 mod asked;
 mod cases;
 mod caught;
+mod chain;
 mod clock;
 mod cluster;
 mod dice;

@@ -180,7 +180,7 @@ fn plans_for(mutant: Mutant) -> fn(u64) -> Plan {
     if breaks(101) {
         return rolling;
     }
-    if breaks(90) {
+    if breaks(90) || breaks(102) {
         return processors;
     }
     if breaks(91) {

@@ -6,10 +6,10 @@ use embergrid_base::types::{Digest, Error};
 use embergrid_core::catalog::{Blob, Command, Invocation, Job, JobTask, NewJob, RowUpdate};
 use embergrid_core::partition::{ProcessorOutput, ProcessorTask, RowEdit, View};
 
-use crate::grid;
+use crate::{chain, grid};
 
 /// The maps that it runs on.
-pub(crate) const MAPS: [&str; 3] = [grid::STRICT, grid::LENIENT, grid::LATER];
+pub(crate) const MAPS: [&str; 4] = [grid::STRICT, grid::LENIENT, grid::LATER, chain::MAP];
 /// Jobs select the rows with a smaller amount.
 pub(crate) const SELECTED_BELOW: i64 = 800;
 /// Its arguments, beside a number to add.
@@ -57,13 +57,10 @@ pub(crate) fn start_job(map: &str, step: i64, is_sql: bool) -> Command {
     })
 }
 
-/// Starts a job that scores all rows of the map without decisions.
-pub(crate) fn start_scoring() -> Command {
-    let task = JobTask::Score {
-        binding: grid::binding(grid::LATER, "store_unscored").name,
-        includes_decided: false,
-    };
-    Command::StartJob(NewJob::new(grid::LATER, task, Default::default()))
+/// Starts a job that scores all rows of a map without decisions by the model `risk`.
+pub(crate) fn start_scoring(map: &str) -> Command {
+    let task = JobTask::Score { binding: grid::binding(map, "store_unscored").name, includes_decided: false };
+    Command::StartJob(NewJob::new(map, task, Default::default()))
 }
 
 /// Whether the job with this step is told to decide its rows again.

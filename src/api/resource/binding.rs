@@ -47,7 +47,8 @@ pub struct BindingSpec {
     /// The treatment of NaN in a feature.
     #[serde(default)]
     pub nan: Nan,
-    /// The SQL expression of each feature. A feature that is not listed is read from the column of the same name.
+    /// The SQL expression of each feature. A feature that is not listed is read from the column of the same name. It may read the scores
+    /// of the map's other bindings, without a cycle.
     #[serde(default)]
     pub features: BTreeMap<String, String>,
     /// The output element for each score column, such as `probabilities.malignant` or `prediction`; for a column of the type

@@ -1,15 +1,17 @@
 //! Validation of commands before they are proposed: all bindings must still compile afterwards.
 
-use std::sync::Arc;
+use std::{collections::BTreeSet, sync::Arc};
 
-use super::{Compiled, Decider, TrafficSplit, compile, reasons, rollback, vectors};
+use super::{Compiled, Decider, TrafficSplit, chain, compile, reasons, rollback, vectors};
 use crate::catalog::{Binding, Catalog, Command, Map, RolloutChange, RolloutCommand};
 use embergrid_api::resource::rollout::{CandidateSource, RolloutAction};
 use embergrid_base::types::{Error, Result};
 
-/// Compiles the bindings of one map that have a model, by name.
+/// Compiles the bindings of one map that have a model, in topological order: each follows those whose scores it reads.
 pub fn compile_all(catalog: &Catalog, map: &Map) -> Result<Vec<Arc<Compiled>>> {
-    catalog.bindings_of(map.id).filter_map(|binding| compile_one(catalog, binding).transpose()).collect()
+    let compiled =
+        catalog.bindings_of(map.id).filter_map(|binding| compile_one(catalog, binding).transpose());
+    chain::in_stages(catalog, map, compiled.collect::<Result<_>>()?)
 }
 
 pub(super) fn compile_one(catalog: &Catalog, binding: &Binding) -> Result<Option<Arc<Compiled>>> {
@@ -73,18 +75,18 @@ pub fn preview(catalog: &Catalog, name: &str, source: &CandidateSource) -> Resul
     check_changed(catalog, &after).map(|()| after)
 }
 
-/// Compiles the bindings of `after` that may not compile as in `catalog`.
+/// Compiles the bindings of `after` that may not compile as in `catalog`. Features and conditions also depend on the other bindings
+/// of their map, whose scores they read.
 fn check_changed(catalog: &Catalog, after: &Catalog) -> Result<()> {
-    for binding in after.bindings() {
-        let name = &binding.name;
-        let unchanged = catalog.binding(name).is_ok_and(|before| before == binding)
-            && catalog.map(&binding.spec.map)? == after.map(&binding.spec.map)?;
-        if !unchanged {
-            compile_one(after, binding)?;
+    for name in BTreeSet::from_iter(after.bindings().map(|binding| &binding.spec.map)) {
+        let map = after.map(name)?;
+        if catalog.map(name).is_ok_and(|before| before == map)
+            && catalog.bindings_of(map.id).eq(after.bindings_of(map.id))
+        {
+            continue;
         }
-        // Conditions also depend on the other bindings of their map, whose scores they read.
-        let has_same_peers = || catalog.bindings_of(binding.map).eq(after.bindings_of(binding.map));
-        if !(unchanged && has_same_peers()) {
+        compile_all(after, map)?;
+        for binding in after.bindings_of(map.id) {
             Decider::compile(after, binding)?;
             reasons::check_selection(after, binding)?;
             reasons::check_adverse(after, binding)?;

@@ -69,6 +69,7 @@ fn compile_binding(binding: &Binding, map: &Map, model: &ModelVersion, purpose: 
         on_deadline: spec.on_deadline,
         nan: spec.nan,
         outputs: outputs::plan(binding, schema, model)?,
+        score_inputs: score_inputs(&inputs, schema),
         reads: reads::plan(binding, &inputs, schema),
         former: binding
             .former
@@ -82,6 +83,11 @@ fn compile_binding(binding: &Binding, map: &Map, model: &ModelVersion, purpose: 
     let reasons =
         spec.reasons.as_ref().map(|spec| ReasonsPlan::compile(spec, binding, &compiled, map, schema, model));
     Ok(Compiled { reasons: reasons.transpose().map_err(|error| error.within("[reasons]"))?, ..compiled })
+}
+
+fn score_inputs(inputs: &[InputPlan], schema: &Schema) -> Vec<usize> {
+    let read = inputs.iter().flat_map(|input| &input.features).flat_map(|feature| feature.source.columns());
+    Vec::from_iter(BTreeSet::from_iter(read.filter(|at| schema.columns()[*at].is_score)))
 }
 
 fn check_on_deadline(spec: &BindingSpec, map: &Map) -> Result<()> {

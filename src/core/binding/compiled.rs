@@ -37,6 +37,8 @@ pub struct Compiled {
     pub nan: Nan,
     /// The source of each score column.
     pub outputs: Vec<OutputPlan>,
+    /// The scores of other bindings that its features read, in ascending order.
+    pub score_inputs: Vec<usize>,
     /// The reasons that it stores.
     pub reasons: Option<ReasonsPlan>,
     /// The source of each input of the model, in the model's order.

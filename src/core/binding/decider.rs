@@ -32,7 +32,7 @@ pub struct Decider {
     pub decisions: Vec<Decision>,
     /// The columns that its rules read, without scores, in ascending order.
     pub inputs: Vec<usize>,
-    /// The score columns that its rules read, in ascending order.
+    /// The score columns that its rules read, in ascending order. In a view also [those behind them](Self::with_earlier_scores).
     pub scores: Vec<usize>,
     /// The columns that only other revisions of its rules read, with the first and the last of these.
     former_inputs: Vec<(usize, RangeInclusive<u32>)>,
@@ -60,6 +60,18 @@ impl Decider {
     pub fn compile(catalog: &Catalog, binding: &Binding) -> Result<Option<Decider>> {
         let compiled = binding.spec.decision.as_ref().map(|spec| compile(catalog, binding, spec));
         compiled.transpose().map_err(|error| error.within(format_args!("binding `{}`", binding.name)))
+    }
+
+    /// Adds the scores from which those of its rules are computed: a decision rests on the whole chain (protocol rule 102).
+    /// `bindings` are those of its map, in topological order.
+    #[must_use]
+    pub fn with_earlier_scores(mut self, bindings: &[Arc<Compiled>]) -> Self {
+        for binding in bindings.iter().rev() {
+            if self.reads_scores_of(binding) {
+                self.scores.extend(&binding.score_inputs);
+            }
+        }
+        Decider { scores: Vec::from_iter(BTreeSet::from_iter(self.scores)), ..self }
     }
 
     /// The index in [`decisions`](Self::decisions) for a row.

@@ -83,6 +83,11 @@ impl Compiled {
                 }
             }
         }
+        if !self.score_inputs.is_empty() {
+            for (lane, (row, _)) in rows.iter().enumerate() {
+                self.chain_refusal(*row).into_iter().for_each(|error| refusals.add(lane, error));
+            }
+        }
         let steps: SmallVec<[_; 2]> = rows.iter().map(|_| StepBudget::for_row()).collect();
         let rows = Vec::from_iter(
             rows.iter().zip(&steps).map(|((row, key), steps)| BatchRow::new(*row, *key, steps)),

@@ -8,6 +8,9 @@
 mod admit;
 mod adverse;
 mod cast;
+mod chain;
+#[cfg(test)]
+mod chain_tests;
 mod codes;
 mod compile;
 mod compiled;

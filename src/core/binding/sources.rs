@@ -61,7 +61,7 @@ pub(super) fn compiled(expression: Expr, element: Element<'_>, schema: &Schema) 
 
 fn column(name: &str, element: Element<'_>, schema: &Schema) -> Result<Source> {
     let at = schema.require(name)?;
-    check_written(at, schema)?;
+    check_visible(at, schema)?;
     match schema.columns()[at].kind {
         kind if element.takes(kind) => Ok(Source::Column(at)),
         kind @ Kind::Vector(len) if element.takes_vector(kind) => {
@@ -78,7 +78,7 @@ fn column(name: &str, element: Element<'_>, schema: &Schema) -> Result<Source> {
 
 fn expression(text: &str, element: Element<'_>, key: Option<KeyKind>, schema: &Schema) -> Result<Source> {
     let expression = Expr::parse(text, &Scope::feature(schema, key))?;
-    expression.columns().try_for_each(|column| check_written(column, schema))?;
+    expression.columns().try_for_each(|column| check_visible(column, schema))?;
     match expression.kind() {
         Some(kind) if element.takes(kind) || element.takes_vector(kind) => {
             Ok(Source::Expression(Arc::new(expression)))
@@ -132,8 +132,8 @@ fn misfit(what: std::fmt::Arguments<'_>, kind: Kind, element: Element<'_>) -> Er
     Error::invalid(format!("{what} is {kind}, not {}", element.wanted()))
 }
 
-/// Refuses score columns as features: at a write they hold null, or the scores of the previous row.
-fn check_written(column: usize, schema: &Schema) -> Result<()> {
+/// Refuses the grid's own columns as features.
+fn check_visible(column: usize, schema: &Schema) -> Result<()> {
     let column = &schema.columns()[column];
     if column.name == CREATED {
         return Err(Error::invalid(format!("the column `{CREATED}` is null until the row is committed")));
@@ -143,11 +143,7 @@ fn check_written(column: usize, schema: &Schema) -> Result<()> {
             "it differs between rows that were served and rows that were loaded: a model may not read it",
         ));
     }
-    if !column.is_score {
-        return Ok(());
-    }
-    Err(Error::invalid(format!("the column `{}` is a score, which is null until scored", column.name))
-        .hint("features are read from columns that clients write"))
+    Ok(())
 }
 
 impl Source {

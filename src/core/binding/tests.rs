@@ -343,11 +343,6 @@ fn expressions_follow_the_same_policies() {
 
     let refusal = |text: &str| with_features(&[("x", text)], inputs()).unwrap_err().to_string();
     assert_eq!(
-        refusal("risk * 2"),
-        "binding `risk`: input `X`: feature `x`: the column `risk` is a score, which is null until scored (features \
-         are read from columns that clients write)"
-    );
-    assert_eq!(
         refusal("upper(country)"),
         "binding `risk`: input `X`: feature `x`: `upper(country)` is str, not a number"
     );
@@ -466,18 +461,13 @@ fn outputs_go_by_label_index_or_name() {
 }
 
 #[test]
-fn features_must_be_columns_that_clients_write() {
+fn features_must_be_columns_of_their_type() {
     let refusal = |feature: &str| {
         compiled(file(), vec![input("X", ElementKind::F32, 1, &[feature])]).unwrap_err().to_string()
     };
     assert_eq!(
         refusal("amont"),
         "binding `risk`: input `X`: feature `amont`: there is no column `amont` (did you mean `amount`?)"
-    );
-    assert_eq!(
-        refusal("risk"),
-        "binding `risk`: input `X`: feature `risk`: the column `risk` is a score, which is null until scored \
-         (features are read from columns that clients write)"
     );
     assert_eq!(
         refusal("country"),

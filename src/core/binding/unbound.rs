@@ -71,6 +71,7 @@ impl Compiled {
             on_deadline: OnDeadline::Reject,
             nan: if model.inputs.iter().all(takes_nan) { Nan::Pass } else { Nan::Reject },
             outputs,
+            score_inputs: Vec::new(),
             reads: ReadSet::default(),
             reasons: None,
             former: Vec::new(),

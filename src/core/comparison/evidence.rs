@@ -31,9 +31,8 @@ impl Pairing {
     /// The columns whose values could not be had for a row. The scores under test are not among them, nor is a computed column that
     /// fails or reads NaN: it would do so again.
     fn lacking_columns(&self, row: RowRef<'_>, key: KeyRef<'_>) -> Vec<usize> {
-        let Contender { binding, view, .. } = &self.candidate;
-        let is_tested =
-            |at: usize| binding.iter().flat_map(|binding| &binding.outputs).any(|output| output.column == at);
+        let view = &self.candidate.view;
+        let is_tested = |at: usize| self.candidate.models().any(|binding| binding.fills(at));
         let mut lacking: Vec<usize> =
             (0..self.schema.columns().len()).filter(|at| row.lacks(*at) && !is_tested(*at)).collect();
         let (computed, steps) =
@@ -51,12 +50,12 @@ impl Pairing {
     }
 }
 
-/// The inputs of a side's model, and the columns whose absence can have led to its decisions.
+/// The inputs of a side's models, and the columns whose absence can have led to its decisions.
 fn inputs<'a>(
     side: &'a Contender,
     result: Option<&'a Evaluated<'_>>,
 ) -> impl Iterator<Item = usize> + use<'a> {
     let decided = result.map_or(&[][..], |result| &result.decided);
     let of_rules = decided.iter().flat_map(|made| made.decider.causes(made.index));
-    side.binding.iter().flat_map(|binding| binding.input_columns()).chain(of_rules)
+    side.models().flat_map(|binding| binding.input_columns()).chain(of_rules)
 }

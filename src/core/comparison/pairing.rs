@@ -33,9 +33,11 @@ pub struct Case {
 pub struct Contender {
     /// Its model; none for rules alone.
     pub binding: Option<Arc<Compiled>>,
+    /// The bindings that read its scores, directly or through others, in topological order.
+    pub(super) later: Vec<Arc<Compiled>>,
     /// Its number; none if it is not in the catalog.
     pub(super) revision: Option<u32>,
-    /// Its own rules, and those of other bindings that read its scores.
+    /// Its own rules, and those of other bindings that rest on its scores.
     pub(super) deciders: Vec<Arc<Decider>>,
     pub(super) view: Arc<MapView>,
 }
@@ -52,7 +54,13 @@ impl Contender {
         let deciders = view.deciders.iter().filter(is_affected).cloned().collect();
         let of_rules = view.deciders.iter().find(is_own).map(|decider| decider.revision);
         let revision = of_rules.or(binding.as_ref().map(|binding| binding.revision));
-        Contender { binding, revision, deciders, view: view.clone() }
+        let later = binding.iter().flat_map(|binding| binding.later_among(&view.bindings)).cloned().collect();
+        Contender { binding, later, revision, deciders, view: view.clone() }
+    }
+
+    /// Its model and the later ones, in the order in which they run. A candidate is judged by all the scores that it changes.
+    pub fn models(&self) -> impl Iterator<Item = &Arc<Compiled>> {
+        self.binding.iter().chain(&self.later)
     }
 
     /// Its model, as `name@version`.
@@ -60,9 +68,9 @@ impl Contender {
         self.binding.as_ref().map(|binding| format!("{}@{}", binding.model.name, binding.model.version))
     }
 
-    /// Its numeric score columns.
+    /// The numeric score columns of its [models](Self::models).
     pub(super) fn scores(&self) -> impl Iterator<Item = usize> {
-        let outputs = self.binding.iter().flat_map(|binding| &binding.outputs);
+        let outputs = self.models().flat_map(|binding| &binding.outputs);
         outputs
             .filter(|output| !matches!(output.kind, Kind::Str | Kind::Vector(_)))
             .map(|output| output.column)
@@ -97,14 +105,25 @@ impl Pairing {
         })
     }
 
-    /// Decides a row under one side, with the scores that its model has given.
+    /// The packed row of a case, with these scores in place of the stored ones.
+    ///
+    /// # Errors
+    /// `invalid` if the row cannot hold them.
+    pub fn with_scores<'a>(&self, case: &'a Case, scores: &[Score]) -> Result<Cow<'a, [u8]>> {
+        if scores.is_empty() {
+            return Ok(case.record.value().into());
+        }
+        let values: SmallVec<[_; 2]> =
+            scores.iter().map(|score| (score.column, score.value.scalar())).collect();
+        Ok(with_scores(&self.schema, case.record.value(), &values)?.into())
+    }
+
+    /// Decides a row under one side, with the scores that its models have given.
     ///
     /// # Errors
     /// `invalid` if a score is not finite, or the row cannot hold it.
     pub fn evaluate(&self, side: &Contender, case: &Case, scores: &[Score]) -> Result<Evaluated<'static>> {
-        let values: SmallVec<[_; 2]> =
-            scores.iter().map(|score| (score.column, score.value.scalar())).collect();
-        let row = with_scores(&self.schema, case.record.value(), &values)?;
+        let row = self.with_scores(case, scores)?.into_owned();
         self.check_finite(&row)?;
         let (key, scored) = (KeyRef::from_packed(case.record.key())?, RowRef::trusted(&self.schema, &row)?);
         let decided = Decided::all(side.deciders.iter(), key, scored, None);

@@ -3,6 +3,7 @@
 use std::{future::ready, sync::Arc};
 
 use embergrid_base::{
+    mutant::Mutant,
     row::{Editor, RowRef, Scalar},
     types::{Error, JobId, Result, Timestamp},
 };
@@ -155,7 +156,7 @@ impl Scoring {
         !self.includes_decided && map.is_behind_decision(&self.binding, row)
     }
 
-    /// Adds scores to a row, given by their columns. Its version and its expiry stay.
+    /// Adds scores to a row, given by their columns. Its version and its expiry stay, and its later scores are owed again (rule 102).
     pub(crate) fn scored<'a>(
         &self,
         map: &MapView,
@@ -164,14 +165,15 @@ impl Scoring {
     ) -> Result<Amendment> {
         let binding = &*self.binding;
         let schema = map.map.schema().ok_or_else(|| Error::internal("a plain map is scored"))?;
-        let void =
-            void_columns(before, map, binding).filter(|void| scores.clone().all(|(at, _)| at != *void));
+        let is_replaced = |at: usize| binding.fills(at) && !Mutant::JobKeepsLaterScores.is_on();
+        let base = &map.without_later_scores(before, is_replaced, self.includes_decided)?;
+        let void = void_columns(base, map, binding).filter(|void| scores.clone().all(|(at, _)| at != *void));
         let values: SmallVec<[_; 4]> = scores.clone().chain(void.map(|at| (at, Scalar::Null))).collect();
-        let mut editor = Editor::new(schema, before.value())?;
+        let mut editor = Editor::new(schema, base.value())?;
         editor.set_all(&values)?;
         editor.mark(map.decisions_on(binding, before).map(|decider| decider.column));
         let value = editor.finish()?;
-        let mut lineage = lineage_of_others(before, map, binding);
+        let mut lineage = lineage_of_others(base, map, binding);
         let mut from = Lineage::scored(binding.id, binding.model.version, binding.revision);
         from.job = Some(self.job);
         lineage.push(if before.unscored() && !is_settled(binding, before) {
@@ -181,8 +183,8 @@ impl Scoring {
             let replaced = before.lineage().find(|replaced| binding.has_had(replaced.binding));
             Lineage { owed_reasons: replaced.and_then(|replaced| replaced.owed_reasons), ..from }
         });
-        let lacks = |other: &Arc<Compiled>| other.id != binding.id && !is_settled(other, before);
-        let unscored = before.unscored() && map.bindings.iter().any(lacks);
+        let lacks = |other: &Arc<Compiled>| other.id != binding.id && !is_settled(other, base);
+        let unscored = base.unscored() && map.bindings.iter().any(lacks);
         Ok(Amendment::new(before, Record::new(&Parts { value: &value, unscored, lineage, ..before.parts() })))
     }
 

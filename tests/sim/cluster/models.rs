@@ -8,7 +8,7 @@ use embergrid_core::binding::{Compiled, Features, Matrix, Score, ScoreValue, Sco
 use embergrid_core::partition::{ReasonsTask, ScoreTask, Ticket, View};
 
 use crate::dice::Dice;
-use crate::grid;
+use crate::{chain, grid};
 
 pub(crate) type Scored = (PartitionId, Ticket, Result<Scores, Error>);
 
@@ -91,10 +91,14 @@ pub(crate) fn predict(
 ) -> Result<Scores, Error> {
     let mut features = Features::new(binding);
     binding.gather(&row, key, &mut features)?;
-    let Matrix::I64 { data, .. } = &features.inputs[0] else { panic!("the model takes i64") };
-    let value = grid::risk(data[0], binding.model.version) + f32::from(u8::from(is_wrong));
-    let column = binding.outputs[0].column;
-    Ok([Score { column, value: ScoreValue::F32(value) }].into_iter().collect())
+    let value = match &features.inputs[0] {
+        Matrix::I64 { data, .. } => {
+            ScoreValue::F32(grid::risk(data[0], binding.model.version) + f32::from(u8::from(is_wrong)))
+        }
+        Matrix::F32 { data, .. } => chain::predict(data),
+        other => panic!("no model takes {other:?}"),
+    };
+    Ok([Score { column: binding.outputs[0].column, value }].into_iter().collect())
 }
 
 /// The delay of a processor's output. Some calls find no instance.

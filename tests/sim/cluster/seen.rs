@@ -43,6 +43,7 @@ pub(crate) struct Seen {
     pub(crate) updated_rows: u64,
     pub(crate) rescored_rows: u64,
     pub(crate) updates_cut: u64,
+    pub(crate) chained_rows: u64,
     pub(crate) canary_rows: u64,
     pub(crate) steps_passed: u64,
     pub(crate) steps_failed: u64,
@@ -203,7 +204,7 @@ impl Seen {
     }
 
     /// All counts by name, without the trace.
-    pub(crate) fn each(&mut self) -> [(&'static str, &mut u64); 116] {
+    pub(crate) fn each(&mut self) -> [(&'static str, &mut u64); 117] {
         [
             ("steps", &mut self.steps),
             ("operations", &mut self.operations),
@@ -234,6 +235,7 @@ impl Seen {
             ("updated_rows", &mut self.updated_rows),
             ("rescored_rows", &mut self.rescored_rows),
             ("updates_cut", &mut self.updates_cut),
+            ("chained_rows", &mut self.chained_rows),
             ("canary_rows", &mut self.canary_rows),
             ("steps_passed", &mut self.steps_passed),
             ("steps_failed", &mut self.steps_failed),

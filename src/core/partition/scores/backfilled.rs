@@ -25,7 +25,8 @@ pub(crate) enum ReplayMode {
 /// The record with features that a backfill has computed. Computed columns follow them, and their errors go to `incidents`.
 ///
 /// Decisions and the scores behind them stay, and are stale if their inputs change. Other scores whose inputs are filled are void,
-/// and owed again. A recompute leaves them to `job score`.
+/// and owed again, as are the later scores that depend on them.
+/// A recompute leaves them to `job score`.
 pub(crate) fn with_features(
     map: &MapView,
     old: &Record,
@@ -61,10 +62,12 @@ pub(crate) fn with_features(
     }
     let value = editor.finish()?;
     let lineage = old.lineage().filter(|from| !voided.contains(&from.binding)).collect();
-    Ok(Record::new(&Parts {
+    let new = Record::new(&Parts {
         value: &value,
         lineage,
         unscored: old.unscored() || !voided.is_empty(),
         ..old.parts()
-    }))
+    });
+    let is_void = |at: usize| voided.iter().filter_map(|id| map.owner(*id)).any(|binding| binding.fills(at));
+    map.without_later_scores(&new, is_void, false)
 }

@@ -12,7 +12,7 @@ use super::{kept::KeptScores, requests::ScoreSet};
 use crate::{
     binding::{Compiled, Scores, TrafficSplit},
     catalog::{Catalog, Map},
-    partition::MapView,
+    partition::{MapView, Ticket},
     store::{Lineage, Record},
 };
 
@@ -90,11 +90,14 @@ impl Assignment {
             return (!kept.decided.contains(&decider.binding)).then_some(self.by);
         };
         let is_late = scores.missing().any(|late| late.id == binding.id);
-        let is_scored = scores.computed().any(|(of, scores)| of.id == binding.id && are_finite(scores));
+        let is_scored = || {
+            scores.computed().any(|(of, scores)| of.id == binding.id && are_finite(scores))
+                && binding.later_among(&serving.bindings).iter().all(|later| !scores.is_refused(later.id))
+        };
         (!kept.contains(binding.id)).then_some(match self.by {
             ServedBy::Candidate if is_late => ServedBy::CandidateLate,
             // A row that neither revision can take is no difference between them.
-            ServedBy::CandidateFailed if !is_scored => ServedBy::Stable,
+            ServedBy::CandidateFailed if !is_scored() => ServedBy::Stable,
             by => by,
         })
     }
@@ -120,11 +123,33 @@ impl MapView {
         })
     }
 
-    /// The stable revision of `binding`, if that is the candidate and has failed with this result.
-    pub(crate) fn stand_in(&self, binding: &Compiled, result: &Result<Scores>) -> Option<&Arc<Compiled>> {
+    /// The candidate's view, if `binding` is the candidate.
+    pub(crate) fn candidate_view_of(&self, binding: &Compiled) -> Option<&Arc<MapView>> {
         let candidate = self.candidate.as_ref()?;
-        let is_candidate = candidate.name == binding.name && candidate.revision == binding.revision;
-        self.binding_named(&binding.name).filter(|_| is_candidate && !result.as_ref().is_ok_and(are_finite))
+        (candidate.name == binding.name && candidate.revision == binding.revision).then_some(&candidate.view)
+    }
+
+    /// Whether the result of a request is a failure of the candidate: its own, or the refusal of a later binding that has got its scores.
+    pub(crate) fn is_candidate_failure(
+        &self,
+        scores: &ScoreSet,
+        ticket: Ticket,
+        result: &Result<Scores>,
+    ) -> bool {
+        let Some(binding) = self.candidate.as_ref().and_then(|_| scores.binding(ticket)) else {
+            return false;
+        };
+        if self.candidate_view_of(binding).is_some() {
+            return !result.as_ref().is_ok_and(are_finite);
+        }
+        let is_upstream = |earlier: &Compiled| {
+            let view = self.candidate_view_of(earlier);
+            view.is_some_and(|view| {
+                earlier.later_among(&view.bindings).iter().any(|later| later.id == binding.id)
+            })
+        };
+        result.as_ref().is_err_and(|error| !error.is_transient())
+            && scores.computed().any(|(earlier, _)| is_upstream(earlier))
     }
 
     /// Whether both assign the same rows to the same candidate.

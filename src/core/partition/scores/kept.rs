@@ -10,7 +10,10 @@ use embergrid_base::{
 };
 use smallvec::SmallVec;
 
-use super::overwrite::{Overwrite, score_reads, was_read};
+use super::{
+    overwrite::{Overwrite, score_reads, was_read},
+    requests::ScoreSet,
+};
 use crate::{
     binding::{Compiled, Mode},
     partition::{MapView, draft::Draft},
@@ -36,7 +39,8 @@ pub(crate) struct KeptScores {
 
 impl KeptScores {
     /// The decisions that a write does not make again, the scores behind them, and the other scores whose inputs are the same.
-    pub(crate) fn find(write: &Overwrite<'_>) -> Self {
+    /// `computed` has the scores that the write has got so far.
+    pub(crate) fn find(write: &Overwrite<'_>, computed: &ScoreSet) -> Self {
         let (mut kept, map) = (KeptScores::default(), write.map);
         if Mutant::RescoresEveryWrite.is_on() {
             return kept;
@@ -54,23 +58,42 @@ impl KeptScores {
         }
         kept.has_decision =
             kept.decided_before(write) || (redecided.is_empty() && keeps_retired_decision(write));
-        // A binding that decides again also scores again, so that one revision makes both.
-        for binding in map.bindings.iter().filter(|binding| !is_redecided(binding.id)) {
-            if kept.has_decision
-                && map.is_behind_decision(binding, write.old)
-                && !redecided.iter().any(|decider| decider.reads_scores_of(binding))
-            {
-                kept.keep_decided_scores(write, binding);
-            } else {
-                kept.keep_valid_scores(write, binding);
+        // The columns of the earlier bindings that score again. To a later one they differ, whatever their values will be (rule 102).
+        let mut replaced = SmallVec::<[usize; 4]>::new();
+        for binding in &map.bindings {
+            let differs = |at: usize| match write.before.schema().columns()[at].is_score {
+                true if Mutant::KeepsLaterScores.is_on() => false,
+                _ => replaced.contains(&at) || write.differs(at),
+            };
+            // A binding that decides again also scores again, so that one revision makes both.
+            if !is_redecided(binding.id) && !computed.has_passed_on_other(binding, write.before) {
+                if kept.has_decision
+                    && map.is_behind_decision(binding, write.old)
+                    && !redecided.iter().any(|decider| decider.reads_scores_of(binding))
+                {
+                    kept.keep_decided_scores(write, binding, differs);
+                } else {
+                    kept.keep_valid_scores(write, binding, differs);
+                }
+                kept.keep_reasons(write, binding);
             }
-            kept.keep_reasons(write, binding);
+            if !kept.contains(binding.id) {
+                replaced.extend(binding.outputs.iter().map(|output| output.column));
+                kept.bindings.extend(kept.leaves_input_blank(map, binding).then_some(binding.id));
+            }
         }
         if kept.has_decision {
             kept.mark_stale_decisions(write);
             kept.keep_retired(write);
         }
         kept
+    }
+
+    /// Whether a binding reads a score that stays null, because the row is older than the earlier binding. Its own stay null too.
+    fn leaves_input_blank(&self, map: &MapView, binding: &Compiled) -> bool {
+        let is_skipped =
+            |at: usize| map.bindings.iter().any(|earlier| earlier.fills(at) && self.contains(earlier.id));
+        binding.score_inputs.iter().any(|at| !self.columns.contains(at) && is_skipped(*at))
     }
 
     /// Whether the old row has a decision of one of the bindings that do not decide again.
@@ -115,11 +138,16 @@ impl KeptScores {
     }
 
     /// Keeps the scores behind a decision, also those of a binding that was deleted and made again.
-    fn keep_decided_scores(&mut self, write: &Overwrite<'_>, binding: &Compiled) {
+    fn keep_decided_scores(
+        &mut self,
+        write: &Overwrite<'_>,
+        binding: &Compiled,
+        differs: impl Fn(usize) -> bool,
+    ) {
         let from = write.score_of(binding);
         let columns = || binding.columns_under(from.map_or(binding.id, |from| from.binding));
         self.columns.extend(columns());
-        if was_read(binding, from, |at| write.differs(at)) {
+        if was_read(binding, from, differs) {
             self.stale.extend(columns());
         }
         self.lineage.extend(from.map(|from| from.binding));
@@ -128,9 +156,14 @@ impl KeptScores {
 
     /// Keeps scores whose inputs are the same. A refusal is kept like a score, and so are the nulls of a row that is older than the
     /// binding. But the client of a put expects the scores that the row lacks.
-    fn keep_valid_scores(&mut self, write: &Overwrite<'_>, binding: &Compiled) {
+    fn keep_valid_scores(
+        &mut self,
+        write: &Overwrite<'_>,
+        binding: &Compiled,
+        differs: impl Fn(usize) -> bool,
+    ) {
         let from = write.old.lineage().find(|from| settles(binding, *from));
-        if score_reads(binding, from, |at| write.differs(at)) && !Mutant::KeepsStaleScores.is_on() {
+        if score_reads(binding, from, differs) && !Mutant::KeepsStaleScores.is_on() {
             return;
         }
         match from {

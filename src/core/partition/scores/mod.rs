@@ -5,6 +5,7 @@ pub(super) mod canary;
 pub(super) mod decisions;
 pub(super) mod erased;
 pub(super) mod kept;
+pub(super) mod later;
 pub(super) mod overwrite;
 pub(super) mod reasons;
 pub(super) mod requests;

@@ -27,21 +27,34 @@ pub(crate) struct Overwrite<'a> {
     pub(crate) may_decide: bool,
     /// Caches the derived columns that it [changes](Self::changes).
     pub(crate) affected: OnceCell<Vec<usize>>,
+    /// Caches the score columns that it changes.
+    pub(crate) affected_scores: OnceCell<Vec<usize>>,
+    /// Caches the score columns that [differ](Self::differs).
+    pub(crate) differing_scores: OnceCell<Vec<usize>>,
 }
 
 impl<'a> Overwrite<'a> {
-    /// Whether a column has another value.
+    /// Whether a column has another value. The new row has no scores yet, so a score differs if one of its inputs does.
     #[inline]
     pub(crate) fn differs(&self, column: usize) -> bool {
-        self.before.differs(&self.after, column)
+        if !self.is_score(column) {
+            return self.before.differs(&self.after, column);
+        }
+        let differs = |at: usize| self.before.differs(&self.after, at);
+        self.differing_scores.get_or_init(|| self.dependent_scores(&differs)).contains(&column)
     }
 
-    /// Whether the writer changes a column, or what the row contributes to a derived one. Derived values are not compared: they
-    /// also differ if a column is newer than the row, and they are not known before the context is read.
+    /// Whether the writer changes a column, or what the row contributes to a derived one or to a score. Derived values are not
+    /// compared: they also differ if a column is newer than the row, and they are not known before the context is read.
     pub(crate) fn changes(&self, column: usize) -> bool {
-        match self.is_derived(column) {
-            true => self.affected.get_or_init(|| self.find_affected()).contains(&column),
-            false => self.differs(column),
+        if self.is_score(column) {
+            self.affected_scores
+                .get_or_init(|| self.dependent_scores(&|at| self.changes(at)))
+                .contains(&column)
+        } else if self.is_derived(column) {
+            self.affected.get_or_init(|| self.find_affected()).contains(&column)
+        } else {
+            self.differs(column)
         }
     }
 
@@ -54,6 +67,23 @@ impl<'a> Overwrite<'a> {
 
     fn is_derived(&self, column: usize) -> bool {
         self.after.schema().columns()[column].is_derived
+    }
+
+    #[inline]
+    fn is_score(&self, column: usize) -> bool {
+        self.after.schema().columns()[column].is_score
+    }
+
+    /// The score columns that depend on some other columns. The inputs of a retired score are unknown, so any change counts for it.
+    fn dependent_scores(&self, is_among: &dyn Fn(usize) -> bool) -> Vec<usize> {
+        let retired = self.map.retired.iter().copied();
+        let mut scores = Vec::from_iter(
+            retired.filter(|at| self.is_score(*at) && self.changed_columns().next().is_some()),
+        );
+        let is_source = |at: usize| if self.is_score(at) { scores.contains(&at) } else { is_among(at) };
+        let dependents = self.map.dependents(self.old, is_source);
+        scores.extend(dependents.iter().flat_map(|binding| &binding.outputs).map(|output| output.column));
+        scores
     }
 
     fn find_affected(&self) -> Vec<usize> {
@@ -134,8 +164,13 @@ impl<'a> Overwrite<'a> {
 
     /// The lineage of the old row's score under a binding or a former definition of it.
     pub(super) fn score_of(&self, binding: &Compiled) -> Option<Lineage<'a>> {
-        self.old.lineage().find(|from| binding.has_had(from.binding) && !from.is_refused())
+        score_of(self.old, binding)
     }
+}
+
+/// The lineage of a row's score under a binding or a former definition of it.
+pub(super) fn score_of<'a>(record: &'a Record, binding: &Compiled) -> Option<Lineage<'a>> {
+    record.lineage().find(|from| binding.has_had(from.binding) && !from.is_refused())
 }
 
 /// Whether a binding reads one of some columns now, or has read one for the score with this lineage.

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use embergrid_base::{
     mutant::Mutant,
-    row::Scalar,
+    row::{RowRef, Scalar},
     types::{BindingId, Epoch, Error, MapId},
 };
 use smallvec::SmallVec;
@@ -93,6 +93,8 @@ impl ScoreRequests {
 /// The state of one binding's scores.
 #[derive(Debug)]
 enum ScoreSlot {
+    /// Not requested yet.
+    Waiting,
     Requested(Ticket),
     Computed(Scores),
     Missing,
@@ -100,21 +102,43 @@ enum ScoreSlot {
     Refused(String),
 }
 
-/// The scores of one row, by binding.
+/// The scores of one row, by binding. They are requested in *stages*: a binding waits for those whose scores it reads (rule 102).
 #[derive(Debug, Default)]
 pub(crate) struct ScoreSet {
     slots: SmallVec<[(Arc<Compiled>, ScoreSlot); 1]>,
 }
 
 impl ScoreSet {
-    /// Adds a binding whose scores were requested.
-    pub(crate) fn add_requested(&mut self, binding: Arc<Compiled>, ticket: Ticket) {
-        self.slots.push((binding, ScoreSlot::Requested(ticket)));
+    /// The bindings that are to score a row, in topological order. None is requested yet.
+    pub(crate) fn of<'a>(bindings: impl Iterator<Item = &'a Arc<Compiled>>) -> Self {
+        ScoreSet { slots: bindings.map(|binding| (binding.clone(), ScoreSlot::Waiting)).collect() }
     }
 
-    /// Adds a binding whose scores will not come.
-    pub(crate) fn add_missing(&mut self, binding: Arc<Compiled>) {
-        self.slots.push((binding, ScoreSlot::Missing));
+    /// All its bindings.
+    pub(crate) fn bindings(&self) -> impl Iterator<Item = &Arc<Compiled>> {
+        self.slots.iter().map(|(binding, _)| binding)
+    }
+
+    /// The bindings that can be requested now. One whose earlier score has failed never can, and stays [missing](Self::missing).
+    pub(crate) fn next_stage(&self) -> impl Iterator<Item = &Arc<Compiled>> {
+        (0..self.slots.len()).filter(|at| self.is_ready(*at)).map(|at| &self.slots[at].0)
+    }
+
+    /// Requests the [next stage](Self::next_stage) through `issue`.
+    pub(crate) fn request_stage(&mut self, mut issue: impl FnMut(&Arc<Compiled>) -> Ticket) {
+        for at in 0..self.slots.len() {
+            if self.is_ready(at) {
+                self.slots[at].1 = ScoreSlot::Requested(issue(&self.slots[at].0));
+            }
+        }
+    }
+
+    #[inline]
+    fn is_ready(&self, at: usize) -> bool {
+        let (binding, slot) = &self.slots[at];
+        matches!(slot, ScoreSlot::Waiting)
+            && (binding.score_inputs.is_empty()
+                || self.missing().all(|earlier| binding.score_from(earlier).is_none()))
     }
 
     /// The binding that a ticket was issued for.
@@ -140,12 +164,6 @@ impl ScoreSet {
         self.slots.retain(|(binding, _)| !is_scored(binding.id));
     }
 
-    /// Forgets a request whose result has come, but is not used.
-    pub(crate) fn discard(&mut self, ticket: Ticket) {
-        self.slots
-            .retain(|(_, slot)| !matches!(slot, ScoreSlot::Requested(requested) if *requested == ticket));
-    }
-
     fn fill(&mut self, ticket: Ticket, result: ScoreSlot) {
         let is_of = |requested: &Ticket| *requested == ticket || Mutant::TakesStaleScores.is_on();
         let mut slots = self.slots.iter_mut();
@@ -163,17 +181,30 @@ impl ScoreSet {
 
     /// The bindings whose scores are yet to be computed.
     pub(crate) fn missing(&self) -> impl Iterator<Item = &Arc<Compiled>> {
-        self.slots
+        let missing = self
+            .slots
             .iter()
-            .filter(|(_, slot)| matches!(slot, ScoreSlot::Requested(_) | ScoreSlot::Missing))
-            .map(|(binding, _)| binding)
+            .filter(|(_, slot)| !matches!(slot, ScoreSlot::Computed(_) | ScoreSlot::Refused(_)));
+        missing.map(|(binding, _)| binding)
+    }
+
+    /// Whether the model of this binding has refused the row.
+    pub(crate) fn is_refused(&self, id: BindingId) -> bool {
+        self.slots.iter().any(|(binding, slot)| binding.id == id && matches!(slot, ScoreSlot::Refused(_)))
+    }
+
+    /// Whether a later binding takes scores of this one from the set, and a stored row has other ones.
+    pub(crate) fn has_passed_on_other(&self, earlier: &Compiled, stored: RowRef<'_>) -> bool {
+        let mut scores = self.computed().filter(|(of, _)| of.id == earlier.id).flat_map(|(_, scores)| scores);
+        self.bindings().any(|later| later.score_from(earlier).is_some())
+            && scores.any(|score| !score.value.scalar().is_identical(stored.value(score.column)))
     }
 
     /// The scores that have come.
     pub(crate) fn computed(&self) -> impl Iterator<Item = (&Arc<Compiled>, &Scores)> {
         self.slots.iter().filter_map(|(binding, slot)| match slot {
             ScoreSlot::Computed(scores) => Some((binding, scores)),
-            ScoreSlot::Requested(_) | ScoreSlot::Missing | ScoreSlot::Refused(_) => None,
+            ScoreSlot::Waiting | ScoreSlot::Requested(_) | ScoreSlot::Missing | ScoreSlot::Refused(_) => None,
         })
     }
 
@@ -224,7 +255,7 @@ impl ScoreSet {
                 Some(Lineage::scored(binding.id, binding.model.version, binding.revision))
             }
             ScoreSlot::Refused(reason) => Some(Lineage::refused(binding.id, reason)),
-            ScoreSlot::Requested(_) | ScoreSlot::Missing => None,
+            ScoreSlot::Waiting | ScoreSlot::Requested(_) | ScoreSlot::Missing => None,
         })
     }
 }

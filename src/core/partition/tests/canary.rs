@@ -127,9 +127,9 @@ fn the_retry_of_another_binding_does_not_repeat_a_refused_score() {
     bench.request(card(1, "a", 1.0));
     bench.tick(1);
     bench.failed(1, Error::invalid("no"));
-    bench.failed(2, Error::unavailable("not loaded"));
     bench.failed(3, Error::invalid("no"));
-    assert_eq!(bench.tick(5_000_000), ["score 4 other@1 a"]);
+    bench.failed(4, Error::unavailable("not loaded"));
+    assert_eq!(bench.tick(5_000_000), ["score 5 other@1 a"]);
 }
 
 #[test]

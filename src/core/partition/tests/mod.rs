@@ -3,6 +3,7 @@
 pub(crate) mod bench;
 mod canary;
 mod catalog;
+mod chain;
 pub(crate) mod context;
 mod idempotency;
 pub(crate) mod inside;

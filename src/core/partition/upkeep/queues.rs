@@ -89,8 +89,8 @@ impl Maintenance {
         match (change, unscored) {
             // The row version stays, and with it the requests that are under way.
             (Change::Ttl { .. }, _) => None,
-            // So do they when some of the scores come, but not when a backfill changes what they are computed from.
-            (Change::Scored { old, .. }, Some(new)) if new.lineage().len() > old.lineage().len() => None,
+            // So does the backoff when some of the scores come, but not when a job changes what the others are computed from.
+            (Change::Scored { old, .. }, Some(new)) if gains_late_scores(old, new) => None,
             (Change::Put { .. }, _)
                 if Mutant::ScoresAnotherRow.is_on() && self.rescoring.scores_mut(&row).is_some() =>
             {
@@ -123,6 +123,12 @@ impl Maintenance {
                 .push(Due { at, map, key }, |due| expires_at(store, due.map, &due.key) == Some(due.at));
         }
     }
+}
+
+/// Whether a row has got further scores, and none from a job.
+fn gains_late_scores(old: &Record, new: &Record) -> bool {
+    let by_jobs = |record: &Record| record.lineage().filter(|from| from.job.is_some()).count();
+    new.lineage().len() > old.lineage().len() && by_jobs(new) == by_jobs(old)
 }
 
 /// A stored record's key. Records are only made of keys.

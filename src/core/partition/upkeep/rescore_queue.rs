@@ -23,7 +23,7 @@ struct Item {
     scores: Option<Box<ScoreSet>>,
     failures: u32,
     due_us: u64,
-    /// Whether a live write has stored it, and no score has been requested since.
+    /// Whether a live write has stored it, and this is the first attempt to score it.
     is_live: bool,
 }
 
@@ -74,7 +74,14 @@ impl RescoreQueue {
         }
     }
 
-    /// Whether a live write has stored the row, and no score has been requested since.
+    /// Notes that the first attempt to score a row is over.
+    pub(crate) fn end_live(&mut self, row: &RowKey) {
+        if let Some(item) = self.items.get_mut(row) {
+            item.is_live = false;
+        }
+    }
+
+    /// Whether a live write has stored the row, and this is the first attempt to score it.
     pub(crate) fn is_live(&self, row: &RowKey) -> bool {
         self.items.get(row).is_some_and(|item| item.is_live)
     }
@@ -105,9 +112,9 @@ impl RescoreQueue {
             .min()
     }
 
-    /// Notes that the scores of a due row were requested.
+    /// Notes that scores of a row were requested.
     pub(crate) fn requested(&mut self, row: &RowKey, scores: ScoreSet) {
-        self.update(row, |item| (item.scores, item.is_live) = (Some(Box::new(scores)), false));
+        self.update(row, |item| item.scores = Some(Box::new(scores)));
     }
 
     /// The scores that are requested for a row.
@@ -115,20 +122,16 @@ impl RescoreQueue {
         self.items.get_mut(row)?.scores.as_deref_mut()
     }
 
-    /// Takes the scores of a row, all of which have been answered. The row stays until
+    /// Notes that all requests of a row have been answered, and returns the version that they were for. The row stays until
     /// [`RescoreQueue::remove`]; if some scores failed, they are requested again after a backoff.
-    pub(crate) fn take_scores(
-        &mut self,
-        row: &RowKey,
-        failed: bool,
-        now_us: u64,
-    ) -> Option<(RowVersion, ScoreSet)> {
+    pub(crate) fn answered(&mut self, row: &RowKey, failed: bool, now_us: u64) -> Option<RowVersion> {
         self.update(row, |item| {
-            let scores = *item.scores.take()?;
+            item.scores.take()?;
             item.due_us =
                 now_us.saturating_add((FIRST_BACKOFF_US << item.failures.min(32)).min(MAX_BACKOFF_US));
             item.failures += u32::from(failed);
-            Some((item.row_version, scores))
+            item.is_live = false;
+            Some(item.row_version)
         })?
     }
 
@@ -146,6 +149,7 @@ impl RescoreQueue {
         for row in affected {
             if is_kept(row.0) {
                 self.update(&row, |item| {
+                    item.is_live &= item.scores.is_none();
                     obsolete.extend(item.scores.take().map(|scores| *scores));
                     item.due_us = now_us;
                 });
@@ -216,7 +220,7 @@ mod tests {
         let mut pauses = Vec::new();
         for _ in 0..9 {
             queue.requested(&row(1), ScoreSet::default());
-            queue.take_scores(&row(1), true, 0);
+            queue.answered(&row(1), true, 0);
             pauses.push(queue.next_due_us().unwrap() / 1_000_000);
         }
         assert_eq!(pauses, [1, 2, 4, 8, 16, 32, 64, 64, 64]);

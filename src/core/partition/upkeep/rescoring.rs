@@ -1,6 +1,6 @@
 //! Asynchronous scoring: computes the missing scores of stored rows, and adds them in score-only entries.
 
-use std::sync::Arc;
+use std::mem;
 
 use bytes::Bytes;
 use embergrid_base::{
@@ -10,7 +10,7 @@ use embergrid_base::{
 
 use super::rescore_queue::RowKey;
 use crate::{
-    binding::{Compiled, Mode, Scores},
+    binding::{Mode, Scores},
     partition::{
         Change, Effect, MapView, ScoreTask, Ticket, View,
         draft::Draft,
@@ -66,10 +66,8 @@ impl Rescoring<'_> {
         let map = self.view.maps.get(&row.0)?.clone();
         let canary = map.canary_for(&row.1, record.value(), self.log.env.me);
         let serving = canary.filter(|_| !map.has_stable_refusal(record.lineage())).unwrap_or(&map);
-        let mut scores = ScoreSet::default();
-        for binding in serving.bindings.iter().filter(|binding| !is_settled(binding, record)) {
-            scores.add_requested(binding.clone(), self.issue(row, record, serving, binding, effects));
-        }
+        let mut scores = owed_scores(serving, record);
+        self.request_stage(row, record, &mut scores, effects);
         if scores.is_complete() {
             // The binding whose score was missing has been deleted: only the row's mark has to go.
             self.add_scores(row, record, scores, effects);
@@ -78,46 +76,35 @@ impl Rescoring<'_> {
         Some(scores)
     }
 
-    /// Requests the scores of one binding.
-    fn issue(
+    /// Requests the next stage of a row's scores, if there is one (rule 102).
+    fn request_stage(
         &mut self,
         row: &RowKey,
         record: &Record,
-        map: &Arc<MapView>,
-        binding: &Arc<Compiled>,
+        scores: &mut ScoreSet,
         effects: &mut Vec<Effect>,
-    ) -> Ticket {
-        let ticket = self.log.score_requests.issue(Requester::StoredRow(row.clone()));
-        effects.push(Effect::Score(ScoreTask {
-            ticket,
-            binding: binding.clone(),
-            map: map.clone(),
-            key: row.1.clone(),
-            row: Bytes::from_owner(Value(record.clone())),
-            is_awaited: false,
-            // The write itself has requested the scores of `sync` bindings.
-            is_live: binding.mode == Mode::Async && self.log.maintenance.rescoring.is_live(row),
-        }));
-        ticket
-    }
-
-    /// Asks the stable revision instead, if this result is a failure of the candidate (rule 80). None if it is not.
-    fn fall_back(
-        &mut self,
-        row: &RowKey,
-        ticket: Ticket,
-        result: &Result<Scores, Error>,
-        effects: &mut Vec<Effect>,
-    ) -> Option<()> {
-        let map = self.view.maps.get(&row.0)?;
-        let stable =
-            map.stand_in(self.log.maintenance.rescoring.scores_mut(row)?.binding(ticket)?, result)?;
-        let record = self.log.latest_by_key(row.0, row.1.packed())?;
-        let next = self.issue(row, &record, map, stable, effects);
-        let scores = self.log.maintenance.rescoring.scores_mut(row)?;
-        scores.discard(ticket);
-        scores.add_requested(stable.clone(), next);
-        Some(())
+    ) {
+        let Some(map) = self.view.maps.get(&row.0).filter(|_| scores.next_stage().next().is_some()) else {
+            return;
+        };
+        let mut value = Draft::Shared(Bytes::from_owner(Value(record.clone())));
+        if scores.computed().next().is_some() {
+            scores.fill_row_or_refuse(map, &mut value, &[]);
+        }
+        scores.request_stage(|binding| {
+            let ticket = self.log.score_requests.issue(Requester::StoredRow(row.clone()));
+            effects.push(Effect::Score(ScoreTask {
+                ticket,
+                binding: binding.clone(),
+                map: map.candidate_view_of(binding).unwrap_or(map).clone(),
+                key: row.1.clone(),
+                row: value.share(),
+                is_awaited: false,
+                // The write itself has requested the scores of `sync` bindings.
+                is_live: binding.mode == Mode::Async && self.log.maintenance.rescoring.is_live(row),
+            }));
+            ticket
+        });
     }
 
     /// Takes the result of one score request of a stored row.
@@ -128,21 +115,28 @@ impl Rescoring<'_> {
         result: Result<Scores, Error>,
         effects: &mut Vec<Effect>,
     ) {
-        if self.fall_back(row, ticket, &result, effects).is_some() {
-            return;
-        }
-        let now_us = self.log.env.now.mono_us;
-        let queue = &mut self.log.maintenance.rescoring;
-        let Some(scores) = queue.scores_mut(row) else { return };
+        let (view, now_us) = (self.view, self.log.env.now.mono_us);
+        let Some(map) = view.maps.get(&row.0) else { return };
+        let Some(record) = self.log.latest_by_key(row.0, row.1.packed()) else { return };
+        let Some(mut scores) = self.log.maintenance.rescoring.scores_mut(row).map(mem::take) else { return };
         match result {
+            // The row starts again under the stable view (rule 80).
+            result if map.is_candidate_failure(&scores, ticket, &result) => {
+                self.log.score_requests.cancel(&mem::replace(&mut scores, owed_scores(map, &record)));
+                self.log.maintenance.rescoring.end_live(row);
+            }
             Err(error) if !error.is_transient() => scores.refuse(ticket, &error),
             result => scores.resolve(ticket, result.ok()),
         }
+        if scores.is_complete() {
+            self.request_stage(row, &record, &mut scores, effects);
+        }
+        let queue = &mut self.log.maintenance.rescoring;
         if !scores.is_complete() {
-            return;
+            return queue.requested(row, scores);
         }
         let failed = scores.missing().next().is_some();
-        let Some((row_version, scores)) = queue.take_scores(row, failed, now_us) else { return };
+        let Some(row_version) = queue.answered(row, failed, now_us) else { return };
         if let Some(record) = self.unscored(row, row_version)
             && scores.lineage().next().is_some()
         {
@@ -153,13 +147,16 @@ impl Rescoring<'_> {
     /// Appends a score-only entry: the row version stays, and no binding runs (rule 10).
     fn add_scores(&mut self, row: &RowKey, record: &Record, mut scores: ScoreSet, effects: &mut Vec<Effect>) {
         let Some(map) = self.view.maps.get(&row.0) else { return };
-        let mut value = Draft::from(record.value().to_vec());
+        let is_replaced = |at: usize| scores.computed().any(|(binding, _)| binding.fills(at));
+        // A row that is too long for this cannot take the scores either.
+        let base = map.without_later_scores(record, is_replaced, false).unwrap_or_else(|_| record.clone());
+        let mut value = Draft::from(base.value().to_vec());
         scores.fill_row_or_refuse(map, &mut value, &[]);
         if Mutant::LateScoreDecides.is_on() {
             let _ = map.decide(map.deciders.iter(), row.1.payload(), &mut value);
         }
         let owner = |from: Lineage<'_>| map.owner(from.binding).map_or(from.binding, |owner| owner.id);
-        let kept = record.lineage().filter(|kept| scores.lineage().all(|added| owner(added) != owner(*kept)));
+        let kept = base.lineage().filter(|kept| scores.lineage().all(|added| owner(added) != owner(*kept)));
         let lineage = kept.chain(scores.marked_lineage(map, record.key(), &value)).collect();
         let unscored = scores.missing().next().is_some();
         let row_version = if Mutant::ScoreChangesVersion.is_on() {
@@ -170,4 +167,15 @@ impl Rescoring<'_> {
         let new = Record::new(&Parts { value: &value, row_version, lineage, unscored, ..record.parts() });
         self.log.append(NewEntry::of(Change::Scored { map: row.0, old: record.clone(), new }), effects);
     }
+}
+
+/// The scores that a row lacks, and the later ones that depend on them.
+fn owed_scores(map: &MapView, record: &Record) -> ScoreSet {
+    let is_lacking =
+        |at: usize| map.bindings.iter().any(|binding| binding.fills(at) && !is_settled(binding, record));
+    let later = map.dependents(record, is_lacking);
+    ScoreSet::of(map.bindings.iter().filter(|binding| {
+        !is_settled(binding, record)
+            || (later.iter().any(|it| it.id == binding.id) && !map.is_behind_decision(binding, record))
+    }))
 }

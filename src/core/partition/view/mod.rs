@@ -16,9 +16,7 @@ use std::{
 
 use embergrid_base::{
     row::Kind,
-    types::{
-        BindingId, CatalogVersion, ConnectorId, Error, JobId, Key, MapId, Result, SplitId, cold_sort_by_key,
-    },
+    types::{BindingId, CatalogVersion, ConnectorId, Error, JobId, Key, MapId, Result, SplitId},
 };
 use serde::{Deserialize, Serialize};
 
@@ -93,7 +91,7 @@ pub struct MapView {
     pub map: Arc<Map>,
     /// Its [layout](Map::layout).
     pub layout: String,
-    /// The bindings that score its rows, by id.
+    /// The bindings that score its rows, by stage and then by id: each follows those whose scores it reads.
     pub bindings: Vec<Arc<Compiled>>,
     /// The rules of its bindings, by the binding's name.
     pub deciders: Vec<Arc<Decider>>,
@@ -123,11 +121,11 @@ pub struct MapView {
 impl MapView {
     /// Compiles the bindings, the rolling features and the enrichment of one map of a catalog.
     pub fn compile(catalog: &Catalog, map: &Arc<Map>) -> Result<MapView> {
+        let bindings = compile_all(catalog, map)?;
         let deciders =
             catalog.bindings_of(map.id).filter_map(|binding| Decider::compile(catalog, binding).transpose());
-        let deciders = deciders.map(|decider| decider.map(Arc::new)).collect::<Result<_>>()?;
-        let mut bindings = compile_all(catalog, map)?;
-        cold_sort_by_key(&mut bindings, |binding| binding.id);
+        let deciders = deciders.map(|decider| Ok(Arc::new(decider?.with_earlier_scores(&bindings))));
+        let deciders = deciders.collect::<Result<_>>()?;
         let rolling = map.shape().own_plan()?.map(Arc::new);
         let other = |name: &str| Ok(catalog.map(name)?.shape());
         let enricher = Enricher::compile(map.shape(), catalog.partition_count, &other)?.map(Arc::new);

@@ -30,7 +30,7 @@ enum Stage {
     Context(Box<Write>, Box<Reads>),
     /// Evaluates computed columns, and assigns the row to the stable revision or to the canary.
     Compute(Box<Write>),
-    /// **Waits for its scores.** At the binding's deadline, it goes on, and `Assemble` marks or refuses the row.
+    /// **Waits for its scores**, once for each stage of chained models (rule 102). At the binding's deadline, it goes on, and `Assemble` marks or refuses the row.
     Score(Box<Write>),
     /// **Waits for the earlier events of its entity** (rule 30) **and the earlier records of its source** (rule 71), without a deadline.
     Order(Box<Write>),

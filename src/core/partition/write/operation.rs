@@ -100,7 +100,7 @@ impl Operation {
     pub(super) fn kept_scores(&self, write: &Write) -> KeptScores {
         let old = write.old.as_ref().filter(|_| self.policy.keeps_scores);
         match old.and_then(|old| self.overwrite(&write.map, old, &write.value).ok()) {
-            Some(overwrite) => KeptScores::find(&overwrite),
+            Some(overwrite) => KeptScores::find(&overwrite, &write.scores),
             None => KeptScores::default(),
         }
     }
@@ -122,6 +122,8 @@ impl Operation {
             is_put: matches!(self.request.op, Op::Put { .. }),
             may_decide: self.policy.gets_decisions,
             affected: OnceCell::new(),
+            affected_scores: OnceCell::new(),
+            differing_scores: OnceCell::new(),
         })
     }
 }

@@ -1,7 +1,6 @@
 //! The stage `Score`: a write waits for the scores of its synchronous bindings, which commit in one entry with its row.
 
-use std::sync::Arc;
-
+use bytes::Bytes;
 use embergrid_base::{
     mutant::Mutant,
     types::{Class, Result},
@@ -18,43 +17,50 @@ use crate::{
     binding::{Compiled, Mode, Scores},
     partition::{
         Effect, ScoreTask, ServedBy, Ticket,
-        scores::{canary::Assignment, requests::Requester},
+        draft::Draft,
+        scores::{
+            canary::Assignment,
+            requests::{Requester, ScoreSet},
+        },
     },
 };
 
 impl WritePath<'_> {
-    /// Requests the scores that a write does not keep of the row that it replaces.
+    /// Requests the next stage of the scores that a write does not keep of the row that it replaces. The write returns here after
+    /// each stage, and all of them share one deadline (rule 102).
     pub(super) fn score(&mut self, op: &Operation, mut write: Box<Write>, effects: &mut Vec<Effect>) -> Next {
-        if write.old.is_some() {
-            write.kept = op.kept_scores(&write);
+        if write.scores.bindings().next().is_none() {
+            plan_scores(op, &mut write);
         }
-        let is_awaited = |binding: &&Arc<Compiled>| {
-            (binding.mode == Mode::Sync || op.policy.needs_all_scores)
-                && !write.kept.contains(binding.id)
-                && !write.is_pending
-        };
-        let awaited = || write.map.bindings.iter().filter(is_awaited);
-        let Some(until_us) = awaited().map(|binding| deadline_us(op, binding)).min() else {
+        if write.scores.next_stage().next().is_none() {
             return Next::Go(Stage::Order(write));
-        };
+        }
+        let until_us =
+            write.scores.bindings().map(|binding| deadline_us(op, binding)).fold(u64::MAX, u64::min);
         if until_us <= self.log.env.now.mono_us {
-            awaited().for_each(|binding| write.scores.add_missing(binding.clone()));
             return Next::Go(Stage::Order(write));
         }
+        let row = match stage_row(&mut write) {
+            Ok(row) => row,
+            // An admitted event is stored in any case (rule 29): `Assemble` refuses the scores that its row cannot hold.
+            Err(_) if write.event.is_some() => return Next::Go(Stage::Order(write)),
+            Err(error) => return Next::Go(Stage::refusal(error)),
+        };
         let is_fallback = matches!(write.assignment, Some(Assignment { by: ServedBy::CandidateFailed, .. }));
-        for binding in awaited() {
+        let Write { map, scores, .. } = &mut *write;
+        scores.request_stage(|binding| {
             let ticket = self.log.score_requests.issue(Requester::Operation(self.table.id_for(op)));
-            write.scores.add_requested(binding.clone(), ticket);
             effects.push(Effect::Score(ScoreTask {
                 ticket,
                 binding: binding.clone(),
-                map: write.map.clone(),
+                map: map.clone(),
                 key: op.request.key.clone(),
-                row: write.value.share(),
+                row: row.clone(),
                 is_awaited: true,
                 is_live: op.policy.is_sampled && !is_fallback,
             }));
-        }
+            ticket
+        });
         Next::Wait { stage: Stage::Score(write), until_us: Some(until_us) }
     }
 
@@ -76,20 +82,44 @@ impl WritePath<'_> {
     }
 }
 
+/// Finds the scores that a write keeps, and those that it waits for.
+fn plan_scores(op: &Operation, write: &mut Write) {
+    if write.old.is_some() {
+        write.kept = op.kept_scores(write);
+    }
+    let awaited = write.map.bindings.iter().filter(|binding| {
+        (binding.mode == Mode::Sync || op.policy.needs_all_scores)
+            && !write.kept.contains(binding.id)
+            && !write.is_pending
+    });
+    write.scores = ScoreSet::of(awaited);
+}
+
+/// The row that the next stage reads: with the kept and the new scores, if it reads any.
+fn stage_row(write: &mut Write) -> Result<Bytes> {
+    if write.scores.next_stage().all(|binding| binding.score_inputs.is_empty()) {
+        return Ok(write.value.share());
+    }
+    let mut row = Draft::Shared(write.value.share());
+    write.kept.fill_row(&write.map, &mut row, write.old.as_ref())?;
+    write.scores.fill_row(&write.map, &mut row, &[])?;
+    Ok(row.share())
+}
+
 /// The time until which an operation waits for the scores of a binding.
 fn deadline_us(op: &Operation, binding: &Compiled) -> u64 {
     let from_us = if op.policy.has_score_deadline { op.score_from_us } else { u64::MAX };
     from_us.saturating_add(binding.deadline_us).min(op.request.deadline_us.unwrap_or(u64::MAX))
 }
 
-/// Records the result of a score request. Returns the wake, if the result ends the wait.
+/// Records the result of a score request. Returns the wake, if the result ends the wait for its stage.
 fn take_score(op: &Operation, write: &mut Write, ticket: Ticket, result: Result<Scores>) -> Option<Wake> {
-    let binding = write.scores.binding(ticket);
-    if let Some((Assignment { stable, .. }, binding)) = write.assignment.as_ref().zip(binding)
-        && stable.stand_in(binding, &result).is_some()
+    if let Some(Assignment { stable, .. }) = &write.assignment
+        && stable.is_candidate_failure(&write.scores, ticket, &result)
     {
         return Some(Wake::CandidateFailed(stable.clone()));
     }
+    let binding = write.scores.binding(ticket);
     let is_optional = binding.is_some_and(|binding| op.may_lack(write, binding));
     match result {
         Ok(computed) => write.scores.resolve(ticket, Some(computed)),

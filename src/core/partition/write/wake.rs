@@ -23,7 +23,7 @@ pub(crate) enum Wake {
     Output(Box<ProcessorOutput>),
     /// The last context read was answered.
     Values,
-    /// The last score request was answered.
+    /// The last score request of a stage of models was answered.
     Scores,
     /// The candidate has failed on the row, which falls back to this stable view (rule 80).
     CandidateFailed(Arc<MapView>),
@@ -50,7 +50,8 @@ impl WritePath<'_> {
             }
             (Stage::Lock | Stage::Process(_), Wake::Deadline) => Stage::refusal(deadline_error(&op)),
             (Stage::Context(write, reads), Wake::Values | Wake::Deadline) => Stage::Context(write, reads),
-            (Stage::Score(write), Wake::Scores | Wake::Deadline) => Stage::Order(write),
+            (Stage::Score(write), Wake::Scores) => Stage::Score(write),
+            (Stage::Score(write), Wake::Deadline) => Stage::Order(write),
             (Stage::Score(mut write), Wake::CandidateFailed(stable)) => {
                 // The stable revision must not be late through the candidate's fault.
                 op.score_from_us = now_us;

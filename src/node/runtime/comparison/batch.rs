@@ -6,7 +6,10 @@ use crate::{
     runtime::clock::thread_cpu_time,
     scoring::{Models, score_rows},
 };
-use embergrid_base::types::Result;
+use embergrid_base::{
+    row::RowRef,
+    types::{Error, KeyRef, Result},
+};
 use embergrid_core::{
     binding::Scores,
     comparison::{Case, Contender, Evaluated, Pairing, Summary},
@@ -71,9 +74,21 @@ pub(super) fn compare(
     }
 }
 
-/// The scores of each case; empty ones if the side has no model.
+/// The scores of each case by all models of a side; empty ones if it has none.
 fn score(models: &Models, pairing: &Pairing, side: &Contender, cases: &[Case]) -> Vec<Result<Scores>> {
-    let Some(binding) = &side.binding else { return vec![Ok(Scores::new()); cases.len()] };
-    let rows = cases.iter().map(|case| case.record.unpack(&pairing.schema));
-    score_rows(models, binding, rows).unwrap_or_else(|error| vec![Err(error); cases.len()])
+    side.models().fold(vec![Ok(Scores::new()); cases.len()], |earlier, binding| {
+        let rows =
+            cases.iter().zip(&earlier).map(|(case, scores)| pairing.with_scores(case, &scores.clone()?));
+        let rows = Vec::from_iter(rows);
+        let inputs = rows.iter().zip(cases).map(|(row, case)| {
+            let row = RowRef::trusted(&pairing.schema, row.as_ref().map_err(Error::clone)?)?;
+            Ok((row, KeyRef::from_packed(case.record.key())?))
+        });
+        let own = score_rows(models, binding, inputs).unwrap_or_else(|error| vec![Err(error); cases.len()]);
+        earlier
+            .into_iter()
+            .zip(own)
+            .map(|(earlier, own)| Ok(earlier?.into_iter().chain(own?).collect()))
+            .collect()
+    })
 }

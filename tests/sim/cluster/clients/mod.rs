@@ -133,7 +133,8 @@ pub(crate) fn meters() -> Vec<Client> {
 /// The clients of a run with processors.
 pub(crate) fn invokers() -> Vec<Client> {
     let pair = |_| [Box::new(invokers::Invoker) as Box<dyn Work>, Box::new(scored::Scored::new())];
-    clients((0..6).flat_map(pair).collect())
+    let chained = (0..2).map(|_| Box::new(scored::Scored::chained()) as _);
+    clients((0..6).flat_map(pair).chain(chained).collect())
 }
 
 /// The clients of any other run.

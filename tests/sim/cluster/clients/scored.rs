@@ -8,23 +8,28 @@ use embergrid_core::expr::{Scope, Update};
 use embergrid_core::partition::{Op, Outcome, PutMode, Ttl};
 
 use super::{Deed, Desk, Work};
-use crate::grid;
+use crate::{chain, grid};
 
 const KEYS: u64 = 8;
 
-pub(super) struct Scored;
+/// The maps that it writes, each as often as it is listed.
+pub(super) struct Scored(&'static [&'static str]);
 
 impl Scored {
     pub(super) fn new() -> Self {
-        Scored
+        Scored(&[grid::STRICT, grid::LENIENT, grid::LENIENT, grid::LATER])
+    }
+
+    /// One that writes the map with chained models.
+    pub(super) fn chained() -> Self {
+        Scored(&[chain::MAP])
     }
 }
 
 impl Work for Scored {
     fn next(&mut self, desk: &mut Desk<'_>) -> Option<Deed> {
         let dice = &mut *desk.dice;
-        let map =
-            grid::map_id(desk.view, dice.one_of(&[grid::STRICT, grid::LENIENT, grid::LENIENT, grid::LATER]));
+        let map = grid::map_id(desk.view, dice.one_of(self.0));
         let key = Key::from(dice.below(KEYS) as i64);
         if dice.percent(20) {
             return Some(Deed::Read(map, key));

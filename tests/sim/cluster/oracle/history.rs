@@ -10,7 +10,8 @@ use embergrid_core::store::Record;
 
 use super::recoveries::OfferedLog;
 use super::{
-    Verdict, cutover, decisions, effects, ensure, latest, once, processors, reasons, rolling, scores, sources,
+    Verdict, chain, cutover, decisions, effects, ensure, latest, once, processors, reasons, rolling, scores,
+    sources,
 };
 use crate::{payments, purchases, readings};
 
@@ -44,6 +45,7 @@ pub(crate) struct Timeline {
     evicted: BTreeMap<SessionId, u64>,
     pub(super) revisions: BTreeMap<MapId, u32>,
     pub(crate) canary_rows: u64,
+    pub(crate) chained_rows: u64,
     pub(crate) scored_late: u64,
     pub(crate) expired: u64,
     pub(crate) ledger: rolling::Ledger,
@@ -230,7 +232,8 @@ impl Timeline {
             self.sources.restored(change, entry).zip(change.row()).and_then(|(old, (map, _, new))| {
                 Some(Change::Put { map, old: Some(old.clone()), new: new?.clone() })
             });
-        let said = decisions::check_job(self, change, entry)
+        let said = chain::check(self, change)
+            .or_else(|| decisions::check_job(self, change, entry))
             .unwrap_or_else(|| self.check_scores(overwrite.as_ref().unwrap_or(change), may_score));
         said.map_err(|broken| format!("{broken}: {entry:?}"))?;
         self.scored_late += u64::from(matches!(change, Change::Scored { .. }) && may_score);

@@ -3,6 +3,7 @@
 
 pub(crate) mod acknowledged;
 pub(crate) mod balance;
+mod chain;
 mod context;
 pub(crate) mod copies;
 mod cutover;

@@ -265,6 +265,7 @@ impl World {
                 self.seen.scored_late += timeline.scored_late;
                 self.seen.expired += timeline.expired;
                 self.seen.silences += timeline.latest.silences;
+                self.seen.chained_rows += timeline.chained_rows;
                 self.seen.canary_rows += timeline.canary_rows;
                 self.seen.add(&timeline.ledger.seen);
             }

@@ -281,6 +281,7 @@ impl World {
         }
         birth.extend(plan.erasures.then(crate::visits::birth));
         birth.extend(plan.processors.then(processors::deploy));
+        birth.extend(plan.processors.then(crate::chain::birth).into_iter().flatten());
         let (clients, subscribers) = if plan.connectors {
             (users::meters(), Vec::new())
         } else if plan.processors {

@@ -23,7 +23,8 @@ impl World {
         }
         let pause_us = self.dice.between(50_000, 400_000);
         self.after(pause_us, Event::Rollout);
-        for binding in self.control.latest().clone().bindings() {
+        let latest = self.control.latest().clone();
+        for binding in latest.bindings().filter(|binding| binding.spec.model_name() == Some("risk")) {
             if let Some(action) = self.choose_action(binding) {
                 self.order(binding.command(action, clock::elapsed(self.now_us)));
             }

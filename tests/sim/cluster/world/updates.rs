@@ -8,7 +8,7 @@ use embergrid_core::catalog::{Command, Job, JobChange, JobStage, JobState};
 use super::super::events::Event;
 use super::super::oracle::Verdict;
 use super::{PARTITIONS, World};
-use crate::processors;
+use crate::{chain, grid, processors};
 
 fn is_operated(job: &Job) -> bool {
     matches!(job.stage, JobStage::Update | JobStage::Score)
@@ -49,7 +49,7 @@ impl World {
                     self.dice.percent(40),
                 )
             }
-            (None, 10..15) => processors::start_scoring(),
+            (None, 10..17) => processors::start_scoring(self.dice.one_of(&[grid::LATER, chain::MAP])),
             (Some((job, _)), 0) => Command::Job(job, JobChange::Cancel(None), at),
             (Some((job, _)), 1..5) => Command::Job(job, JobChange::Pause(None), at),
             _ => return None,

@@ -1,0 +1,322 @@
+//! Rule 102: a later score follows the earlier one that it reads.
+
+use std::sync::Arc;
+
+use super::bench::{Bench, job_batch, op};
+use crate::{
+    binding::{Score, ScoreValue},
+    catalog::{ChangeSet, Command},
+    expr::{Scope, Update},
+    partition::{Input, MapView, Op, PutMode, Ticket},
+    store::Record,
+};
+use embergrid_api::resource::{Source, rollout::RolloutAction};
+use embergrid_base::{
+    row::{Builder, RowRef, Scalar, Writer},
+    types::{Epoch, Error, Timestamp},
+};
+
+const MAP: &str = "[map.tickets]
+columns = [{ name = 'amount', type = 'f64' }, { name = 'extra', type = 'f64' }, { name = 'note', type = 'f64' }]
+scores = [{ name = 'first', type = 'f32' }, { name = 'second', type = 'f32' }, { name = 'decision', type = 'str' }]";
+const LENIENT: &str = "on_deadline = 'store_unscored'";
+const ASYNC: &str = "mode = 'async'";
+const RULES: &str = "decision = { column = 'decision', rules = [{ name = 'high', when = 'second > 5', then = 'stop' }], \
+                     otherwise = 'go', fallback = 'ask' }";
+const NOTHING: [&str; 0] = [];
+
+/// A map with one row, `a`. The binding `second` reads the score of `first`, and `extra`.
+struct Chain {
+    bench: Bench,
+    /// The unanswered requests: nonce and binding.
+    requests: Vec<(u64, String)>,
+    reply: String,
+}
+
+impl Chain {
+    fn unbound() -> Self {
+        let mut chain = Chain { bench: Bench::new(), requests: Vec::new(), reply: String::new() };
+        chain.apply(MAP);
+        chain
+    }
+
+    fn new(first: &str, second: &str) -> Self {
+        let mut chain = Chain::unbound();
+        chain.bind(first, second);
+        chain
+    }
+
+    /// With the scores 1 and 2 in its row.
+    fn scored(first: &str, second: &str) -> Self {
+        let mut chain = Chain::new(first, second);
+        chain.put(PutMode::Always);
+        chain.answer("first", Ok(1.0));
+        chain.answer("second", Ok(2.0));
+        chain
+    }
+
+    /// The later binding gets the lower id.
+    fn bind(&mut self, first: &str, second: &str) {
+        let head = |name| {
+            format!(
+                "[binding.{name}]\nmap = 'tickets'\nmodel = 'fraud@champion'\noutputs = {{ {name} = 'p' }}"
+            )
+        };
+        let later = format!("{}\nfeatures = {{ amount = 'first + extra' }}\n{second}", head("second"));
+        for text in [later, format!("{}\n{first}", head("first"))] {
+            self.bench.apply(command(&text));
+        }
+        self.bench.cut_over();
+    }
+
+    fn apply(&mut self, text: &str) {
+        self.bench.apply(command(text));
+        self.bench.cut_over();
+    }
+
+    fn map(&self) -> Arc<MapView> {
+        self.bench.core.view().maps.values().next_back().unwrap().clone()
+    }
+
+    /// Notes the effects of an input, and returns the bindings that they ask.
+    fn note(&mut self, effects: Vec<String>) -> Vec<String> {
+        self.reply.extend(effects.iter().filter_map(|effect| effect.strip_prefix("reply 1 ")));
+        let request = |effect: &String| {
+            let (nonce, rest) = effect.strip_prefix("score ")?.split_once(' ')?;
+            Some((nonce.parse().ok()?, rest.split_once('@')?.0.to_owned()))
+        };
+        let new: Vec<(u64, String)> = effects.iter().filter_map(request).collect();
+        self.requests.extend(new.iter().cloned());
+        new.into_iter().map(|(_, binding)| binding).collect()
+    }
+
+    fn write(&mut self, write: Op) -> Vec<String> {
+        self.reply.clear();
+        let effects = self.bench.request(op(1, self.map().map.id, "a", write));
+        self.note(effects)
+    }
+
+    fn put(&mut self, mode: PutMode) -> Vec<String> {
+        let map = self.map();
+        let mut row = Builder::of(map.map.schema().unwrap(), Writer::Client);
+        (0..3).for_each(|at| row.set(at, Scalar::F64(1.0)).unwrap());
+        self.write(Op::Put { value: row.finish().unwrap().into(), mode, want_old: false, ttl: None })
+    }
+
+    fn raise(&mut self, column: &str) -> Vec<String> {
+        let (map, text) = (self.map(), format!("SET {column} = {column} + 1"));
+        self.write(Op::Update(
+            Update::parse(&text, &Scope::feature(map.map.schema().unwrap(), None)).unwrap().into(),
+        ))
+    }
+
+    /// Answers the last request of a binding.
+    fn answer(&mut self, binding: &str, result: Result<f32, Error>) -> Vec<String> {
+        let (nonce, _) =
+            self.requests.remove(self.requests.iter().rposition(|(_, of)| of == binding).unwrap());
+        let column = self.map().binding_named(binding).unwrap().outputs[0].column;
+        let result =
+            result.map(|value| [Score { column, value: ScoreValue::F32(value) }].into_iter().collect());
+        let effects = self.bench.input(Input::Scored { ticket: Ticket { epoch: Epoch(1), nonce }, result });
+        self.note(effects)
+    }
+
+    fn tick(&mut self, now_us: u64) -> Vec<String> {
+        let effects = self.bench.tick(now_us);
+        self.note(effects)
+    }
+
+    fn job(&mut self, binding: &str, score: f32) -> Vec<String> {
+        let batch = job_batch(7, &self.map(), binding, [(self.record().unwrap(), score)]);
+        let effects = self.bench.input(Input::Job(batch));
+        self.note(effects)
+    }
+
+    fn canary(&mut self) {
+        self.bench.apply(Command::AddModel {
+            version: super::bench::model(2, "amount"),
+            alias: None,
+            at: Timestamp(0),
+            by: None,
+            force: false,
+        });
+        let all = RolloutAction::Canary { percent: 100.0.try_into().unwrap(), by: None };
+        for action in [RolloutAction::shadow(Some("fraud@2"), None).unwrap(), all] {
+            self.bench.apply(self.bench.catalog.binding("first").unwrap().command(action, Timestamp(0)));
+        }
+        self.bench.cut_over();
+    }
+
+    fn record(&self) -> Option<Record> {
+        self.bench.read(self.map().map.id, "a")
+    }
+
+    /// The scores and the decision of the committed row. A stale one has a `*`.
+    fn row(&self) -> String {
+        let (map, Some(record)) = (self.map(), self.record()) else { return "none".into() };
+        let row = RowRef::new(map.map.schema().unwrap(), record.value()).unwrap();
+        let shown =
+            |at| format!("{}{}", row.value(at), if row.is_stale(at) { "*" } else { "" }).replace('"', "");
+        let causes = map.unscored(&record).map(|unscored| unscored.cause.name().to_owned());
+        Vec::from_iter((3..6).map(shown).chain(causes)).join(" ")
+    }
+}
+
+fn command(text: &str) -> Command {
+    let source = Source { place: "test".into(), text: format!("format = 1\n{text}") };
+    Command::Apply(ChangeSet::parse(&[source], None).unwrap())
+}
+
+#[test]
+fn stages_run_in_order_and_commit_together() {
+    let mut chain = Chain::new("", "");
+    assert_eq!(chain.put(PutMode::Always), ["first"]);
+    assert_eq!(chain.answer("first", Ok(1.0)), ["second"]);
+    assert_eq!(chain.row(), "none");
+    chain.answer("second", Ok(2.0));
+    assert_eq!(chain.row(), "1 2 null");
+}
+
+#[test]
+fn all_stages_share_one_deadline() {
+    let mut chain = Chain::new("", "");
+    chain.put(PutMode::Always);
+    chain.tick(49_000);
+    chain.answer("first", Ok(1.0));
+    chain.tick(50_000);
+    assert_eq!(chain.reply, "deadline: the score of the binding `second` did not come in time");
+}
+
+#[test]
+fn a_later_score_is_late_with_the_earlier_one_and_follows_with_it() {
+    let mut chain = Chain::new(LENIENT, LENIENT);
+    chain.put(PutMode::Always);
+    chain.answer("first", Err(Error::overloaded("busy")));
+    assert_eq!(chain.row(), "null null null pending pending");
+    chain.tick(1);
+    assert_eq!(chain.answer("first", Ok(1.0)), ["second"]);
+    assert_eq!(chain.row(), "null null null pending pending");
+    chain.answer("second", Ok(2.0));
+    assert_eq!(chain.row(), "1 2 null");
+
+    let mut strict = Chain::new(LENIENT, "");
+    strict.put(PutMode::Always);
+    strict.tick(50_000);
+    assert!(strict.reply.starts_with("deadline"), "{}", strict.reply);
+}
+
+#[test]
+fn an_async_binding_reads_a_stored_score_and_retries_alone() {
+    let mut chain = Chain::new("", ASYNC);
+    chain.put(PutMode::Always);
+    chain.answer("first", Ok(1.0));
+    assert_eq!(chain.row(), "1 null null pending");
+    chain.tick(1);
+    chain.answer("second", Err(Error::overloaded("busy")));
+    assert_eq!(chain.tick(2_000_000), ["second"]);
+    chain.answer("second", Ok(2.0));
+    assert_eq!(chain.row(), "1 2 null");
+}
+
+#[test]
+fn a_dry_run_passes_the_stages_of_async_bindings() {
+    let mut chain = Chain::new(ASYNC, ASYNC);
+    assert_eq!(chain.put(PutMode::DryRun), ["first"]);
+    assert_eq!(chain.answer("first", Ok(1.0)), ["second"]);
+    chain.answer("second", Ok(2.0));
+    assert!(chain.reply.contains("by 2:1 by 1:1"), "{}", chain.reply);
+}
+
+#[test]
+fn a_write_scores_from_the_first_binding_whose_input_it_changes() {
+    let mut chain = Chain::scored("", "");
+    assert_eq!([chain.put(PutMode::Always), chain.raise("note")], [NOTHING; 2]);
+    assert_eq!(chain.raise("extra"), ["second"]);
+    chain.answer("second", Ok(3.0));
+    assert_eq!(chain.row(), "1 3 null");
+    assert_eq!(chain.raise("amount"), ["first"]);
+    assert_eq!(chain.answer("first", Ok(1.0)), ["second"]);
+}
+
+#[test]
+fn a_job_makes_the_later_score_pending() {
+    let mut chain = Chain::scored("", "");
+    chain.job("second", 3.0);
+    assert_eq!(chain.row(), "1 3 null");
+    chain.job("first", 4.0);
+    assert_eq!(chain.row(), "4 null null pending");
+    chain.tick(1);
+    chain.answer("second", Ok(5.0));
+    assert_eq!(chain.row(), "4 5 null");
+}
+
+#[test]
+fn a_row_that_is_older_than_the_chain_waits_for_one_job() {
+    let mut chain = Chain::unbound();
+    chain.put(PutMode::Always);
+    chain.bind("", "");
+    assert_eq!(chain.raise("extra"), NOTHING);
+    assert_eq!(chain.row(), "null null null before_binding before_binding");
+    chain.job("first", 1.0);
+    chain.tick(1);
+    chain.answer("second", Ok(2.0));
+    assert_eq!(chain.row(), "1 2 null");
+}
+
+#[test]
+fn a_decision_rests_on_the_whole_chain() {
+    let mut chain = Chain::scored("", RULES);
+    assert_eq!(chain.raise("note"), NOTHING);
+    assert_eq!(chain.row(), "1 2 go");
+    let (map, record) = (chain.map(), chain.record().unwrap());
+    assert!(map.bindings.iter().all(|binding| map.is_behind_decision(binding, &record)));
+    chain.raise("amount");
+    chain.answer("first", Ok(8.0));
+    chain.answer("second", Ok(9.0));
+    assert_eq!(chain.row(), "8 9 stop");
+}
+
+#[test]
+fn history_keeps_a_decided_chain_and_no_new_decision_reads_it() {
+    let mut chain = Chain::scored("", RULES);
+    chain.raise("amount");
+    chain.answer("first", Ok(8.0));
+    chain.answer("second", Ok(9.0));
+    assert_eq!(chain.put(PutMode::History), NOTHING);
+    assert_eq!(chain.row(), "8* 9* stop*");
+    assert_eq!(chain.raise("extra"), ["first"]);
+}
+
+#[test]
+fn a_write_keeps_the_earlier_score_that_it_has_passed_on() {
+    let mut chain = Chain::new(LENIENT, LENIENT);
+    chain.put(PutMode::Always);
+    chain.tick(50_000);
+    chain.tick(50_001);
+    let late = chain.requests.pop().unwrap();
+    chain.raise("extra");
+    chain.answer("first", Ok(1.5));
+    let waiting = std::mem::replace(&mut chain.requests, vec![late]);
+    chain.answer("first", Ok(1.0));
+    chain.answer("second", Ok(2.0));
+    assert_eq!(chain.row(), "1 2 null");
+    chain.requests = waiting;
+    chain.answer("second", Ok(3.5));
+    assert_eq!(chain.row(), "1.5 3.5 null");
+}
+
+#[test]
+fn the_stable_revision_stands_in_if_a_later_model_refuses_the_score_of_the_candidate() {
+    for mode in ["", ASYNC] {
+        let mut chain = Chain::new(mode, mode);
+        chain.canary();
+        chain.put(PutMode::Always);
+        chain.tick(1);
+        chain.answer("first", Ok(9.0));
+        assert_eq!(chain.answer("second", Err(Error::invalid("no"))), ["first"]);
+        chain.answer("first", Ok(1.0));
+        chain.answer("second", Ok(2.0));
+        assert_eq!(chain.row(), "1 2 null");
+        assert!(chain.record().unwrap().lineage().all(|from| from.model_version == 1));
+    }
+}

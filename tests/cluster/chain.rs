@@ -1,0 +1,139 @@
+//! An embedding and a model that reads it, through three nodes.
+
+use std::time::Duration;
+
+use embergrid_api::report::comparison::Baseline;
+use embergrid_base::{row::Scalar, types::Class};
+use embergrid_client::{
+    Client, Deployment, Map,
+    admin::{Apply, Backtest, BacktestReport, StartScoring},
+};
+use serde_json::{Value, json};
+
+use crate::{
+    http::json_of,
+    jobs_failover::over,
+    nodes::{Cluster, soon},
+};
+
+const RESOURCES: &str = r#"
+format = 1
+[map.tickets]
+key = { name = "id", type = "i64" }
+columns = [{ name = "x", type = "f64" }, { name = "note", type = "str", nullable = true }]
+scores = [{ name = "embedding", type = "vector<f32,2>" }, { name = "urgency", type = "f64" }]
+
+[binding.embed]
+map = "tickets"
+model = "embed@live"
+deadline_ms = 60000
+outputs = { embedding = "probabilities" }
+
+[binding.triage]
+map = "tickets"
+model = "triage@1"
+deadline_ms = 60000
+outputs = { urgency = "prediction" }
+"#;
+
+/// A LightGBM model whose trees each give one value if the first input is above 0.5, and another if not.
+fn stumps(name: &str, objective: &str, (feature, width): (&str, usize), leaves: &[[i32; 2]]) -> Deployment {
+    let tree = |(at, [low, high]): (usize, &[i32; 2])| {
+        format!(
+            "Tree={at}\nnum_leaves=2\nsplit_feature=0\nthreshold=0.5\nleft_child=-1\nright_child=-2\n\
+             leaf_value={low} {high}\nleaf_count=1 1\ninternal_count=2\n\n"
+        )
+    };
+    let (outputs, last, trees) =
+        (leaves.len(), width - 1, String::from_iter(leaves.iter().enumerate().map(tree)));
+    let (names, infos) = (["a", "b"][..width].join(" "), ["none"; 2][..width].join(" "));
+    let file = format!(
+        "tree\nversion=v4\nnum_class={outputs}\nnum_tree_per_iteration={outputs}\nmax_feature_idx={last}\nobjective={objective}\n\
+         feature_names={names}\nfeature_infos={infos}\n\n{trees}end of trees\n"
+    );
+    let manifest = format!(
+        "format = 1\nname = '{name}'\nfile = 'model.txt'\nkind = 'lightgbm'\n\
+         inputs = [{{ name = 'features', type = 'f64', features = ['{feature}'] }}]"
+    );
+    Deployment {
+        name: name.into(),
+        manifest: Some(manifest),
+        model_file: "model.txt".into(),
+        files: vec![("model.txt".into(), file.into())],
+        ..Default::default()
+    }
+}
+
+/// Version 1 gives [1, 0] for a high `x`, and [0, 1] for a low one. Version 2 swaps them.
+fn embedder(version: usize) -> Deployment {
+    let mut leaves = [[-200, 200], [200, -200]];
+    leaves.rotate_left(version - 1);
+    Deployment { alias: Some("live".into()), ..stumps("embed", "multiclass num_class:2", ("x", 1), &leaves) }
+}
+
+async fn tickets(client: &Client) -> Map {
+    client.deploy(embedder(1)).await.unwrap();
+    client.deploy(stumps("triage", "regression", ("embedding", 2), &[[1, 9]])).await.unwrap();
+    client.call(Apply::document("tickets.toml", RESOURCES)).await.unwrap();
+    client.map("tickets").await.unwrap()
+}
+
+async fn scores(cluster: &Cluster, id: i64) -> Value {
+    let (_, stored) =
+        json_of(&cluster.nodes[1].address, "GET", &format!("/v1/maps/tickets/rows/{id}"), "").await;
+    json!([stored["row"]["embedding"], stored["row"]["urgency"]])
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_embedding_is_stored_searched_and_read_by_another_model() {
+    let cluster = Cluster::found(3).await;
+    let client = cluster.client(0).await;
+    let map = tickets(&client).await;
+    let put = map.put(1, &json!({ "x": 1.0 })).await.unwrap();
+    let Some(Scalar::Vector(embedding)) = put.score("embedding") else { panic!("{put:?}") };
+    assert_eq!(
+        (Vec::from_iter(embedding.iter()), put.score("urgency")),
+        (vec![1.0, 0.0], Some(Scalar::F64(9.0)))
+    );
+
+    let address = cluster.nodes[2].address.clone();
+    let (_, put) = json_of(&address, "PUT", "/v1/maps/tickets/rows/2", r#"{"x": 0}"#).await;
+    let values = [0, 1].map(|at| put["scores"][at]["values"].clone());
+    assert_eq!(values, [json!({ "embedding": [0.0, 1.0] }), json!({ "urgency": 1.0 })]);
+    let search = "SELECT id FROM tickets ORDER BY cosine_distance(embedding, predict('embed', 'probabilities', x => :q)) LIMIT 1";
+    let body = json!({ "statement": search, "parameters": { "q": 0.25 } }).to_string();
+    assert_eq!(json_of(&address, "POST", "/v1/sql", &body).await.1["rows"], json!([[2]]));
+
+    // A backtest of the earlier model shows its effect on the later one.
+    client.deploy(Deployment { alias: None, ..embedder(2) }).await.unwrap();
+    let model = Some("embed@2".into());
+    let backtest =
+        Backtest { binding: "embed".into(), model, baseline: Baseline::Stable, ..Backtest::default() };
+    let condition = Some("id = 1".into());
+    let job = client.call(Backtest { condition, ..backtest }).await.unwrap().job;
+    let report = client.call(BacktestReport { job }).await.unwrap();
+    let score = &report.scores[0];
+    assert!(score.column == "urgency" && score.baseline > score.candidate, "{report:?}");
+
+    let refusal = client.set_alias("embed", "live", 2).await.unwrap_err();
+    assert_eq!(refusal.class, Class::Conflict);
+    assert!(refusal.to_string().contains("`embergrid job score tickets --binding embed`"), "{refusal}");
+    let (status, moved) =
+        json_of(&address, "PUT", "/v1/models/embed/aliases/live?force=true", r#"{"version": 2}"#).await;
+    assert!(status == 200 && moved["changes"].to_string().contains("job score tickets"), "{moved}");
+    assert_eq!(scores(&cluster, 1).await, json!([[1.0, 0.0], 9.0]));
+
+    let scoring = StartScoring { map: "tickets".into(), binding: "embed".into(), ..StartScoring::default() };
+    over(&client, client.call(scoring).await.unwrap().job).await;
+    soon(async {
+        while scores(&cluster, 1).await[1].is_null() {
+            tokio::time::sleep(Duration::from_millis(10)).await;
+        }
+    })
+    .await;
+    assert_eq!(scores(&cluster, 1).await, json!([[0.0, 1.0], 1.0]));
+
+    assert_eq!(client.deploy(embedder(1)).await.unwrap_err().class, Class::Conflict);
+    let forced = client.deploy(Deployment { force: true, ..embedder(1) }).await.unwrap();
+    assert!(forced.changes.concat().contains("job score tickets"), "{forced:?}");
+}
