@@ -68,6 +68,7 @@ class AsyncGrid:
         features: Sequence[str] | None = None,
         reference: Any = None,
         alias: str | None = None,
+        force: bool = False,
         trained_until: date | str | None = None,
         classes: Sequence[Any] | None = None,
         converters: Mapping[type, tuple[Any, ...]] | None = None,
@@ -90,7 +91,8 @@ class AsyncGrid:
         _label_columns.refuse_as_inputs(exported.features, maps)
         file = await self._session.compute(lambda: Reference.choose(reference, sample, exported))
         tolerance = exported.default_tolerance if tolerance is None else tolerance
-        version, drift = await upload(self._session, name, replace(exported, backend=backend), file, alias, tolerance)
+        package = replace(exported, backend=backend)
+        version, drift = await upload(self._session, name, package, file, alias, force, tolerance)
         return Deployed(name, version.version, alias, list(version.features), list(version.columns()), drift)
 
     async def set_alias(self, name: str, alias: str, version: int, *, force: bool = False) -> None:

@@ -88,6 +88,7 @@ class Grid:
         features: Sequence[str] | None = None,
         reference: Any = None,
         alias: str | None = None,
+        force: bool = False,
         trained_until: date | str | None = None,
         classes: Sequence[Any] | None = None,
         converters: Mapping[type, tuple[Any, ...]] | None = None,
@@ -113,6 +114,7 @@ class Grid:
                 training data. By default the sample; a smaller one gives no drift report, as `Deployed.drift` says.
                 A model of texts or images has no default.
             alias: An alias to move to the new version. Maps that are bound to it switch at once.
+            force: Moves the alias even if it fills a vector column: see `set_alias`.
             trained_until: The end of the training data: a date, or a time with its zone. Backtests leave out the
                 rows before it.
             classes: The labels of the classes in the order of `predict_proba`, for a model that only numbers them,
@@ -144,6 +146,7 @@ class Grid:
                 features=features,
                 reference=reference,
                 alias=alias,
+                force=force,
                 trained_until=trained_until,
                 classes=classes,
                 converters=converters,

@@ -26,7 +26,13 @@ SMALLEST_PROBABILITY = 3e-7
 
 
 async def upload(
-    session: Session, name: str, package: Package, reference: Reference | None, alias: str | None, tolerance: float
+    session: Session,
+    name: str,
+    package: Package,
+    reference: Reference | None,
+    alias: str | None,
+    force: bool,
+    tolerance: float,
 ) -> tuple[ModelVersion, str]:
     """Returns the version, and the sentence that says whether it has a drift report."""
     atol = _absolute(tolerance, package)
@@ -55,7 +61,7 @@ async def upload(
         for each in probes:
             await _compare_probes(session, version, package, each, PROBE_TOLERANCE * tolerance, PROBE_TOLERANCE * atol)
         if alias is not None:
-            await move_alias(session, name, alias, number)
+            await move_alias(session, name, alias, number, force)
     except Error:
         await session.call("RemoveModel", model=name, version=number)
         raise
