@@ -32,7 +32,7 @@ use super::{Caller, Context, Handle, Service, access::Act, gather, stream};
 
 const METADATA: &str = "metadata.json";
 /// The format version of all these files.
-const FORMAT: u32 = 17;
+const FORMAT: u32 = 18;
 
 /// The content of `metadata.json`.
 #[derive(Serialize, Deserialize)]
