@@ -29,7 +29,7 @@ const LAST_REBUILD: u64 = TOMBSTONE - 1;
 const NO_TIME: i64 = i64::MIN;
 /// A row is retained for the longest window, and at least for a week: a manual review may outlast short windows.
 const MIN_RETENTION_MS: i64 = 7 * 86_400_000;
-/// A swept row is retained only for an hour: the origin has removed it, perhaps to make room for others.
+/// A swept row is retained only for an hour: the origin has removed it, perhaps for good.
 const SWEPT_RETENTION_MS: i64 = 3_600_000;
 
 /// The content of a tombstone. The default is that of a key without one.
