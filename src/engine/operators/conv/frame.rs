@@ -95,13 +95,24 @@ impl Frame {
             }
             for first in 0..columns.stride.min(row.len()) {
                 let track = &mut frame[start + columns.at(before + first)..];
-                track
-                    .iter_mut()
-                    .zip(row[first..].chunks(columns.stride))
-                    .for_each(|(to, from)| *to = from[0]);
+                match columns.stride {
+                    // A constant stride lets the compiler vectorize the loop.
+                    2 => copy_strided(&row[first..], 2, track),
+                    stride => copy_strided(&row[first..], stride, track),
+                }
             }
         }
     }
+}
+
+/// Copies every `stride`-th element, from the first on.
+#[inline(always)]
+fn copy_strided<T: Copy>(from: &[T], stride: usize, to: &mut [T]) {
+    let steps = from.chunks_exact(stride);
+    if let Some(last) = steps.remainder().first() {
+        to[steps.len()] = *last;
+    }
+    to.iter_mut().zip(steps).for_each(|(to, step)| *to = step[0]);
 }
 
 /// The offsets of a grid of elements, in row-major order. `listed` returns `(first, step, count)` for each axis,

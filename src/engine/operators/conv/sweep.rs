@@ -14,9 +14,12 @@ use super::{
     frame::Frame,
     positions::{Positions, Strip},
 };
+use crate::{prefetch::Prefetch, transpose::transpose};
 
 /// Accumulator vectors: enough to hide the latency of multiply-add, while leaving registers for weights and input.
 const SUMS: usize = 12;
+/// The positions of a wide block's tile on a CPU with 32 registers, which loads each weight less often.
+const MANY: usize = 14;
 /// Kernel elements applied to a whole strip in one pass, so that their weights stay in L1 cache.
 const PASS: usize = 144;
 /// Outputs that are written together.
@@ -62,7 +65,7 @@ impl WithSimd for Convolve<'_> {
         let Layout { frame, positions, .. } = self.layout;
         let (size, count) = (volume(axes, |axis| axis.size), positions.count());
         // Positions are accumulated in whole tiles, so some lie past the last output.
-        let longest = positions.longest().next_multiple_of(SUMS);
+        let longest = positions.longest() + SUMS.max(MANY);
         let mut sums = avec![0.0; WIDE * S::F32_LANES * longest];
         let mut framed = vec![0.0; frame.extent(channels, positions.rows.last().unwrap_or(&0) + longest)];
         let mut output = vec![0.0; batch * groups * filters * count];
@@ -78,6 +81,8 @@ impl WithSimd for Convolve<'_> {
                     let input = &framed[strip.start..];
                     if block.bias.len() == S::F32_LANES {
                         self.strip::<S, 1, SUMS>(simd, block, strip, input, &mut sums, output);
+                    } else if S::REGISTER_COUNT >= 32 {
+                        self.strip::<S, WIDE, MANY>(simd, block, strip, input, &mut sums, output);
                     } else {
                         self.strip::<S, WIDE, { SUMS / WIDE }>(simd, block, strip, input, &mut sums, output);
                     }
@@ -105,11 +110,15 @@ impl Convolve<'_> {
         let (sums, _) = S::as_mut_simd_f32s(sums).0.as_chunks_mut::<R>();
         let (tiles, _) = sums.as_chunks_mut::<P>();
         let Layout { taps, pass, positions, .. } = self.layout;
-        for (number, weights) in weights.chunks(taps.len()).enumerate() {
-            for (tile, held) in tiles.iter_mut().take(strip.length.div_ceil(P)).enumerate() {
+        let count = strip.length.div_ceil(P);
+        for (number, own) in weights.chunks(taps.len()).enumerate() {
+            let next = weights[number * taps.len() + own.len()..].get(..own.len()).unwrap_or_default();
+            for (tile, held) in tiles.iter_mut().take(count).enumerate() {
+                let prefetch = Prefetch::share(next, tile, count);
                 let mut sums = if number == 0 { [bias[0]; P] } else { *held };
                 let input = &input[number * pass + tile * P..];
-                for (&tap, weights) in taps.iter().zip(weights) {
+                for (index, (&tap, weights)) in taps.iter().zip(own).enumerate() {
+                    prefetch.step(index);
                     for (sums, &input) in sums.iter_mut().zip(&input[tap..][..P]) {
                         let input = simd.splat_f32s(input);
                         for (sum, &weight) in sums.iter_mut().zip(weights) {
@@ -141,11 +150,9 @@ impl Convolve<'_> {
                 *result = if self.filters.relu { most.map(|most| positive(simd, most)) } else { most };
             }
             let values: &[f32] = bytemuck::cast_slice(run[..count].as_flattened());
-            for (filter, plane) in output.chunks_exact_mut(self.layout.positions.count()).enumerate() {
-                let positions =
-                    plane[row * width + first..].iter_mut().zip(values.chunks_exact(R * S::F32_LANES));
-                positions.for_each(|(out, values)| *out = values[filter]);
-            }
+            let size = [count, output.len() / self.layout.positions.count()];
+            let position = |position: usize| &values[position * R * S::F32_LANES..];
+            transpose(position, size, &mut output[row * width + first..], self.layout.positions.count());
         }
     }
 }

@@ -1,5 +1,7 @@
 //! Memory layouts of an image: planar, or channel-blocked with several channels interleaved at each pixel.
 
+use crate::transpose::transpose;
+
 /// The planes of an image.
 #[derive(Clone, Copy)]
 pub(super) struct Planes {
@@ -40,16 +42,25 @@ pub(super) fn copy(input: &[f32], from: Planes, output: &mut [f32], to: Planes, 
         }
         return;
     }
-    for channel in 0..channels {
+    let beside = from.beside.max(to.beside);
+    for first in (0..channels).step_by(beside) {
+        let count = beside.min(channels - first);
         for row in 0..height {
-            let positions = &input[from.at(channel, row)..];
-            let copies = &mut output[to.at(channel, row)..];
+            let (input, output) = (&input[from.at(first, row)..], &mut output[to.at(first, row)..]);
             if to.beside == 1 {
-                let positions = positions.chunks(from.beside);
-                copies[..width].iter_mut().zip(positions).for_each(|(copy, position)| *copy = position[0]);
+                transpose(
+                    |position| &input[position * beside..],
+                    [width, count],
+                    output,
+                    to.rows * to.columns,
+                );
             } else {
-                let copies = copies.chunks_mut(to.beside);
-                copies.zip(&positions[..width]).for_each(|(copy, position)| copy[0] = *position);
+                transpose(
+                    |channel| &input[channel * from.rows * from.columns..],
+                    [count, width],
+                    output,
+                    beside,
+                );
             }
         }
     }

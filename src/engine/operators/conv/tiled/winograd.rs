@@ -10,8 +10,8 @@ use super::{
     layout::{Finish, Layout},
 };
 
-/// Tiles accumulated at a time: few enough to fit in registers, and enough to hide the latency of multiply-add.
-const TILES: usize = 5;
+/// Tiles accumulated at a time, with 16 and with 32 registers: as many as fit, because each such group reads all weights.
+const GROUP: [usize; 2] = [5, 10];
 /// Elements in a tile's 4x4 input patch, and so multiplications per tile and channel.
 const POSITIONS: usize = 16;
 
@@ -36,7 +36,7 @@ pub(super) fn transformed(weights: &[f32], channels: usize) -> Vec<f32> {
 /// Allocates a buffer for the transformed input of a few tiles and their products with one block of filters.
 #[inline(always)]
 pub(super) fn scratch<S: Simd>(channels: usize) -> AVec<f32> {
-    avec![0.0; POSITIONS * TILES * (channels.next_multiple_of(S::F32_LANES) + WIDE * S::F32_LANES)]
+    avec![0.0; POSITIONS * GROUP[1] * (channels.next_multiple_of(S::F32_LANES) + WIDE * S::F32_LANES)]
 }
 
 /// Convolves a padded, channel-blocked input with blocks of transformed filters.
@@ -50,11 +50,29 @@ pub(super) fn convolve<S: Simd>(
     scratch: &mut [f32],
     output: &mut [f32],
 ) {
+    if S::REGISTER_COUNT >= 32 {
+        in_groups::<S, { GROUP[1] }>(simd, input, layout, blocks, finish, scratch, output);
+    } else {
+        in_groups::<S, { GROUP[0] }>(simd, input, layout, blocks, finish, scratch, output);
+    }
+}
+
+#[inline(always)]
+fn in_groups<S: Simd, const TILES: usize>(
+    simd: S,
+    input: &[f32],
+    layout: &Layout,
+    blocks: &[Block],
+    finish: Finish,
+    scratch: &mut [f32],
+    output: &mut [f32],
+) {
     let input = S::as_simd_f32s(input).0;
     let output = S::as_mut_simd_f32s(output).0;
     let vectors: usize = blocks.iter().map(|block| block.bias.len() / S::F32_LANES).sum();
     let (plane, positions) = (layout.rows * layout.columns, output.len() / vectors);
     let (sums, spread) = scratch.split_at_mut(POSITIONS * TILES * WIDE * S::F32_LANES);
+    let spread = &mut spread[..input.len() / plane * POSITIONS * TILES * S::F32_LANES];
     for tiles in layout.tiles.chunks(TILES) {
         let (of_positions, _) = S::as_mut_simd_f32s(spread).0.as_chunks_mut::<TILES>();
         let (of_blocks, _) = of_positions.as_chunks_mut::<POSITIONS>();
@@ -78,9 +96,9 @@ pub(super) fn convolve<S: Simd>(
         let mut output = output.chunks_exact_mut(positions);
         for block in blocks {
             if block.bias.len() == S::F32_LANES {
-                products::<S, 1>(simd, spread, tiles, block, finish, sums, &mut output);
+                products::<S, 1, TILES>(simd, spread, tiles, block, finish, sums, &mut output);
             } else {
-                products::<S, WIDE>(simd, spread, tiles, block, finish, sums, &mut output);
+                products::<S, WIDE, TILES>(simd, spread, tiles, block, finish, sums, &mut output);
             }
         }
     }
@@ -88,7 +106,7 @@ pub(super) fn convolve<S: Simd>(
 
 /// Multiplies the transformed input of a few tiles by `R` vectors of filters, then applies the output transform.
 #[inline(always)]
-fn products<'a, S: Simd, const R: usize>(
+fn products<'a, S: Simd, const R: usize, const TILES: usize>(
     simd: S,
     input: &[f32],
     tiles: &[super::layout::Tile],
