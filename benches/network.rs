@@ -11,6 +11,9 @@ use std::time::Instant;
 use embergrid_engine::golden::{Sample, Tolerance, compare};
 use embergrid_engine::{Format, Limits, Model, Options, Tensor, read_model};
 
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+
 #[allow(clippy::print_stdout, reason = "the results")]
 fn main() {
     let arguments: Vec<String> = std::env::args().skip(1).collect();
