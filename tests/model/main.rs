@@ -2,7 +2,7 @@
 //!
 //! The fixtures are a part of what `exports.py` writes, and in `native` of what `natives.py` writes; run them for all. Those
 //! of burn (`burn_*`) are written by the program `layers` of models/digits-burn/train, those in
-//! `exported/torch` by `torch_exports.py`.
+//! `exported/torch` by `torch_exports.py`, and those in `exported/keras` by `keras_exports.py`.
 
 mod backends;
 #[cfg(feature = "gpu")]
@@ -54,7 +54,7 @@ fn later_exports_give_it_on_the_cpu() {
         let exported = fixtures().with_file_name("exported");
         let report = verify_dirs(&[exported], tolerance, &options).expect("exports");
         assert!(report.all_ok(), "{backend}: {:#?}", report.cases);
-        assert_eq!(report.ok, 11);
+        assert_eq!(report.ok, 16);
     }
 }
 
