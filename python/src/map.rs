@@ -336,7 +336,11 @@ fn table(map: &Description, rows: &[(Key, Row)]) -> Result<Vec<OutputColumn>> {
     let keys = || rows.iter().map(|(key, _)| key);
     let origins: Vec<_> = rows.iter().map(|(_, row)| Origin::of_row(row)).collect();
     let key_name = map.key_name.as_deref().unwrap_or("__key");
-    let mut table = vec![OutputColumn::new(key_name, key_kind(map, keys())?, keys().map(value::payload))];
+    let mut table = vec![OutputColumn::new(
+        key_name,
+        key_kind(map, keys())?,
+        keys().map(|key| Scalar::from(key.payload())),
+    )];
     if let Some(schema) = &map.schema {
         let rows: Vec<_> =
             rows.iter().map(|(_, row)| RowRef::new(schema, row.bytes())).collect::<Result<_>>()?;

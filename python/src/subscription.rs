@@ -77,9 +77,11 @@ impl Subscription {
     fn take(&self, py: Python<'_>) -> PyResult<Option<(Option<String>, Py<PyAny>)>> {
         let Ok(next) = self.inbox.events.lock().try_recv() else { return Ok(None) };
         let Delivery { event, token } = next.map_err(exception)?;
-        let key = value::to_python(py, event.key.as_ref().map_or(Scalar::Null, value::payload))?;
+        let key =
+            value::to_python(py, event.key.as_ref().map_or(Scalar::Null, |key| Scalar::from(key.payload())))?;
         let affinity = event.key.as_ref().and_then(|key| key.affinity());
-        let (row, old, cause) = (event.row.map(PyRow), event.old.map(PyRow), event.cause.map(RemovalCause::name));
+        let (row, old, cause) =
+            (event.row.map(PyRow), event.old.map(PyRow), event.cause.map(RemovalCause::name));
         let fields = (event.kind.name(), key, row, old, event.version.0, affinity, cause);
         Ok(Some((token, fields.into_py_any(py)?)))
     }
