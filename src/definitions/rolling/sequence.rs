@@ -11,7 +11,7 @@ use embergrid_base::{
 use super::{
     Features,
     features::Assembled,
-    origin,
+    origin::{self, Tag},
     plan::FeaturePlan,
     timeline::{Sample, Timeline, Window},
     values,
@@ -66,18 +66,20 @@ fn newest<'a>(timeline: &Timeline<'a>, window: Window, n: usize) -> Option<Vec<&
     Some(samples)
 }
 
-/// The elements of a sequence of `bytes` bytes, oldest first and padded at the front, and the origins of all its events. None if
-/// one of those is erased.
+/// The elements of a sequence of `bytes` bytes, oldest first and padded at the front, and its origin: each tag of its events once.
+/// None if one of those is erased.
 fn assemble(samples: &[&[u8]], is_traced: bool, bytes: usize, pad: f32) -> Option<(Vec<u8>, Vec<u8>)> {
     let mut elements = pad.to_le_bytes().repeat(bytes / size_of::<f32>());
-    let (mut free, mut origins) = (&mut elements[..], Vec::new());
+    let (mut free, mut tags) = (&mut elements[..], Vec::new());
     for sample in samples {
         let (origin, values) = if is_traced { origin::split(sample)? } else { (&[][..], *sample) };
         let start = free.len().checked_sub(values.len())?;
         free.split_off_mut(start..)?.copy_from_slice(values);
-        origins.extend_from_slice(origin);
+        tags.extend(Tag::unpack(origin));
     }
-    Some((elements, origins))
+    tags.sort_unstable();
+    tags.dedup();
+    Some((elements, tags.into_iter().flat_map(|tag| tag.0).collect()))
 }
 
 /// Adds the sequence of a window with its origin, unless it is missing. With fewer than `n` events and no `pad` it is null.
@@ -97,10 +99,10 @@ pub(super) fn read(
         return feature.columns().for_each(|column| out.push(column, Scalar::Null));
     }
     let (is_traced, bytes) = (timeline.series.is_traced, feature.kind.fixed_bytes().unwrap_or(0));
-    if let Some((elements, origins)) = assemble(&samples, is_traced, bytes, pad.unwrap_or(0.0)) {
+    if let Some((elements, origin)) = assemble(&samples, is_traced, bytes, pad.unwrap_or(0.0)) {
         out.push_assembled(feature.column, Assembled::Vector(elements));
         if let Some(column) = feature.origin {
-            out.push_assembled(column, Assembled::Bytes(origins));
+            out.push_assembled(column, Assembled::Bytes(origin));
         }
     }
 }

@@ -1,8 +1,8 @@
-//! The origins of the values of `first` and `last` (protocol rule 95).
+//! The origins of the values of `first`, `last` and `sequence` (protocol rule 95).
 
 use embergrid_base::row::{RowRef, Scalar};
 
-use super::Payments;
+use super::{Payments, ROLLING, SALES};
 use crate::rolling::Tag;
 
 pub(super) const LAST_SHOP: &str = "[rolling]\nentity = 'card'\ntime = 'time'\nlateness = '2s'\n\
@@ -29,6 +29,18 @@ fn a_copy_keeps_its_origin_until_it_is_read_again() {
     assert_eq!(origin(&map, "c3", "first"), [Tag::of("card", b"a"), Tag::of("shop", b"s")]);
     map.update("c3", "SET shop = 't'");
     assert_eq!(origin(&map, "c3", "first"), [Tag::of("card", b"b"), Tag::of("shop", b"t")]);
+}
+
+#[test]
+fn the_origin_of_a_sequence_names_each_entity_of_its_events_once() {
+    let windows = SALES.replace("'count'", "'sequence', of = ['amount'], n = 3");
+    let mut map = Payments::new(&[ROLLING, &windows]);
+    for row in ["a1", "b2", "a3", "c4"] {
+        map.pay(row, &[]);
+    }
+    let mut tags = [Tag::of("card", b"a"), Tag::of("card", b"b"), Tag::of("shop", b"s")];
+    tags.sort();
+    assert_eq!(origin(&map, "c4", "sales"), tags);
 }
 
 #[test]
