@@ -279,18 +279,15 @@ impl<const LANES: usize> Input<'_, '_, LANES> {
         out: &mut [E],
         value: impl Fn(usize) -> Scalar<'v>,
     ) {
-        // A vector has no null elements: NaN stands for them, so an input that takes nulls takes it.
-        let takes_nan = self.binding.nan == Nan::Pass || self.plan.null == NullPolicy::Nan;
         let len = feature.width();
         for lane in self.refusals.alive {
             let out = &mut out[lane * self.plan.width..][..len];
             match value(lane) {
-                Scalar::Vector(vector) if !takes_nan && vector.iter().any(f32::is_nan) => {
-                    let error = self.incomplete_vector(
-                        feature,
-                        "has an element that is NaN",
-                        "give it a number, in a sequence with `coalesce` under `of`",
-                    );
+                Scalar::Vector(vector)
+                    if self.binding.nan == Nan::Reject
+                        && vector.iter().any(f32::is_nan)
+                        && let Some(error) = self.nan_in_vector(feature) =>
+                {
                     self.refusals.add(lane, error);
                 }
                 Scalar::Vector(vector) => {
@@ -303,6 +300,20 @@ impl<const LANES: usize> Input<'_, '_, LANES> {
                 }
             }
         }
+    }
+
+    /// The refusal of a vector with NaN. In a sequence NaN stands for null, so an input that takes nulls takes it. Without a binding,
+    /// any vector may be a copy of a sequence.
+    #[cold]
+    fn nan_in_vector(&self, feature: &FeaturePlan) -> Option<Error> {
+        let columns = self.rows[0].row.schema().columns();
+        let is_sequence = |at: usize| columns[at].is_derived && matches!(columns[at].kind, Kind::Vector(_));
+        if self.binding.is_bound() && !feature.source.columns().into_iter().any(is_sequence) {
+            return Some(self.nan(feature));
+        }
+        let remedy = "give it a number, in a sequence with `coalesce` under `of`";
+        (self.plan.null != NullPolicy::Nan)
+            .then(|| self.incomplete_vector(feature, "has an element that is NaN", remedy))
     }
 
     #[cold]

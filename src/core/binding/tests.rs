@@ -384,7 +384,7 @@ fn nan_follows_the_policy_of_the_binding() {
 }
 
 #[test]
-fn nan_in_a_vector_passes_where_nulls_do() {
+fn nan_in_a_written_vector_follows_the_policy_of_the_binding() {
     let elements = [1.0, f32::NAN, 3.0].map(f32::to_le_bytes);
     let vector = embergrid_base::row::VectorRef::from_le_bytes(elements.as_flattened());
     let bytes = row(&[("embedding", Scalar::Vector(vector))]);
@@ -392,9 +392,10 @@ fn nan_in_a_vector_passes_where_nulls_do() {
         let inputs = vec![InputSignature { null, ..input("X", ElementKind::F32, 3, &["embedding"]) }];
         gathered(&compiled(BindingSpec { nan, ..file() }, inputs).unwrap(), &bytes)
     };
-    let refused = gather(NullPolicy::Reject, Nan::Reject).unwrap_err();
-    assert_eq!(refused.message, "the feature `embedding` has an element that is NaN");
-    assert!(gather(NullPolicy::Nan, Nan::Reject).is_ok() && gather(NullPolicy::Reject, Nan::Pass).is_ok());
+    for null in [NullPolicy::Reject, NullPolicy::Nan] {
+        assert_eq!(gather(null, Nan::Reject).unwrap_err().message, "the feature `embedding` is NaN");
+        assert!(gather(null, Nan::Pass).is_ok());
+    }
 }
 
 #[test]
