@@ -6,7 +6,7 @@ use embergrid_api::report::comparison::Baseline;
 use embergrid_base::{row::Scalar, types::Class};
 use embergrid_client::{
     Client, Deployment, Map,
-    admin::{Apply, Backtest, BacktestReport, StartScoring},
+    admin::{Apply, Backtest, BacktestReport, Compare, Shadow, StartScoring},
 };
 use serde_json::{Value, json};
 
@@ -136,4 +136,29 @@ async fn an_embedding_is_stored_searched_and_read_by_another_model() {
     assert_eq!(client.deploy(embedder(1)).await.unwrap_err().class, Class::Conflict);
     let forced = client.deploy(Deployment { force: true, ..embedder(1) }).await.unwrap();
     assert!(forced.changes.concat().contains("job score tickets"), "{forced:?}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_model_behind_an_async_one_is_compared_on_live_writes() {
+    let cluster = Cluster::found(1).await;
+    let client = cluster.client(0).await;
+    let map = tickets(&client).await;
+    let resources = RESOURCES.replace("deadline_ms = 60000", "mode = 'async'");
+    client.call(Apply::document("tickets.toml", resources)).await.unwrap();
+    client.deploy(stumps("triage", "regression", ("embedding", 2), &[[2, 3]])).await.unwrap();
+    let binding = || "triage".to_owned();
+    client.call(Shadow { binding: binding(), model: Some("triage@2".into()), file: None }).await.unwrap();
+    let report = soon(async {
+        loop {
+            map.remove(1).await.unwrap();
+            map.put(1, &json!({ "x": 1.0 })).await.unwrap();
+            let report = client.call(Compare { binding: binding(), since: None }).await.unwrap();
+            if !report.scores.is_empty() {
+                return report;
+            }
+            tokio::time::sleep(Duration::from_millis(10)).await;
+        }
+    })
+    .await;
+    assert!(report.scores[0].baseline > report.scores[0].candidate, "{report:?}");
 }

@@ -6,8 +6,8 @@ use smallvec::SmallVec;
 
 use crate::{
     binding::{Compiled, Decider, Score},
-    partition::{Decided, MapView},
-    store::Record,
+    partition::{Cause, Decided, MapView},
+    store::{Parts, Record},
 };
 use embergrid_base::{
     row::{Kind, RowRef, Scalar, Schema, with_scores},
@@ -105,6 +105,36 @@ impl Pairing {
         })
     }
 
+    /// The bindings whose scores a side reads and does not compute, directly or through others, in topological order.
+    pub fn earlier(&self) -> Vec<&Arc<Compiled>> {
+        let tested = || self.baseline.iter().chain([&self.candidate]).flat_map(|side| side.models());
+        let mut earlier: Vec<&Arc<Compiled>> = Vec::new();
+        for binding in self.candidate.view.bindings.iter().rev() {
+            if tested().all(|it| it.name != binding.name)
+                && tested().chain(earlier.iter().copied()).any(|later| later.score_from(binding).is_some())
+            {
+                earlier.insert(0, binding);
+            }
+        }
+        earlier
+    }
+
+    /// Whether an [earlier](Self::earlier) binding has to score a case first: its score is pending, as that of an `async` binding is at
+    /// every write, or an outdated vector.
+    pub fn awaits(&self, case: &Case, earlier: &Compiled) -> bool {
+        let view = &self.candidate.view;
+        view.unscored(&case.record).any(|it| it.binding.id == earlier.id && it.cause == Cause::Pending)
+            || earlier.outputs.iter().any(|output| view.has_outdated_vector(&case.record, output.column))
+    }
+
+    /// Adds the scores of an earlier binding to a case. A row that cannot hold them stays as it is.
+    pub fn complete(&self, case: &mut Case, scores: &[Score]) {
+        if let Ok(value) = self.with_scores(case, scores).map(Cow::into_owned) {
+            let completed = Record::new(&Parts { value: &value, ..case.record.parts() });
+            case.record = completed;
+        }
+    }
+
     /// The packed row of a case, with these scores in place of the stored ones.
     ///
     /// # Errors
@@ -124,7 +154,7 @@ impl Pairing {
     /// `invalid` if a score is not finite, or the row cannot hold it.
     pub fn evaluate(&self, side: &Contender, case: &Case, scores: &[Score]) -> Result<Evaluated<'static>> {
         let row = self.with_scores(case, scores)?.into_owned();
-        self.check_finite(&row)?;
+        self.check_finite(&row, side.models())?;
         let (key, scored) = (KeyRef::from_packed(case.record.key())?, RowRef::trusted(&self.schema, &row)?);
         let decided = Decided::all(side.deciders.iter(), key, scored, None);
         Ok(Evaluated { row: row.into(), decided })
@@ -136,12 +166,13 @@ impl Pairing {
     /// `invalid` if a score is not finite, as after a refusal.
     pub fn served<'a>(&self, case: &'a Case) -> Result<Evaluated<'a>> {
         let row = case.record.value();
-        self.check_finite(row).map(|()| Evaluated { row: row.into(), decided: SmallVec::new() })
+        self.check_finite(row, self.candidate.binding.iter())
+            .map(|()| Evaluated { row: row.into(), decided: SmallVec::new() })
     }
 
-    fn check_finite(&self, row: &[u8]) -> Result<()> {
+    fn check_finite<'a>(&self, row: &[u8], models: impl Iterator<Item = &'a Arc<Compiled>>) -> Result<()> {
         let row = RowRef::trusted(&self.schema, row)?;
-        let outputs = self.candidate.binding.iter().flat_map(|binding| &binding.outputs);
+        let outputs = models.flat_map(|binding| &binding.outputs);
         let mut columns = outputs.filter(|output| output.kind != Kind::Str).map(|output| output.column);
         let Some(at) = columns.find(|at| row.is_null(*at) || !row.value(*at).is_finite()) else {
             return Ok(());

@@ -55,6 +55,7 @@ pub(super) fn compare(
     summary: &mut Summary,
     mut observe: impl FnMut(&Case, &[Result<Evaluated<'_>>; 2]),
 ) {
+    let cases = &with_earlier_scores(models, pairing, cases)[..];
     let run = |side: Option<&Contender>| -> Vec<_> {
         let Some(side) = side else { return cases.iter().map(|case| pairing.served(case)).collect() };
         let scored = cases.iter().zip(score(models, pairing, side, cases));
@@ -72,6 +73,20 @@ pub(super) fn compare(
             observe(case, &results);
         }
     }
+}
+
+/// The cases with the earlier scores that the sides read. Those are computed once for both.
+fn with_earlier_scores(models: &Models, pairing: &Pairing, cases: &[Case]) -> Vec<Case> {
+    let mut cases = cases.to_vec();
+    for binding in pairing.earlier() {
+        let waiting = Vec::from_iter(cases.iter_mut().filter(|case| pairing.awaits(case, binding)));
+        let rows = waiting.iter().map(|case| case.record.unpack(&pairing.schema));
+        let results = score_rows(models, binding, rows).unwrap_or_default();
+        for (case, scores) in waiting.into_iter().zip(results) {
+            pairing.complete(case, &scores.unwrap_or_default());
+        }
+    }
+    cases
 }
 
 /// The scores of each case by all models of a side; empty ones if it has none.
