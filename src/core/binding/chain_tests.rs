@@ -4,7 +4,10 @@ use super::{
     Features, Matrix, ScoreValue, admit, compile_all,
     tests::{input, model, output},
 };
-use crate::catalog::{Catalog, ChangeSet, Command, ElementKind, Founding, ModelVersion, Node, OutputRole};
+use crate::catalog::{
+    Catalog, ChangeSet, Command, ElementKind, Founding, InputSignature, ModelVersion, Node, NullPolicy,
+    OutputRole,
+};
 use embergrid_api::resource::{Source, rollout::RolloutAction};
 use embergrid_base::{
     row::{Editor, Kind, RowRef},
@@ -20,7 +23,8 @@ const TOPIC: &str =
     "[binding.classify]\nmap = 'tickets'\nmodel = 'topics@1'\noutputs = { topic = 'probabilities.fraud' }";
 const MIXED: &str = "the column `embedding` has vectors of embed@1, which cannot be compared with those of embed@2 (nothing was changed: \
                      repeat it with `--force` (in the APIs, `force`), and then score the stored rows again with `embergrid job score \
-                     tickets --binding embed`)";
+                     tickets --binding embed`; the column is an input of `classify`, which needs a model that was trained on the \
+                     new vectors)";
 
 fn apply(text: &str, force: bool) -> Command {
     let source = Source { place: "test".into(), text: format!("format = 1\n{text}") };
@@ -40,7 +44,8 @@ fn embedder(version: u32, elements: &[&str], alias: &str, force: bool) -> Comman
 
 /// `embed` follows the alias `live`, which is version 1 of two. `classify` reads its vector.
 fn catalog() -> Catalog {
-    let inputs = vec![input("X", ElementKind::F32, 3, &["embedding"])];
+    let inputs =
+        vec![InputSignature { null: NullPolicy::Nan, ..input("X", ElementKind::F32, 3, &["embedding"]) }];
     let version = ModelVersion { name: "topics".into(), version: 1, ..model(inputs) };
     let commands = [
         Command::Found(Founding::alone(5, 2, Node { id: NodeId(1), name: "n1".into(), ..Node::default() })),
@@ -174,4 +179,34 @@ fn an_earlier_score_must_be_there_in_time() {
         assert!(error.contains(expected), "{error}");
     }
     admit(&catalog, &apply(&format!("{EMBED}\nmode = 'async'\n{TOPIC}\nmode = 'async'"), false)).unwrap();
+}
+
+#[test]
+fn the_job_for_new_vectors_includes_the_rows_that_were_decided_by_them() {
+    let rules = "decision = { column = 'queue', rules = [{ name = 'hot', when = 'topic > 0.5', then = 'a' }], otherwise = 'b', fallback = 'b' }";
+    let catalog = admit(&catalog(), &apply(&format!("{TOPIC}\n{rules}"), false)).unwrap();
+    let error = refusal(&catalog, &Command::set_alias("embed", "live", 2));
+    assert!(
+        error.contains("--binding embed --include-decided`, which marks their decisions as stale"),
+        "{error}"
+    );
+}
+
+#[test]
+fn nan_in_a_sequence_is_a_null() {
+    let resources = "[map.readings]
+key = { name = 'id', type = 'i64', affinity = 'device' }
+columns = [{ name = 'device', type = 'i64' }, { name = 'time', type = 'timestamp' }, { name = 'size', type = 'f64' }]
+scores = [{ name = 'topic', type = 'f32' }]
+rolling = { entity = 'device', time = 'time', features = [{ name = 'embedding', agg = 'sequence', of = ['size'], n = 3, over = '1h' }] }";
+    let binding = TOPIC.replace("tickets", "readings").replace("classify", "watch");
+    let catalog =
+        admit(&catalog(), &apply(&format!("{resources}\n{binding}\non_deadline = 'store_unscored'"), false))
+            .unwrap();
+    let map = catalog.map("readings").unwrap();
+    let (schema, watch) = (map.schema().unwrap(), compile_all(&catalog, map).unwrap().remove(0));
+    let mut row = Editor::blank(schema);
+    row.set(schema.column("embedding").unwrap(), ScoreValue::vector([1.0, f32::NAN, 3.0]).scalar()).unwrap();
+    let row = row.finish().unwrap();
+    watch.gather(&RowRef::trusted(schema, &row).unwrap(), &Key::from(1), &mut Features::new(&watch)).unwrap();
 }

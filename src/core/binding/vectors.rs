@@ -2,6 +2,7 @@
 
 use std::fmt;
 
+use super::{Decider, compile_all};
 use crate::catalog::{Binding, Catalog, Quantity};
 use embergrid_api::resource::rollout::Percent;
 use embergrid_base::{
@@ -14,6 +15,8 @@ use embergrid_base::{
 pub struct MixedVectors<'a> {
     /// The revision that fills it after the change.
     pub binding: &'a Binding,
+    /// The catalog after the change.
+    catalog: &'a Catalog,
     column: &'a str,
     before: Space<'a>,
     after: Space<'a>,
@@ -45,15 +48,39 @@ impl MixedVectors<'_> {
         )
     }
 
-    fn job(&self) -> String {
-        format!("`embergrid job score {} --binding {}`", self.binding.spec.map, self.binding.name)
+    /// The job that replaces the stored vectors, and the models that have to follow.
+    fn remedy(&self) -> String {
+        let (readers, is_decisive) = self.uses().unwrap_or_default();
+        let Binding { name, spec, .. } = self.binding;
+        let mut remedy =
+            format!("score the stored rows again with `embergrid job score {} --binding {name}", spec.map);
+        remedy += if is_decisive { " --include-decided`, which marks their decisions as stale" } else { "`" };
+        if !readers.is_empty() {
+            remedy += &format!(
+                "; the column is an input of `{}`, which needs a model that was trained on the new vectors",
+                readers.join("`, `")
+            );
+        }
+        remedy
+    }
+
+    /// The bindings whose features read the column, and whether a decision rests on it.
+    fn uses(&self) -> Option<(Vec<String>, bool)> {
+        let map = self.catalog.map(&self.binding.spec.map).ok()?;
+        let (column, bindings) = (map.schema()?.column(self.column)?, compile_all(self.catalog, map).ok()?);
+        let readers = bindings.iter().filter(|binding| binding.score_inputs.contains(&column));
+        let mut deciders =
+            self.catalog.bindings_of(map.id).filter_map(|it| Decider::compile(self.catalog, it).ok()?);
+        let is_decisive =
+            deciders.any(|decider| decider.with_earlier_scores(&bindings).scores.contains(&column));
+        Some((readers.map(|binding| binding.name.to_string()).collect(), is_decisive))
     }
 }
 
 /// As the report of a forced change has it.
 impl fmt::Display for MixedVectors<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "warning: {}; once one version serves all writes, run {}", self.problem(), self.job())
+        write!(f, "warning: {}; once one version serves all writes, {}", self.problem(), self.remedy())
     }
 }
 
@@ -63,7 +90,7 @@ pub fn mixed_vectors<'a>(before: &'a Catalog, after: &'a Catalog) -> impl Iterat
         vector_columns(after, binding).filter_map(move |column| {
             let (old, new) = (spaces(before, binding.map, column), Space::of(binding, column)?);
             let before = *old.first().filter(|_| !old.contains(&new))?;
-            Some(MixedVectors { binding, column, before, after: new })
+            Some(MixedVectors { binding, catalog: after, column, before, after: new })
         })
     })
 }
@@ -72,8 +99,8 @@ pub fn mixed_vectors<'a>(before: &'a Catalog, after: &'a Catalog) -> impl Iterat
 pub(super) fn check_unmixed(before: &Catalog, after: &Catalog) -> Result<()> {
     let Some(mixed) = mixed_vectors(before, after).next() else { return Ok(()) };
     Err(Error::conflict(mixed.problem()).hint(format!(
-        "nothing was changed: repeat it with `--force` (in the APIs, `force`), and then score the stored rows again with {}",
-        mixed.job()
+        "nothing was changed: repeat it with `--force` (in the APIs, `force`), and then {}",
+        mixed.remedy()
     )))
 }
 

@@ -165,6 +165,7 @@ impl Scoring {
     ) -> Result<Amendment> {
         let binding = &*self.binding;
         let schema = map.map.schema().ok_or_else(|| Error::internal("a plain map is scored"))?;
+        map.check_vectors(before, binding.score_inputs.iter().copied())?;
         let is_replaced = |at: usize| binding.fills(at) && !Mutant::JobKeepsLaterScores.is_on();
         let base = &map.without_later_scores(before, is_replaced, self.includes_decided)?;
         let void = void_columns(base, map, binding).filter(|void| scores.clone().all(|(at, _)| at != *void));

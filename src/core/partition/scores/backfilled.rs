@@ -25,8 +25,7 @@ pub(crate) enum ReplayMode {
 /// The record with features that a backfill has computed. Computed columns follow them, and their errors go to `incidents`.
 ///
 /// Decisions and the scores behind them stay, and are stale if their inputs change. Other scores whose inputs are filled are void,
-/// and owed again, as are the later scores that depend on them.
-/// A recompute leaves them to `job score`.
+/// and owed again, as are the later scores that depend on them. A recompute leaves them to `job score`.
 pub(crate) fn with_features(
     map: &MapView,
     old: &Record,
@@ -41,19 +40,18 @@ pub(crate) fn with_features(
     let (before, after) = (RowRef::trusted(schema, old.value())?, RowRef::trusted(schema, filled)?);
     let differs = |at: usize| before.differs(&after, at);
     let (mut editor, mut voided) = (Editor::new(schema, filled)?, SmallVec::<[BindingId; 2]>::new());
+    let mut stale = Vec::new();
     let scores = old.lineage().filter_map(|from| Some((from, map.owner(from.binding)?)));
     for (from, binding) in scores.filter(|(from, binding)| was_read(binding, Some(*from), differs)) {
         if map.is_behind_decision(binding, old) {
-            editor.mark(
-                binding
-                    .columns_under(from.binding)
-                    .chain(map.decisions_on(binding, old).map(|decider| decider.column)),
-            );
+            stale.extend(binding.columns_under(from.binding));
+            editor.mark(map.decisions_on(binding, old).map(|decider| decider.column));
         } else if mode == ReplayMode::Fill {
             binding.columns_under(from.binding).try_for_each(|column| editor.set(column, Scalar::Null))?;
             voided.push(from.binding);
         }
     }
+    map.mark_stale_scores(&mut editor, old, &stale);
     for decider in map.deciders.iter().filter(|decider| !before.is_null(decider.column)) {
         // A value that the row has lacked may be newer than the rules that decided it.
         editor.mark(

@@ -90,9 +90,13 @@ impl Assignment {
             return (!kept.decided.contains(&decider.binding)).then_some(self.by);
         };
         let is_late = scores.missing().any(|late| late.id == binding.id);
+        let has_failed = |id| {
+            scores.refused().any(|of| of.id == id)
+                || scores.computed().any(|(of, scores)| of.id == id && !are_finite(scores))
+        };
         let is_scored = || {
             scores.computed().any(|(of, scores)| of.id == binding.id && are_finite(scores))
-                && binding.later_among(&serving.bindings).iter().all(|later| !scores.is_refused(later.id))
+                && !binding.later_among(&serving.bindings).iter().any(|later| has_failed(later.id))
         };
         (!kept.contains(binding.id)).then_some(match self.by {
             ServedBy::Candidate if is_late => ServedBy::CandidateLate,
@@ -129,7 +133,8 @@ impl MapView {
         (candidate.name == binding.name && candidate.revision == binding.revision).then_some(&candidate.view)
     }
 
-    /// Whether the result of a request is a failure of the candidate: its own, or the refusal of a later binding that has got its scores.
+    /// Whether the result of a request is a failure of the candidate: its own, or the refusal or NaN of a later binding that has got its
+    /// scores.
     pub(crate) fn is_candidate_failure(
         &self,
         scores: &ScoreSet,
@@ -148,7 +153,7 @@ impl MapView {
                 earlier.later_among(&view.bindings).iter().any(|later| later.id == binding.id)
             })
         };
-        result.as_ref().is_err_and(|error| !error.is_transient())
+        result.as_ref().map_or_else(|error| !error.is_transient(), |scores| !are_finite(scores))
             && scores.computed().any(|(earlier, _)| is_upstream(earlier))
     }
 

@@ -74,15 +74,17 @@ impl MapView {
         let (mut editor, mut lineage) = (Editor::new(row.schema(), record.value())?, record.parts().lineage);
         let retired = self.map.enrichment.computed.iter().filter(|column| column.is_retired);
         editor.unset(retired.filter_map(|column| row.schema().column(&column.name)))?;
+        let mut stale = Vec::new();
         for from in &mut lineage {
             if from.is_refused() {
                 from.refusal = Some(ERASED);
             } else if let Some(binding) = self.owner(from.binding)
                 && was_read(binding, Some(*from), |at| before.differs(&row, at))
             {
-                editor.mark(binding.columns_under(from.binding));
+                stale.extend(binding.columns_under(from.binding));
             }
         }
+        self.mark_stale_scores(&mut editor, record, &stale);
         for &column in &self.text_scores {
             if let Some(stripped) = row.value(column).as_str().and_then(StoredReasons::without_values) {
                 editor.set(column, Scalar::Str(&stripped))?;

@@ -15,13 +15,13 @@ use super::{
     requests::ScoreSet,
 };
 use crate::{
-    binding::{Compiled, Mode},
+    binding::{Compiled, Decider, Mode},
     partition::{MapView, draft::Draft},
     store::{Lineage, Record},
 };
 
 /// The scores and decisions that a write takes over from the row that it replaces.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub(crate) struct KeptScores {
     /// The columns whose values are kept.
     columns: SmallVec<[usize; 4]>,
@@ -37,10 +37,21 @@ pub(crate) struct KeptScores {
     pub(crate) has_decision: bool,
 }
 
+/// The facts by which a write keeps scores, once its decisions are known.
+struct Keeping<'a, 'w> {
+    write: &'a Overwrite<'w>,
+    stable: &'a MapView,
+    computed: &'a ScoreSet,
+    /// The rules that decide the row again.
+    redecided: &'a [&'a Arc<Decider>],
+    /// The bindings that score again for a later one, although their inputs are the same.
+    renewed: SmallVec<[BindingId; 2]>,
+}
+
 impl KeptScores {
     /// The decisions that a write does not make again, the scores behind them, and the other scores whose inputs are the same.
-    /// `computed` has the scores that the write has got so far.
-    pub(crate) fn find(write: &Overwrite<'_>, computed: &ScoreSet) -> Self {
+    /// `stable` is the stable view of the map, and `computed` has the scores that the write has got so far.
+    pub(crate) fn find(write: &Overwrite<'_>, stable: &MapView, computed: &ScoreSet) -> Self {
         let (mut kept, map) = (KeptScores::default(), write.map);
         if Mutant::RescoresEveryWrite.is_on() {
             return kept;
@@ -58,30 +69,16 @@ impl KeptScores {
         }
         kept.has_decision =
             kept.decided_before(write) || (redecided.is_empty() && keeps_retired_decision(write));
-        // The columns of the earlier bindings that score again. To a later one they differ, whatever their values will be (rule 102).
-        let mut replaced = SmallVec::<[usize; 4]>::new();
-        for binding in &map.bindings {
-            let differs = |at: usize| match write.before.schema().columns()[at].is_score {
-                true if Mutant::KeepsLaterScores.is_on() => false,
-                _ => replaced.contains(&at) || write.differs(at),
-            };
-            // A binding that decides again also scores again, so that one revision makes both.
-            if !is_redecided(binding.id) && !computed.has_passed_on_other(binding, write.before) {
-                if kept.has_decision
-                    && map.is_behind_decision(binding, write.old)
-                    && !redecided.iter().any(|decider| decider.reads_scores_of(binding))
-                {
-                    kept.keep_decided_scores(write, binding, differs);
-                } else {
-                    kept.keep_valid_scores(write, binding, differs);
-                }
-                kept.keep_reasons(write, binding);
+        let mut keeping =
+            Keeping { write, stable, computed, redecided: &redecided, renewed: SmallVec::new() };
+        let mut kept = loop {
+            let mut attempt = kept.clone();
+            let wanted = attempt.keep_scores(&keeping);
+            if wanted.iter().all(|id| keeping.renewed.contains(id)) {
+                break attempt;
             }
-            if !kept.contains(binding.id) {
-                replaced.extend(binding.outputs.iter().map(|output| output.column));
-                kept.bindings.extend(kept.leaves_input_blank(map, binding).then_some(binding.id));
-            }
-        }
+            keeping.renewed.extend(wanted);
+        };
         if kept.has_decision {
             kept.mark_stale_decisions(write);
             kept.keep_retired(write);
@@ -89,11 +86,60 @@ impl KeptScores {
         kept
     }
 
-    /// Whether a binding reads a score that stays null, because the row is older than the earlier binding. Its own stay null too.
-    fn leaves_input_blank(&self, map: &MapView, binding: &Compiled) -> bool {
-        let is_skipped =
-            |at: usize| map.bindings.iter().any(|earlier| earlier.fills(at) && self.contains(earlier.id));
-        binding.score_inputs.iter().any(|at| !self.columns.contains(at) && is_skipped(*at))
+    /// Keeps scores and reasons. Returns the bindings whose kept scores a later one needs, and cannot read (rule 102).
+    fn keep_scores(&mut self, keeping: &Keeping<'_, '_>) -> SmallVec<[BindingId; 2]> {
+        let Keeping { write, computed, redecided, .. } = *keeping;
+        let mut wanted = SmallVec::new();
+        // The columns of the earlier bindings that score again. To a later one they differ, whatever their values will be.
+        let mut replaced = SmallVec::<[usize; 4]>::new();
+        for binding in &write.map.bindings {
+            let differs = |at: usize| match write.before.schema().columns()[at].is_score {
+                true if Mutant::KeepsLaterScores.is_on() => false,
+                _ => replaced.contains(&at) || write.differs(at),
+            };
+            // A binding that decides again also scores again, so that one revision makes both.
+            let is_redecided = redecided.iter().any(|decider| decider.binding == binding.id);
+            if !is_redecided && !computed.has_passed_on_other(binding, write.before) {
+                if self.has_decision
+                    && write.map.is_behind_decision(binding, write.old)
+                    && !redecided.iter().any(|decider| decider.reads_scores_of(binding))
+                {
+                    self.keep_decided_scores(write, binding, differs);
+                } else if !keeping.renewed.contains(&binding.id) {
+                    self.keep_valid_scores(write, binding, differs);
+                }
+            }
+            if !self.contains(binding.id) && !binding.score_inputs.is_empty() {
+                wanted.extend(self.keep_unscorable(keeping, binding));
+            }
+            if !is_redecided {
+                self.keep_reasons(write, binding);
+            }
+            if !self.contains(binding.id) {
+                replaced.extend(binding.outputs.iter().map(|output| output.column));
+            }
+        }
+        wanted
+    }
+
+    /// Keeps a later binding from scoring if a kept input is absent or an outdated vector, and returns the binding of that input.
+    /// The score that the row has stays as a stale one, as it does if a kept input is stale.
+    fn keep_unscorable(&mut self, keeping: &Keeping<'_, '_>, binding: &Compiled) -> Option<BindingId> {
+        let Keeping { write, stable, .. } = *keeping;
+        let kept_inputs = || {
+            let writer =
+                |at: usize| write.map.bindings.iter().find(|it| it.fills(at) && self.contains(it.id));
+            binding.score_inputs.iter().filter_map(move |at| Some((*at, writer(*at)?.id)))
+        };
+        let is_unusable =
+            |at: usize| !self.columns.contains(&at) || stable.has_outdated_vector(write.old, at);
+        let unusable = kept_inputs().find(|(at, _)| is_unusable(*at)).map(|(_, writer)| writer);
+        let is_stale = kept_inputs().any(|(at, _)| self.stale.contains(&at) || write.before.is_stale(at));
+        match write.score_of(binding) {
+            Some(_) if unusable.is_some() || is_stale => self.keep_decided_scores(write, binding, |_| true),
+            _ => self.bindings.extend(unusable.map(|_| binding.id)),
+        }
+        unusable
     }
 
     /// Whether the old row has a decision of one of the bindings that do not decide again.

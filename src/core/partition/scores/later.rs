@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use embergrid_base::{
-    row::{Editor, Scalar},
-    types::Result,
+    row::{Editor, Kind, Scalar},
+    types::{Error, Result},
 };
 use smallvec::SmallVec;
 
@@ -30,6 +30,49 @@ impl MapView {
                 Some(next) => found.push(next),
                 None => return found,
             }
+        }
+    }
+
+    /// Whether a column of a row has a vector that neither the stable revision nor a canary would give: another model version has
+    /// computed it. A later model cannot tell such a vector from one of its own space.
+    pub(crate) fn has_outdated_vector(&self, record: &Record, column: usize) -> bool {
+        let mut outputs =
+            self.bindings.iter().flat_map(|it| it.outputs.iter().map(move |output| (it, output)));
+        let found =
+            outputs.find(|(_, output)| output.column == column && matches!(output.kind, Kind::Vector(_)));
+        let Some((stable, _)) = found else { return false };
+        let Some(from) = score_of(record, stable) else {
+            return self.null_columns(stable, record).next().is_none();
+        };
+        let canary = self.candidate.iter().filter(|candidate| candidate.split.is_some());
+        let mut serving = canary.filter_map(|it| it.view.binding_named(&stable.name)).chain([stable]);
+        let origin = (stable.model_under(from.binding), from.model_version);
+        !serving.any(|binding| (&*binding.model.name, binding.model.version) == origin)
+    }
+
+    /// Refuses to compute a later score from an [outdated](Self::has_outdated_vector) vector among the `stored` columns.
+    pub(crate) fn check_vectors(
+        &self,
+        record: &Record,
+        stored: impl IntoIterator<Item = usize>,
+    ) -> Result<()> {
+        let outdated = stored.into_iter().find(|at| self.has_outdated_vector(record, *at));
+        let Some(earlier) = outdated.and_then(|at| self.bindings.iter().find(|it| it.fills(at))) else {
+            return Ok(());
+        };
+        Err(Error::invalid(format!(
+            "the row has a vector of another version of `{}`: `embergrid job score {} --binding {}` replaces it, and the scores that read it",
+            earlier.model.name, self.map.name, earlier.name
+        )))
+    }
+
+    /// Marks some scores of a row as stale, and the later ones that depend on them.
+    pub(super) fn mark_stale_scores(&self, editor: &mut Editor<'_>, record: &Record, stale: &[usize]) {
+        editor.mark(stale.iter().copied());
+        for binding in self.dependents(record, |at| stale.contains(&at)) {
+            editor.mark(
+                score_of(record, binding).into_iter().flat_map(|from| binding.columns_under(from.binding)),
+            );
         }
     }
 

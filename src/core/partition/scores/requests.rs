@@ -124,6 +124,19 @@ impl ScoreSet {
         (0..self.slots.len()).filter(|at| self.is_ready(*at)).map(|at| &self.slots[at].0)
     }
 
+    /// The time that the [next stage](Self::next_stage) has, in microseconds from the start of the first; none if there is no such stage.
+    /// It is the shortest among its bindings, and each of them has its own deadline after those of its earlier ones.
+    pub(crate) fn stage_deadline_us(&self) -> Option<u64> {
+        let mut totals = SmallVec::<[u64; 2]>::new();
+        for binding in self.bindings() {
+            let earlier =
+                self.bindings().zip(&totals).filter(|(earlier, _)| binding.score_from(earlier).is_some());
+            let start_us = earlier.map(|(_, total_us)| *total_us).max().unwrap_or(0);
+            totals.push(start_us.saturating_add(binding.deadline_us));
+        }
+        (0..totals.len()).filter(|at| self.is_ready(*at)).map(|at| totals[at]).min()
+    }
+
     /// Requests the [next stage](Self::next_stage) through `issue`.
     pub(crate) fn request_stage(&mut self, mut issue: impl FnMut(&Arc<Compiled>) -> Ticket) {
         for at in 0..self.slots.len() {
@@ -159,6 +172,12 @@ impl ScoreSet {
         self.fill(ticket, ScoreSlot::Refused(error.message.to_string()));
     }
 
+    /// Refuses the row for a binding that has not been requested.
+    pub(crate) fn refuse_unasked(&mut self, id: BindingId, error: &Error) {
+        let slots = self.slots.iter_mut().filter(|(binding, _)| binding.id == id);
+        slots.for_each(|(_, slot)| *slot = ScoreSlot::Refused(error.message.to_string()));
+    }
+
     /// Forgets the bindings whose scores the row has from elsewhere.
     pub(crate) fn remove(&mut self, is_scored: impl Fn(BindingId) -> bool) {
         self.slots.retain(|(binding, _)| !is_scored(binding.id));
@@ -188,9 +207,10 @@ impl ScoreSet {
         missing.map(|(binding, _)| binding)
     }
 
-    /// Whether the model of this binding has refused the row.
-    pub(crate) fn is_refused(&self, id: BindingId) -> bool {
-        self.slots.iter().any(|(binding, slot)| binding.id == id && matches!(slot, ScoreSlot::Refused(_)))
+    /// The bindings whose models have refused the row.
+    pub(crate) fn refused(&self) -> impl Iterator<Item = &Arc<Compiled>> {
+        let refused = self.slots.iter().filter(|(_, slot)| matches!(slot, ScoreSlot::Refused(_)));
+        refused.map(|(binding, _)| binding)
     }
 
     /// Whether a later binding takes scores of this one from the set, and a stored row has other ones.
@@ -208,7 +228,7 @@ impl ScoreSet {
         })
     }
 
-    /// Puts the scores that have come into a row, with other values by column.
+    /// Puts the scores that have come into a row, and null for those that were refused, with other values by column.
     pub(crate) fn fill_row(
         &self,
         map: &MapView,
@@ -219,6 +239,9 @@ impl ScoreSet {
         let mut values = SmallVec::<[_; 4]>::new();
         for (_, scores) in self.computed() {
             scores.iter().for_each(|score| values.push((score.column, score.value.scalar())));
+        }
+        for binding in self.refused() {
+            values.extend(binding.outputs.iter().map(|output| (output.column, Scalar::Null)));
         }
         others.iter().for_each(|other| values.push(*other));
         row.set_all(schema, &values)

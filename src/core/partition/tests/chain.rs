@@ -4,16 +4,17 @@ use std::sync::Arc;
 
 use super::bench::{Bench, job_batch, op};
 use crate::{
-    binding::{Score, ScoreValue},
+    binding::{OutputPlan, Score, ScoreValue},
     catalog::{ChangeSet, Command},
     expr::{Scope, Update},
-    partition::{Input, MapView, Op, PutMode, Ticket},
+    job::score::Scoring,
+    partition::{Input, MapView, Op, PutMode, ReplayMode, Ticket, with_features},
     store::Record,
 };
 use embergrid_api::resource::{Source, rollout::RolloutAction};
 use embergrid_base::{
-    row::{Builder, RowRef, Scalar, Writer},
-    types::{Epoch, Error, Timestamp},
+    row::{Builder, Kind, RowRef, Scalar, Writer, with_scores},
+    types::{Epoch, Error, JobId, Timestamp},
 };
 
 const MAP: &str = "[map.tickets]
@@ -55,14 +56,33 @@ impl Chain {
         chain
     }
 
-    /// The later binding gets the lower id.
+    /// `first` is a vector, and has been answered.
+    fn with_vector(second: &str) -> Self {
+        let mut chain = Chain { bench: Bench::new(), requests: Vec::new(), reply: String::new() };
+        chain.apply(&MAP.replace("'first', type = 'f32'", "'first', type = 'vector<f32,1>'"));
+        chain.bind_reading("first[1]", "", second);
+        chain.put(PutMode::Always);
+        chain.answer("first", Ok(1.0));
+        chain
+    }
+
+    fn upgrade(&mut self) {
+        self.bench.deploy(2);
+        self.bench.cut_over();
+    }
+
     fn bind(&mut self, first: &str, second: &str) {
+        self.bind_reading("first", first, second);
+    }
+
+    /// The later binding gets the lower id.
+    fn bind_reading(&mut self, input: &str, first: &str, second: &str) {
         let head = |name| {
             format!(
                 "[binding.{name}]\nmap = 'tickets'\nmodel = 'fraud@champion'\noutputs = {{ {name} = 'p' }}"
             )
         };
-        let later = format!("{}\nfeatures = {{ amount = 'first + extra' }}\n{second}", head("second"));
+        let later = format!("{}\nfeatures = {{ amount = '{input} + extra' }}\n{second}", head("second"));
         for text in [later, format!("{}\n{first}", head("first"))] {
             self.bench.apply(command(&text));
         }
@@ -71,7 +91,8 @@ impl Chain {
 
     fn apply(&mut self, text: &str) {
         self.bench.apply(command(text));
-        self.bench.cut_over();
+        let effects = self.bench.cut_over();
+        self.note(effects);
     }
 
     fn map(&self) -> Arc<MapView> {
@@ -114,9 +135,10 @@ impl Chain {
     fn answer(&mut self, binding: &str, result: Result<f32, Error>) -> Vec<String> {
         let (nonce, _) =
             self.requests.remove(self.requests.iter().rposition(|(_, of)| of == binding).unwrap());
-        let column = self.map().binding_named(binding).unwrap().outputs[0].column;
-        let result =
-            result.map(|value| [Score { column, value: ScoreValue::F32(value) }].into_iter().collect());
+        let OutputPlan { column, kind, .. } = self.map().binding_named(binding).unwrap().outputs[0];
+        let typed =
+            |value| if kind == Kind::F32 { ScoreValue::F32(value) } else { ScoreValue::vector([value]) };
+        let result = result.map(|value| [Score { column, value: typed(value) }].into_iter().collect());
         let effects = self.bench.input(Input::Scored { ticket: Ticket { epoch: Epoch(1), nonce }, result });
         self.note(effects)
     }
@@ -178,13 +200,20 @@ fn stages_run_in_order_and_commit_together() {
 }
 
 #[test]
-fn all_stages_share_one_deadline() {
-    let mut chain = Chain::new("", "");
+fn the_deadlines_of_a_chain_add_up() {
+    let mut chain = Chain::new("deadline_ms = 1000", "");
     chain.put(PutMode::Always);
-    chain.tick(49_000);
+    chain.tick(999_000);
     chain.answer("first", Ok(1.0));
-    chain.tick(50_000);
+    chain.tick(1_049_000);
+    assert_eq!(chain.reply, "");
+    chain.tick(1_050_000);
     assert_eq!(chain.reply, "deadline: the score of the binding `second` did not come in time");
+
+    let mut kept = Chain::scored("deadline_ms = 1000", "");
+    kept.raise("extra");
+    kept.tick(50_000);
+    assert!(kept.reply.starts_with("deadline"), "{}", kept.reply);
 }
 
 #[test]
@@ -255,7 +284,7 @@ fn a_row_that_is_older_than_the_chain_waits_for_one_job() {
     let mut chain = Chain::unbound();
     chain.put(PutMode::Always);
     chain.bind("", "");
-    assert_eq!(chain.raise("extra"), NOTHING);
+    assert_eq!(chain.raise("note"), NOTHING);
     assert_eq!(chain.row(), "null null null before_binding before_binding");
     chain.job("first", 1.0);
     chain.tick(1);
@@ -307,16 +336,81 @@ fn a_write_keeps_the_earlier_score_that_it_has_passed_on() {
 
 #[test]
 fn the_stable_revision_stands_in_if_a_later_model_refuses_the_score_of_the_candidate() {
-    for mode in ["", ASYNC] {
+    for (mode, failure) in
+        [("", Err(Error::invalid("no"))), (ASYNC, Err(Error::invalid("no"))), ("", Ok(f32::NAN))]
+    {
         let mut chain = Chain::new(mode, mode);
         chain.canary();
         chain.put(PutMode::Always);
         chain.tick(1);
         chain.answer("first", Ok(9.0));
-        assert_eq!(chain.answer("second", Err(Error::invalid("no"))), ["first"]);
+        assert_eq!(chain.answer("second", failure), ["first"]);
         chain.answer("first", Ok(1.0));
         chain.answer("second", Ok(2.0));
         assert_eq!(chain.row(), "1 2 null");
         assert!(chain.record().unwrap().lineage().all(|from| from.model_version == 1));
     }
+}
+
+#[test]
+fn a_write_scores_a_row_that_is_older_than_the_chain_from_its_start() {
+    let mut chain = Chain::unbound();
+    chain.put(PutMode::Always);
+    chain.bind("", "");
+    assert_eq!(chain.raise("extra"), ["first"]);
+    assert_eq!(chain.answer("first", Ok(1.0)), ["second"]);
+}
+
+#[test]
+fn no_later_model_reads_the_vector_of_another_version() {
+    let mut chain = Chain::with_vector("");
+    chain.answer("second", Ok(2.0));
+    chain.upgrade();
+    assert_eq!(chain.raise("note"), NOTHING);
+    let map = chain.map();
+    let job = Scoring { job: JobId(7), binding: map.bindings[1].clone(), includes_decided: false };
+    let refusal = job.scored(&map, &chain.record().unwrap(), std::iter::empty()).unwrap_err();
+    assert!(refusal.message.contains("`embergrid job score tickets --binding first`"), "{refusal}");
+    assert_eq!(chain.raise("extra"), ["first"]);
+
+    let mut pending = Chain::with_vector(ASYNC);
+    pending.upgrade();
+    pending.tick(1);
+    assert_eq!(pending.row(), "a vector of 1 null null refused");
+}
+
+#[test]
+fn a_later_score_becomes_stale_with_the_earlier_one() {
+    let mut chain = Chain::scored(&RULES.replace("second", "first"), "");
+    let (map, record) = (chain.map(), chain.record().unwrap());
+    let schema = map.map.schema().unwrap();
+    let filled = with_scores(schema, record.value(), &[(0, Scalar::F64(7.0))]).unwrap();
+    let backfilled = with_features(&map, &record, &filled, ReplayMode::Recompute, &mut Vec::new()).unwrap();
+    assert!((3..6).all(|at| RowRef::new(schema, backfilled.value()).unwrap().is_stale(at)));
+
+    chain.raise("amount");
+    chain.answer("first", Ok(8.0));
+    chain.answer("second", Ok(9.0));
+    assert_eq!(chain.put(PutMode::History), NOTHING);
+    assert_eq!(chain.row(), "8* 9* stop*");
+}
+
+#[test]
+fn a_refusal_replaces_the_later_score_of_a_former_definition() {
+    let mut chain = Chain::unbound();
+    let head = |name| {
+        format!(
+            "[binding.{name}]\nmap = 'tickets'\nmodel = 'fraud@champion'\n{ASYNC}\noutputs = {{ {name} = 'p' }}"
+        )
+    };
+    chain.apply(&format!("{}\n{}", head("first"), head("second")));
+    chain.put(PutMode::Always);
+    chain.tick(1);
+    chain.answer("first", Err(Error::overloaded("busy")));
+    chain.answer("second", Ok(2.0));
+    chain.apply(&format!("{}\nfeatures = {{ amount = 'first' }}", head("second")));
+    chain.tick(2);
+    chain.answer("first", Err(Error::invalid("no")));
+    chain.answer("second", Err(Error::invalid("no")));
+    assert_eq!(chain.row(), "null null null refused refused");
 }

@@ -7,6 +7,7 @@ use embergrid_base::{
     mutant::Mutant,
     types::{Error, RowVersion},
 };
+use smallvec::SmallVec;
 
 use super::rescore_queue::RowKey;
 use crate::{
@@ -66,10 +67,10 @@ impl Rescoring<'_> {
         let map = self.view.maps.get(&row.0)?.clone();
         let canary = map.canary_for(&row.1, record.value(), self.log.env.me);
         let serving = canary.filter(|_| !map.has_stable_refusal(record.lineage())).unwrap_or(&map);
-        let mut scores = owed_scores(serving, record);
+        let mut scores = owed_scores(&map, serving, record);
         self.request_stage(row, record, &mut scores, effects);
         if scores.is_complete() {
-            // The binding whose score was missing has been deleted: only the row's mark has to go.
+            // No model has to run: the binding whose score was missing has been deleted, or its input is outdated.
             self.add_scores(row, record, scores, effects);
             return None;
         }
@@ -88,7 +89,7 @@ impl Rescoring<'_> {
             return;
         };
         let mut value = Draft::Shared(Bytes::from_owner(Value(record.clone())));
-        if scores.computed().next().is_some() {
+        if scores.lineage().next().is_some() {
             scores.fill_row_or_refuse(map, &mut value, &[]);
         }
         scores.request_stage(|binding| {
@@ -122,7 +123,7 @@ impl Rescoring<'_> {
         match result {
             // The row starts again under the stable view (rule 80).
             result if map.is_candidate_failure(&scores, ticket, &result) => {
-                self.log.score_requests.cancel(&mem::replace(&mut scores, owed_scores(map, &record)));
+                self.log.score_requests.cancel(&mem::replace(&mut scores, owed_scores(map, map, &record)));
                 self.log.maintenance.rescoring.end_live(row);
             }
             Err(error) if !error.is_transient() => scores.refuse(ticket, &error),
@@ -169,13 +170,21 @@ impl Rescoring<'_> {
     }
 }
 
-/// The scores that a row lacks, and the later ones that depend on them.
-fn owed_scores(map: &MapView, record: &Record) -> ScoreSet {
+/// The scores that a row lacks, and the later ones that depend on them, under the view `map` that serves it.
+fn owed_scores(stable: &MapView, map: &MapView, record: &Record) -> ScoreSet {
     let is_lacking =
         |at: usize| map.bindings.iter().any(|binding| binding.fills(at) && !is_settled(binding, record));
     let later = map.dependents(record, is_lacking);
-    ScoreSet::of(map.bindings.iter().filter(|binding| {
+    let owed = SmallVec::<[_; 2]>::from_iter(map.bindings.iter().filter(|binding| {
         !is_settled(binding, record)
             || (later.iter().any(|it| it.id == binding.id) && !map.is_behind_decision(binding, record))
-    }))
+    }));
+    let mut scores = ScoreSet::of(owed.iter().copied());
+    for binding in &owed {
+        let stored = binding.score_inputs.iter().copied().filter(|at| !owed.iter().any(|it| it.fills(*at)));
+        if let Err(error) = stable.check_vectors(record, stored) {
+            scores.refuse_unasked(binding.id, &error);
+        }
+    }
+    scores
 }

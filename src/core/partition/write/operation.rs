@@ -99,8 +99,9 @@ impl Operation {
     #[inline]
     pub(super) fn kept_scores(&self, write: &Write) -> KeptScores {
         let old = write.old.as_ref().filter(|_| self.policy.keeps_scores);
+        let stable = write.assignment.as_ref().map_or(&write.map, |assignment| &assignment.stable);
         match old.and_then(|old| self.overwrite(&write.map, old, &write.value).ok()) {
-            Some(overwrite) => KeptScores::find(&overwrite, &write.scores),
+            Some(overwrite) => KeptScores::find(&overwrite, stable, &write.scores),
             None => KeptScores::default(),
         }
     }

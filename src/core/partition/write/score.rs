@@ -14,7 +14,7 @@ use super::{
     wake::Wake,
 };
 use crate::{
-    binding::{Compiled, Mode, Scores},
+    binding::{Mode, Scores},
     partition::{
         Effect, ScoreTask, ServedBy, Ticket,
         draft::Draft,
@@ -27,16 +27,13 @@ use crate::{
 
 impl WritePath<'_> {
     /// Requests the next stage of the scores that a write does not keep of the row that it replaces. The write returns here after
-    /// each stage, and all of them share one deadline (rule 102).
+    /// each stage (rule 102).
     pub(super) fn score(&mut self, op: &Operation, mut write: Box<Write>, effects: &mut Vec<Effect>) -> Next {
         if write.scores.bindings().next().is_none() {
             plan_scores(op, &mut write);
         }
-        if write.scores.next_stage().next().is_none() {
-            return Next::Go(Stage::Order(write));
-        }
-        let until_us =
-            write.scores.bindings().map(|binding| deadline_us(op, binding)).fold(u64::MAX, u64::min);
+        let Some(allowed_us) = write.scores.stage_deadline_us() else { return Next::Go(Stage::Order(write)) };
+        let until_us = deadline_us(op, allowed_us);
         if until_us <= self.log.env.now.mono_us {
             return Next::Go(Stage::Order(write));
         }
@@ -106,10 +103,10 @@ fn stage_row(write: &mut Write) -> Result<Bytes> {
     Ok(row.share())
 }
 
-/// The time until which an operation waits for the scores of a binding.
-fn deadline_us(op: &Operation, binding: &Compiled) -> u64 {
+/// The time until which an operation waits for scores that may take `allowed_us`.
+fn deadline_us(op: &Operation, allowed_us: u64) -> u64 {
     let from_us = if op.policy.has_score_deadline { op.score_from_us } else { u64::MAX };
-    from_us.saturating_add(binding.deadline_us).min(op.request.deadline_us.unwrap_or(u64::MAX))
+    from_us.saturating_add(allowed_us).min(op.request.deadline_us.unwrap_or(u64::MAX))
 }
 
 /// Records the result of a score request. Returns the wake, if the result ends the wait for its stage.
