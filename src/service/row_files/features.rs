@@ -11,12 +11,14 @@ use super::{
     parquet::{Footer, RandomAccess, Value},
 };
 use embergrid_base::{
-    row::{Builder, Column, Kind, MAX_ROW_BYTES, Scalar, Schema, parse_json, text::set_text},
-    types::{Error, Result, Timestamp, nearest, shown_name},
+    row::{Builder, Column, Kind, MAX_ROW_BYTES, RowRef, Scalar, Schema, parse_json, text::set_text},
+    types::{Error, Result, SchemaId, Timestamp, nearest, shown_name},
 };
 use embergrid_node::runtime::{ReferenceFile, RowFile};
 
 type Take<'a> = &'a mut dyn FnMut(Vec<u8>) -> Result<()>;
+/// Sets a column of a row from a cell of the file.
+type Set = fn(&mut Builder<'_>, usize, Value<'_>) -> Result<()>;
 
 /// Takes the file of reference rows out of the files of a deploy. Its extension gives the format.
 pub fn take_reference(
@@ -39,11 +41,20 @@ struct FeatureFile {
 
 impl RowFile for FeatureFile {
     fn read(&self, schema: &Schema, take: Take<'_>) -> Result<()> {
-        match self.format {
-            Format::Csv => self.read_csv(schema, take),
-            Format::Jsonl => self.read_jsonl(schema, take),
-            Format::Parquet => self.read_parquet(schema, take),
-        }
+        self.read_with(schema, set, take)
+    }
+
+    fn vector_lens(&self, columns: &[&str]) -> Result<Vec<Option<u32>>> {
+        let of_lens = columns.iter().map(|name| Column::new(*name, Kind::I64).nullable());
+        let (schema, mut lens) = (Schema::new(SchemaId(0), of_lens.collect())?, vec![None; columns.len()]);
+        self.read_with(&schema, set_len, &mut |row| {
+            let row = RowRef::trusted(&schema, &row)?;
+            for (at, len) in lens.iter_mut().enumerate() {
+                *len = len.or(row.i64(at).and_then(|len| u32::try_from(len).ok()));
+            }
+            Ok(())
+        })?;
+        Ok(lens)
     }
 }
 
@@ -59,7 +70,15 @@ impl RandomAccess for FeatureFile {
 }
 
 impl FeatureFile {
-    fn read_csv(&self, schema: &Schema, take: Take<'_>) -> Result<()> {
+    fn read_with(&self, schema: &Schema, set: Set, take: Take<'_>) -> Result<()> {
+        match self.format {
+            Format::Csv => self.read_csv(schema, set, take),
+            Format::Jsonl => self.read_jsonl(schema, set, take),
+            Format::Parquet => self.read_parquet(schema, set, take),
+        }
+    }
+
+    fn read_csv(&self, schema: &Schema, set: Set, take: Take<'_>) -> Result<()> {
         let records = Records::open(Box::new(Cursor::new(&self.content)), &Dialect::default())?;
         let cells = locate(schema, records.header.iter().map(String::as_str))?;
         for record in records {
@@ -70,15 +89,15 @@ impl FeatureFile {
         Ok(())
     }
 
-    fn read_jsonl(&self, schema: &Schema, take: Take<'_>) -> Result<()> {
+    fn read_jsonl(&self, schema: &Schema, set: Set, take: Take<'_>) -> Result<()> {
         let lines = without_bom(&self.content).split(|byte| *byte == b'\n').zip(1_u64..);
         for (line, number) in lines.filter(|(line, _)| !line.trim_ascii().is_empty()) {
-            take(pack_json(schema, line).map_err(|error| error.within(format_args!("line {number}")))?)?;
+            take(pack_json(schema, line, set).map_err(|error| error.within(format_args!("line {number}")))?)?;
         }
         Ok(())
     }
 
-    fn read_parquet(&self, schema: &Schema, take: Take<'_>) -> Result<()> {
+    fn read_parquet(&self, schema: &Schema, set: Set, take: Take<'_>) -> Result<()> {
         let footer = Footer::read(Arc::new(self.clone()))?;
         let fields = locate(schema, footer.names())?;
         let mut reader = footer.select(fields.iter().copied())?;
@@ -115,7 +134,7 @@ fn pack(schema: &Schema, set: impl Fn(&mut Builder<'_>, usize) -> Result<()>) ->
     builder.finish()
 }
 
-fn pack_json(schema: &Schema, line: &[u8]) -> Result<Vec<u8>> {
+fn pack_json(schema: &Schema, line: &[u8], set: Set) -> Result<Vec<u8>> {
     if line.len() > MAX_ROW_BYTES {
         return Err(Error::invalid("it is longer than 1 MiB").hint("write one JSON object per line"));
     }
@@ -131,6 +150,18 @@ fn pack_json(schema: &Schema, line: &[u8]) -> Result<Vec<u8>> {
             Err(_) => set(builder, at, Value::Text(json)),
         },
     })
+}
+
+/// Sets a column to the length of a list, and to null for any other value.
+fn set_len(builder: &mut Builder<'_>, at: usize, value: Value<'_>) -> Result<()> {
+    let len = match value {
+        Value::Scalar(Scalar::Vector(vector)) => Some(vector.len()),
+        Value::Text(text) | Value::Scalar(Scalar::Str(text)) => {
+            text.trim_start().starts_with('[').then(|| text.split(',').count())
+        }
+        Value::Scalar(_) => None,
+    };
+    builder.set(at, len.map_or(Scalar::Null, |len| Scalar::I64(len as i64)))
 }
 
 /// Sets a column that has the type of the model's input. It takes the values that a binding would cast to that type.

@@ -19,6 +19,9 @@ use embergrid_core::{
 pub trait RowFile: Debug + Send + Sync {
     /// Packs each row by `schema`, and passes it to `take`. Other columns of the file are ignored.
     fn read(&self, schema: &Schema, take: &mut dyn FnMut(Vec<u8>) -> Result<()>) -> Result<()>;
+
+    /// The length of the lists in each of these columns, which must be distinct; none for a column without a list.
+    fn vector_lens(&self, columns: &[&str]) -> Result<Vec<Option<u32>>>;
 }
 
 /// The reference rows of a deploy.
@@ -62,7 +65,7 @@ impl Grid {
 
 /// Returns the reference, and the number of its rows that the model refuses.
 fn fit(shared: &Shared, version: &ModelVersion, file: &ReferenceFile) -> Result<(Reference, usize)> {
-    let schema = Arc::new(feature_schema(version)?);
+    let schema = Arc::new(feature_schema(version, &*file.rows)?);
     let mut plan = Compiled::unbound(&schema, version)?;
     plan.outputs = Reference::outputs_of(version);
     let (plan, since_us) = (Arc::new(plan), shared.clock.mono_us());
@@ -79,37 +82,33 @@ fn fit(shared: &Shared, version: &ModelVersion, file: &ReferenceFile) -> Result<
 }
 
 /// A nullable column for each feature.
-fn feature_schema(version: &ModelVersion) -> Result<Schema> {
+fn feature_schema(version: &ModelVersion, rows: &dyn RowFile) -> Result<Schema> {
     let mut columns: Vec<Column> = Vec::new();
     for input in &version.inputs {
-        for (at, name) in input.features.iter().enumerate() {
+        for ((at, name), len) in input.features.iter().enumerate().zip(vector_lens(input, rows)?) {
             if columns.iter().all(|column| column.name != *name) {
-                columns.push(Column::new(name, feature_kind(input, at)?).nullable());
+                columns.push(Column::new(name, len.map_or(element_kind(input, at), Kind::Vector)).nullable());
             }
         }
     }
     Schema::new(SchemaId(0), columns)
 }
 
-fn feature_kind(input: &InputSignature, at: usize) -> Result<Kind> {
+/// The length of each feature of an input that is a vector. Only the rows tell which of several features are.
+fn vector_lens(input: &InputSignature, rows: &dyn RowFile) -> Result<Vec<Option<u32>>> {
     match input.features.len() {
-        features if features == input.width => {}
-        1 => return Ok(Kind::Vector(input.width as u32)),
-        _ => {
-            return Err(Error::invalid(format!(
-                "the input `{}` does not say which of its features are vectors",
-                input.name
-            ))
-            .hint(
-                "deploy without a reference, and take stored rows: `embergrid binding drift --set-reference`",
-            ));
-        }
+        features if features == input.width => Ok(vec![None; features]),
+        1 => Ok(vec![Some(input.width as u32)]),
+        _ => rows.vector_lens(&Vec::from_iter(input.features.iter().map(String::as_str))),
     }
+}
+
+fn element_kind(input: &InputSignature, at: usize) -> Kind {
     let categories = input.categories.get(at).and_then(Option::as_ref).map(|categories| &categories.values);
-    Ok(match (categories, input.kind) {
+    match (categories, input.kind) {
         (Some(CategoryValues::Texts(_)), _) | (None, ElementKind::Str) => Kind::Str,
         (Some(CategoryValues::Integers(_)), _) | (None, ElementKind::I32 | ElementKind::I64) => Kind::I64,
         (None, ElementKind::Bytes) => Kind::Bytes,
         _ => Kind::F64,
-    })
+    }
 }
