@@ -77,7 +77,10 @@ impl Deploy {
                 "Settings that the file lacks (features, nulls, backend) are inherited from version {before}."
             ));
         }
-        deployed.changes.iter().for_each(|change| env.output.note(format_args!("changed: {change}")));
+        for change in &deployed.changes {
+            let prefix = if change.starts_with("warning: ") { "" } else { "changed: " };
+            env.output.note(format_args!("{prefix}{change}"));
+        }
         deployed.drift.iter().for_each(|drift| env.output.note(drift));
         Ok(())
     }

@@ -80,7 +80,9 @@ impl MixedVectors<'_> {
 /// As the report of a forced change has it.
 impl fmt::Display for MixedVectors<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "warning: {}; once one version serves all writes, {}", self.problem(), self.remedy())
+        let is_canary = self.catalog.candidate(&self.binding.name).is_some();
+        let when = if is_canary { "after the rollout, " } else { "" };
+        write!(f, "warning: {}; {when}{}", self.problem(), self.remedy())
     }
 }
 

@@ -75,7 +75,7 @@ impl Exclusion {
         let cause = match self {
             Exclusion::Trained => "their time is null or before a model's `trained_until`",
             Exclusion::Missing(column) => &format!(
-                "`{column}` is missing in them: it is newer than they are, or could not be had in time"
+                "`{column}` is missing in them: it is newer than they are, could not be had in time, or is a refused score"
             ),
             Exclusion::Stale => {
                 "their inputs have changed since their decision: the baseline `stable` includes them"

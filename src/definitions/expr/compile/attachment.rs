@@ -171,8 +171,11 @@ impl Compiler<'_> {
             }?;
             if typed.0.any(|node| matches!(node, Node::Attached(_))) {
                 return Err(Error::invalid(format!(
-                    "the feature `{name}` reads `{MODEL}`, or a prediction for each row"
-                )));
+                    "the feature `{name}` cannot read `{MODEL}`, or a prediction that runs for each row"
+                ))
+                .hint(
+                    "store the earlier prediction in a score column with a binding, and read that column",
+                ));
             }
             Ok((name, typed))
         };
