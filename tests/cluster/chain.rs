@@ -46,7 +46,7 @@ fn stumps(name: &str, objective: &str, (feature, width): (&str, usize), leaves: 
     };
     let (outputs, last, trees) =
         (leaves.len(), width - 1, String::from_iter(leaves.iter().enumerate().map(tree)));
-    let (names, infos) = (["a", "b"][..width].join(" "), ["none"; 2][..width].join(" "));
+    let (names, infos) = (["a", "b", "c"][..width].join(" "), ["none"; 3][..width].join(" "));
     let file = format!(
         "tree\nversion=v4\nnum_class={outputs}\nnum_tree_per_iteration={outputs}\nmax_feature_idx={last}\nobjective={objective}\n\
          feature_names={names}\nfeature_infos={infos}\n\n{trees}end of trees\n"
@@ -106,6 +106,8 @@ async fn an_embedding_is_stored_searched_and_read_by_another_model() {
 
     // A backtest of the earlier model shows its effect on the later one.
     client.deploy(Deployment { alias: None, ..embedder(2) }).await.unwrap();
+    let (_, found) = json_of(&address, "POST", "/v1/sql", &body).await;
+    assert_eq!(found["rows"], json!([[2]]), "the search must stay with the version of the column");
     let model = Some("embed@2".into());
     let backtest =
         Backtest { binding: "embed".into(), model, baseline: Baseline::Stable, ..Backtest::default() };
@@ -161,4 +163,15 @@ async fn a_model_behind_an_async_one_is_compared_on_live_writes() {
     })
     .await;
     assert!(report.scores[0].baseline > report.scores[0].candidate, "{report:?}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_reference_tells_which_features_of_an_input_are_vectors() {
+    let cluster = Cluster::found(1).await;
+    let mut model = stumps("mixed", "regression", ("embedding', 'x", 3), &[[1, 9]]);
+    let rows = (0..1_000).map(|at| format!("{}\n", json!({ "x": at, "embedding": [at % 2, 0] })));
+    model.files.push(("rows.jsonl".into(), String::from_iter(rows).into()));
+    let deployed =
+        cluster.client(0).await.deploy(Deployment { reference: Some("rows.jsonl".into()), ..model }).await;
+    assert_eq!(deployed.unwrap().drift.unwrap(), "drift is measured against 1000 rows");
 }

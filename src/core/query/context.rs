@@ -38,6 +38,27 @@ pub struct Context<'a> {
     pub model: &'a dyn Fn(&str) -> Result<Arc<ModelVersion>>,
 }
 
+/// The reference that a query over a map with these bindings means by the one in its text. The bare name of a model that fills a
+/// vector column stands for the version that fills it: the vectors of the highest version could not be compared with the stored ones.
+///
+/// # Errors
+/// `invalid` if several versions of that model fill vector columns.
+pub fn model_reference(bindings: &[Arc<Compiled>], reference: &str) -> Result<String> {
+    let fills_vector = |binding: &&Arc<Compiled>| {
+        *binding.model.name == *reference
+            && binding.outputs.iter().any(|it| matches!(it.kind, Kind::Vector(_)))
+    };
+    let mut versions = bindings.iter().filter(fills_vector).map(|binding| binding.model.version);
+    let Some(version) = versions.next() else { return Ok(reference.to_owned()) };
+    match versions.find(|other| *other != version) {
+        Some(other) => Err(Error::invalid(format!(
+            "the map has vectors of `{reference}@{version}` and of `{reference}@{other}`"
+        ))
+        .hint("name the version that fills the column")),
+        None => Ok(format!("{reference}@{version}")),
+    }
+}
+
 impl Context<'_> {
     pub(super) fn binding(&self, name: &str) -> Result<&Arc<Compiled>> {
         self.bindings.iter().find(|binding| *binding.name == *name).ok_or_else(|| {

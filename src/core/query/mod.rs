@@ -29,7 +29,7 @@ mod values;
 
 pub use access::Access;
 pub use batch::Batch;
-pub use context::{Arguments, Context};
+pub use context::{Arguments, Context, model_reference};
 pub use cursor::ScanCursor;
 pub use describe::{describe, show_tables};
 pub use explain::explain;

@@ -19,7 +19,7 @@ use embergrid_core::{
     catalog::{Action, Catalog, Map},
     expr::{ParsedSelect, Staged},
     partition::MapView,
-    query::{Arguments, Context, Plan, Predictor},
+    query::{Arguments, Context, Plan, Predictor, model_reference},
     store::Record,
 };
 use embergrid_node::runtime::Grid;
@@ -48,20 +48,18 @@ struct Compilation {
 impl Compilation {
     fn next_stage(mut self: Box<Self>) -> Result<Staged<PreparedSelect, (Predictor, Box<Self>)>> {
         let models = RefCell::new(Vec::<PinnedModel>::new());
+        let map = self.map.as_deref();
+        let bindings = map.map_or(&[][..], |map| &map.bindings[..]);
         let model = |reference: &str| {
             self.caller.check(CALL, Action::Predict(unversioned(reference)))?;
-            let (version, mut models) = (self.catalog.select_model(reference)?, models.borrow_mut());
+            let version = self.catalog.select_model(&model_reference(bindings, reference)?)?;
+            let mut models = models.borrow_mut();
             if models.iter().all(|model| model.reference != reference) {
                 models.push(PinnedModel::new(reference, version, &self.catalog));
             }
             Ok(version.clone())
         };
-        let map = self.map.as_deref();
-        let context = Context {
-            map: map.map(|map| &*map.map),
-            bindings: map.map_or(&[], |map| &map.bindings),
-            model: &model,
-        };
+        let context = Context { map: map.map(|map| &*map.map), bindings, model: &model };
         let plan = match Plan::compile(&self.parsed, &context, &self.spec.arguments)? {
             Staged::Ready(plan) => plan,
             Staged::Needs(site, predictor) => return Ok(Staged::Needs(site, (predictor, self))),
