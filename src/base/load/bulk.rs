@@ -17,7 +17,7 @@ use crate::types::{Class, Error, Key, Precedence, Result};
 pub(super) struct Sequencer {
     last_token: u64,
     /// The entities with an event that was given up after a transient error. Their later events must not overtake it.
-    stopped: HashMap<u64, Class>,
+    stopped: HashMap<Vec<u8>, Class>,
 }
 
 /// One row of a batch.
@@ -45,6 +45,11 @@ pub(super) struct BulkWrite<T> {
     outage: Option<Error>,
 }
 
+/// The identity of a row's entity. Its placement hash is none, because entities with the same `{tag}` share that.
+fn entity(key: &Key) -> &[u8] {
+    key.affinity().unwrap_or(key.packed())
+}
+
 impl Sequencer {
     /// `seed` must be random: it keeps the tokens of different writers apart.
     pub(super) fn new(seed: u64) -> Self {
@@ -55,7 +60,7 @@ impl Sequencer {
     fn chain(&mut self, batch: &mut [Attempt], keys: &[Key]) {
         let mut last = HashMap::with_capacity(batch.len());
         for at in 0..batch.len() {
-            if let Some(before) = last.insert(keys[batch[at].row].placement_hash(), at) {
+            if let Some(before) = last.insert(entity(&keys[batch[at].row]), at) {
                 self.last_token += 1;
                 let token = NonZeroU64::new(self.last_token);
                 (batch[before].precedence.token, batch[at].precedence.after) = (token, token);
@@ -65,7 +70,7 @@ impl Sequencer {
 
     /// The refusal of a row whose entity is stopped.
     fn refusal(&self, key: &Key) -> Option<Error> {
-        let class = *self.stopped.get(&key.placement_hash())?;
+        let class = *self.stopped.get(entity(key))?;
         let error = Error::new(class, "not written, because an earlier event of its entity has failed");
         Some(error.hint("write both again"))
     }
@@ -111,7 +116,7 @@ impl<T> BulkWrite<T> {
         match (&answer, &mut self.sequencer) {
             (Err(error), _) if error.class == Class::Conflict && precedence.after.is_some() => return false,
             (Err(error), Some(sequencer)) if error.is_transient() => {
-                sequencer.stopped.insert(self.keys[row].placement_hash(), error.class);
+                sequencer.stopped.insert(entity(&self.keys[row]).to_vec(), error.class);
             }
             _ => {}
         }
@@ -207,6 +212,14 @@ mod tests {
         assert!(write.answer(batch[0], Ok(())) && write.answer(batch[1], Err(Error::invalid("refused"))));
         assert!(!write.answer(batch[3], Err(Error::conflict("overtaken"))));
         assert_eq!(shown(&write.next_batch(9).unwrap()), [(2, None), (3, Some(2)), (4, None)]);
+    }
+
+    #[test]
+    fn entities_with_one_tag_are_not_chained() {
+        let mut write = BulkWrite::<()>::new(Some(Sequencer::new(0)));
+        let keys = ["{a}1", "{a}2"].map(|entity| Key::new(KeyRef::I64(1), Some(entity.as_bytes())).unwrap());
+        write.begin(keys.into(), vec![0, 1]);
+        assert_eq!(shown(&write.next_batch(9).unwrap()), [(0, None), (1, None)]);
     }
 
     #[test]
