@@ -79,9 +79,9 @@ def test_a_subscription_brings_changes_and_resumes(payments):
             assert events.next(timeout=0.05) is None
         payments.put(2, SMALL)
         payments.put(3, LARGE, ttl=0.5)
-        assert [(event.kind, event.key) for event in (events.next(60), events.next(60))] == [
-            ("added", 3),
-            ("removed", 3),
+        assert [(event.kind, event.key, event.cause) for event in (events.next(60), events.next(60))] == [
+            ("added", 3, None),
+            ("removed", 3, "expired"),
         ]
     assert list(events) == []
     payments.put(4, LARGE)

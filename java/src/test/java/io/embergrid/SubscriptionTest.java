@@ -45,7 +45,9 @@ class SubscriptionTest extends ProxiedTest {
             assertEquals(new Counter(12), next(events, Kind.ADDED).row().orElseThrow().as(Counter.class));
             direct.delete(ONE);
             Event removed = next(events, Kind.REMOVED);
-            assertTrue(removed.row().isEmpty() && removed.partition().isPresent());
+            assertTrue(removed.row().isEmpty() && removed.partition().isPresent() && removed.cause().isEmpty());
+            direct.setTtl(Key.of(2), Duration.ofMillis(1));
+            assertEquals(Optional.of(Event.Cause.EXPIRED), next(events, Kind.REMOVED).cause());
             assertEquals(Optional.empty(), events.poll(Duration.ZERO));
         }
         Wait.forError(ErrorClass.INVALID, () -> direct.subscribe(ALL.where("unknown > 0")));
