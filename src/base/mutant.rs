@@ -478,7 +478,7 @@ mutants! {
     // Latest maps.
     /// Rule 101: an event replaces the latest row of its entity, even if it is older.
     LatestTakesOlderEvents,
-    /// Rule 101: a row that is flagged as silent keeps its expiry time, and is flagged again.
+    /// Rule 101: a silent row is flagged again when it is due to expire.
     RepeatsSilence,
 
     // Time.

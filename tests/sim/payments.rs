@@ -9,10 +9,11 @@ use crate::grid;
 
 pub(crate) const MAP: &str = "payments";
 pub(crate) const LATENESS_MS: i64 = 300;
-/// The map with the newest payment of each card, the columns that it copies beside the time, and its `silent_after`.
+/// The map with the newest payment of each card, the columns that it copies beside the time, its `silent_after` and `forget_after`.
 pub(crate) const LATEST: &str = "cards";
 pub(crate) const COPIED: [&str; 4] = ["amount", "tip", "earlier", "risk"];
 pub(crate) const SILENT_AFTER_MS: i64 = 150;
+pub(crate) const FORGET_AFTER_MS: i64 = 900;
 /// A payment of less is small.
 pub(crate) const SMALL: i64 = 500;
 /// The arguments of the decayed features, of the quantiles and of the sequences.
@@ -131,7 +132,7 @@ pub(crate) fn define(stages: usize) -> Command {
         lateness = '{LATENESS_MS}ms'
         future = '{future}'
         features = [{features}]
-        latest = {{ map = '{LATEST}', columns = {COPIED:?}, silent_after = '{SILENT_AFTER_MS}ms' }}"
+        latest = {{ map = '{LATEST}', columns = {COPIED:?}, silent_after = '{SILENT_AFTER_MS}ms', forget_after = '{FORGET_AFTER_MS}ms' }}"
     );
     Command::apply_map(&MapSpec::parse_file("payments.toml", &text).unwrap())
 }

@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 use super::{SpecError, map::Checked, rolling::RollingSpec};
 use embergrid_base::{
     row::{
-        MAX_COLUMNS, duration,
+        Expiry, MAX_COLUMNS, duration,
         latest::{Latest, SILENT},
         rolling_file::MAX_DAYS,
     },
@@ -14,7 +14,7 @@ use embergrid_base::{
 };
 
 /// A second map with one row for each entity, which has the values of its newest event. The grid creates and writes it, and clients
-/// only read it. It can gain columns and take another `silent_after`. For any other change, delete that map first.
+/// only read it. It can gain columns and take another `silent_after` or `forget_after`. For any other change, delete that map first.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct LatestSpec {
@@ -26,14 +26,19 @@ pub struct LatestSpec {
     /// Adds the column `silent`: true after so long without an event, such as `5m`, and false again with the next one.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub silent_after: Option<String>,
+    /// An entity's row expires after so long without an event, such as `30d`. By default it never does.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub forget_after: Option<String>,
 }
 
 impl LatestSpec {
     pub(super) fn of(latest: &Latest) -> LatestSpec {
+        let time = |ms: u64| duration::format(ms.cast_signed());
         LatestSpec {
             map: latest.map.clone(),
             columns: latest.columns.clone(),
-            silent_after: latest.silent_after_ms.map(|ms| duration::format(ms.cast_signed())),
+            silent_after: latest.silent_after_ms.map(time),
+            forget_after: latest.forget_after_ms.map(time),
         }
     }
 
@@ -43,7 +48,10 @@ impl LatestSpec {
         let columns = self.check_columns(rolling).map_err(SpecError::at("rolling.latest.columns"))?;
         let silent_after = self.silent_after.as_deref().map(parse_silence).transpose();
         let silent_after_ms = silent_after.map_err(SpecError::at("rolling.latest.silent_after"))?;
-        Ok(Latest { map: self.map.clone(), columns, silent_after_ms })
+        let forget_after = self.forget_after.as_deref().map(|text| parse_lifetime(text, silent_after_ms));
+        let forget_after_ms =
+            forget_after.transpose().map_err(SpecError::at("rolling.latest.forget_after"))?;
+        Ok(Latest { map: self.map.clone(), columns, silent_after_ms, forget_after_ms })
     }
 
     /// The event time, and then the other listed columns.
@@ -75,4 +83,13 @@ fn parse_silence(text: &str) -> Result<u64> {
         0 => Err(Error::invalid("every entity would be silent at once").hint("write for example \"5m\"")),
         ms => Ok(ms.unsigned_abs()),
     }
+}
+
+fn parse_lifetime(text: &str, silent_after_ms: Option<u64>) -> Result<u64> {
+    let ms = Expiry::parse_ms(text)?;
+    if Some(ms) > silent_after_ms {
+        return Ok(ms);
+    }
+    Err(Error::invalid("an entity would be forgotten before it is silent")
+        .hint("make `forget_after` longer than `silent_after`"))
 }

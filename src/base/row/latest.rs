@@ -14,4 +14,6 @@ pub struct Latest {
     pub columns: Vec<String>,
     /// The time without an event after which [`SILENT`] turns true, in milliseconds. Without it, the map lacks that column.
     pub silent_after_ms: Option<u64>,
+    /// The time without an event after which the row expires, in milliseconds. It is above `silent_after_ms`.
+    pub forget_after_ms: Option<u64>,
 }

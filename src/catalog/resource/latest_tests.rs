@@ -76,6 +76,7 @@ fn wrong_definitions_are_refused() {
         (changed("devices", "pumps"), "names another map"),
         (changed("'temp'", ""), "lacks the column `temp`"),
         (changed(", silent_after = '5m'", ""), "lacks `silent_after`"),
+        (changed("'5m'", "'5m', forget_after = '5m'"), "forgotten before it is silent"),
         (changed("5m", "0s"), "silent at once"),
         (changed("'temp'", "'temp', 'temp'"), "twice"),
         (changed("'temp'", "'temp', 'device'"), "is the key"),

@@ -78,6 +78,11 @@ impl<'a> WindowState<'a> {
         fallback.map(|fallback| fallback.since)
     }
 
+    /// Whether an event at this time is the entity's newest apart from later ones, which are outliers for it.
+    pub fn overtakes_outliers(self, time: i64) -> bool {
+        self.fallback().is_some_and(|fallback| fallback.serves(time) && fallback.state.newest() <= Some(time))
+    }
+
     /// The window state that an event at this time reads: the fallback, if the newest events are outliers for it.
     pub(super) fn at(self, time: i64) -> Self {
         self.fallback().filter(|fallback| fallback.serves(time)).map_or(self, |fallback| fallback.state)

@@ -246,7 +246,7 @@ impl Restore {
             let now = self.grid.time_of_day();
             let expired = block.rows.iter().filter(|row| row.expires_at().is_some_and(|at| at <= now));
             self.reply.rows += block.rows.len() as u64;
-            // A latest row does not expire: it turns silent.
+            // A latest row that is due may only turn silent.
             if self.grid.catalog().map_by_id(block.table).is_none_or(|map| map.latest_of.is_none()) {
                 self.reply.expired += expired.count() as u64;
             }

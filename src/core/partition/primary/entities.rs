@@ -21,6 +21,8 @@ pub(crate) struct AdmittedEvent {
     pub(crate) event: Record,
     /// Whether its write is in the entity's queue. One that need not wait never is.
     pub(crate) is_queued: bool,
+    /// Whether it replaces its entity's latest row even if that has a later time, which is probably wrong (rule 101).
+    pub(crate) overtakes_outliers: bool,
 }
 
 /// The entities with uncommitted changes.

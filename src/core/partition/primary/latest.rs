@@ -1,55 +1,50 @@
 //! The rows of latest maps (protocol rule 101): every change of one is made here.
 //!
 //! A latest row has the version with which its event was created, and so knows that event's row among the others of the entity. Its
-//! expiry time is the time at which the entity falls silent.
+//! expiry time is the time at which the entity falls silent, and after that the time at which it is forgotten.
 
 use embergrid_base::{
     mutant::Mutant,
-    row::{RowRef, Scalar, latest::SILENT, with_scores},
-    types::{Key, KeyRef, MapId, RowVersion, affinity_of},
+    row::{RowRef, Scalar},
+    types::{Key, KeyRef, MapId, RowVersion, Timestamp, affinity_of},
 };
 
-use super::log_writer::LogWriter;
+use super::{entities::AdmittedEvent, log_writer::LogWriter};
 use crate::{
-    partition::{Change, Changes, LatestPlan, MapView, WindowChange, created},
+    partition::{Change, Changes, LatestPlan, MapView, created},
     store::{Parts, Record},
 };
 
 impl LogWriter<'_> {
-    /// Adds the changes of latest rows that follow from the changes of an entry.
+    /// Replaces an entity's latest row by the `row` of a new event in `map`, unless that is older.
+    pub(crate) fn advance_latest(&self, map: MapId, row: &Record, event: &AdmittedEvent) -> Option<Change> {
+        // The write may have begun under an earlier view.
+        let parent = self.view.maps.get(&map)?;
+        let plan = parent.latest.as_ref()?;
+        let key = plan.key_of(affinity_of(row.key())?)?;
+        let old = self.latest_by_key(plan.map, key.packed());
+        let value = project(parent, row, Scalar::Bool(false))?;
+        let is_older = old.as_ref().is_some_and(|old| plan.time(&value) < plan.time(old.value()));
+        if is_older && !event.overtakes_outliers && !Mutant::LatestTakesOlderEvents.is_on() {
+            return None;
+        }
+        let (row_version, expires_at) = (row.row_version(), self.expires_at(plan.first_expiry));
+        let new = Record::new(&Parts { row_version, expires_at, ..Parts::of(key.packed(), &value) });
+        Some(Change::Put { map: plan.map, old, new })
+    }
+
+    /// Adds the changes of the latest rows that show a row which an entry changes.
     #[inline]
-    pub(super) fn add_latest_rows(&self, changes: &mut Changes) {
+    pub(super) fn refresh_latest_rows(&self, changes: &mut Changes) {
         if !self.view.has_latest_maps {
             return;
         }
-        for at in 0..changes.len() {
-            let (Change::Put { map, new, .. } | Change::Scored { map, new, .. }) = &changes[at] else {
-                continue;
-            };
-            let Some(parent) = self.view.maps.get(map) else { continue };
-            let change = match changes.get(at + 1) {
-                Some(Change::Window { change: WindowChange::Event(_), .. }) => {
-                    self.advance_latest(parent, new)
-                }
-                _ => self.refresh_latest(parent, new),
-            };
-            changes.extend(change);
-        }
-    }
-
-    /// Replaces an entity's latest row by a new event, unless that is older.
-    fn advance_latest(&self, parent: &MapView, event: &Record) -> Option<Change> {
-        let plan = parent.latest.as_ref()?;
-        let key = plan.key_of(affinity_of(event.key())?)?;
-        let old = self.latest_by_key(plan.map, key.packed());
-        let value = project(parent, event, Scalar::Bool(false))?;
-        let is_older = old.as_ref().is_some_and(|old| plan.time(&value) < plan.time(old.value()));
-        if is_older && !Mutant::LatestTakesOlderEvents.is_on() {
-            return None;
-        }
-        let (row_version, expires_at) = (event.row_version(), self.expires_at(plan.silent_after));
-        let new = Record::new(&Parts { row_version, expires_at, ..Parts::of(key.packed(), &value) });
-        Some(Change::Put { map: plan.map, old, new })
+        let refreshed = changes.iter().filter_map(|change| {
+            let (map, _, new) = change.row()?;
+            self.refresh_latest(self.view.maps.get(&map)?, new?)
+        });
+        let refreshed = Vec::from_iter(refreshed);
+        changes.extend(refreshed);
     }
 
     /// Copies the new values of a stored row, if its entity's latest row shows it. That neither begins nor ends a silence.
@@ -60,12 +55,14 @@ impl LogWriter<'_> {
         Some(Change::Scored { map: plan.map, old, new })
     }
 
-    /// Flags a row whose expiry time has come as silent; none unless it is a latest row. It has no expiry time afterwards, so
-    /// no primary flags it again.
+    /// Flags a row whose expiry time has come as silent; none unless it is a latest row that awaits this. Any other row expires.
     pub(crate) fn flag_silent(&self, map: MapId, old: &Record) -> Option<Change> {
-        let schema = self.view.maps.get(&map).filter(|view| view.map.latest_of.is_some())?.map.schema()?;
-        let value = with_scores(schema, old.value(), &[(schema.column(SILENT)?, Scalar::Bool(true))]).ok()?;
-        let expires_at = old.expires_at().filter(|_| Mutant::RepeatsSilence.is_on());
+        let parent = self.view.maps.get(&self.view.maps.get(&map)?.map.latest_of?)?;
+        let plan = parent.latest.as_ref()?;
+        let awaits_flag = plan.silent(old.value()) == Scalar::Bool(false) || Mutant::RepeatsSilence.is_on();
+        let value = awaits_flag.then(|| plan.flagged(old.value()))??;
+        let due = old.expires_at().zip(plan.kept_silent_ms);
+        let expires_at = due.map(|(since, ms)| Timestamp(since.0.saturating_add_unsigned(ms)));
         let new = Record::new(&Parts { value: &value, expires_at, ..old.parts() });
         Some(Change::Scored { map, old: old.clone(), new })
     }

@@ -225,7 +225,7 @@ impl LogWriter<'_> {
         self.head.seq = position.seq;
         self.head.time = self.partition_time();
         let NewEntry { answered, mut changes, replies, cost, delivery_wait_us } = entry;
-        self.add_latest_rows(&mut changes);
+        self.refresh_latest_rows(&mut changes);
         for change in &changes {
             self.note_appended(change);
         }

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use embergrid_base::{
-    row::{Editor, RowRef, Scalar, Schema, entity_key, latest::SILENT},
+    row::{Editor, RowRef, Scalar, Schema, entity_key, latest::SILENT, with_scores},
     types::{Error, Key, KeyKind, KeyRef, MapId, Result},
 };
 
@@ -20,8 +20,10 @@ const TIME: usize = 0;
 pub(crate) struct LatestPlan {
     /// The latest map.
     pub(crate) map: MapId,
-    /// The time from an event to its entity's silence.
-    pub(crate) silent_after: Option<Ttl>,
+    /// The time from an event to its entity's silence or, in a map without [`SILENT`], to the removal of its row.
+    pub(crate) first_expiry: Option<Ttl>,
+    /// The time from the silence to that removal, in milliseconds.
+    pub(crate) kept_silent_ms: Option<u64>,
     has_integer_keys: bool,
     schema: Arc<Schema>,
     /// For each column of the latest map, the one of the parent that it copies; none for [`SILENT`].
@@ -38,7 +40,11 @@ impl LatestPlan {
         let source = |name: &str| (name != SILENT).then(|| from.require(name)).transpose();
         Ok(Some(LatestPlan {
             map: map.id,
-            silent_after: latest.silent_after_ms.map(|ms| Ttl { ms }),
+            first_expiry: latest.silent_after_ms.or(latest.forget_after_ms).map(|ms| Ttl { ms }),
+            kept_silent_ms: latest
+                .forget_after_ms
+                .zip(latest.silent_after_ms)
+                .map(|(forget, silent)| forget.saturating_sub(silent)),
             has_integer_keys: map.key_kind == Some(KeyKind::I64),
             sources: schema.columns().iter().map(|column| source(&column.name)).collect::<Result<_>>()?,
             schema: schema.clone(),
@@ -56,12 +62,7 @@ impl LatestPlan {
 
     /// The key of the window state of the entity that has this latest row.
     pub(crate) fn entity_of(key: &Key) -> Option<Key> {
-        let value = match key.payload() {
-            KeyRef::I64(number) => Scalar::I64(number),
-            KeyRef::Str(text) => Scalar::Str(text),
-            KeyRef::Bytes(bytes) => Scalar::Bytes(bytes),
-        };
-        entity_key(value).ok()?
+        entity_key(key.payload().into()).ok()?
     }
 
     /// The event time of a packed latest row, in milliseconds since the Unix epoch.
@@ -73,6 +74,11 @@ impl LatestPlan {
     pub(crate) fn silent<'a>(&'a self, row: &'a [u8]) -> Scalar<'a> {
         let row = RowRef::trusted(&self.schema, row).ok();
         row.zip(self.schema.column(SILENT)).map_or(Scalar::Null, |(row, at)| row.value(at))
+    }
+
+    /// A packed latest row with [`SILENT`] set; none if the map lacks that column.
+    pub(crate) fn flagged(&self, row: &[u8]) -> Option<Vec<u8>> {
+        with_scores(&self.schema, row, &[(self.schema.column(SILENT)?, Scalar::Bool(true))]).ok()
     }
 
     /// Packs the latest row of an event. A value that the event lacks, or a stale score, is missing there (protocol rule 78).

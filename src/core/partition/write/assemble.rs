@@ -170,6 +170,7 @@ impl Assembly<'_> {
         let unordered = write.is_unordered;
         let too_late = write.is_too_late || (overwrote && self.old_was_too_late());
         let old = if write.is_restored { op.latest_row(log) } else { write.old.clone() };
+        let latest = write.event.as_ref().and_then(|event| log.advance_latest(map, &new, event));
         let put = Change::Put { map, old, new };
         let uncounted = write.uncounted.clone();
         let ignored = (!write.ignored.is_empty()).then(|| write.ignored.clone().into());
@@ -187,6 +188,7 @@ impl Assembly<'_> {
         changes.push(put);
         if let Some(admitted) = &write.event {
             changes.push(Change::Window { map, change: WindowChange::Event(admitted.event.clone()) });
+            changes.extend(latest);
         } else if write.is_restored {
             changes.extend(Tombstones { log, map: &write.map }.strip(op.request.key.packed()));
         }

@@ -186,9 +186,11 @@ impl<'a, 'b> Events<'a, 'b> {
         write.is_late = untimely == Some(Untimely::Late);
         write.is_too_late = untimely == Some(Untimely::TooLate);
         if op.policy.stores {
+            // History is expected to lie far behind the live events.
+            let overtakes_outliers = !op.policy.defers_context && window_state.overtakes_outliers(time.0);
             let change = WindowChange::Event(event.clone());
             self.log.head.entities.admit(map, Fold { before: record, change, definition, after });
-            write.event = Some(AdmittedEvent { entity, event, is_queued: false });
+            write.event = Some(AdmittedEvent { entity, event, is_queued: false, overtakes_outliers });
         }
         Ok(())
     }

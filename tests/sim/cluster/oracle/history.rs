@@ -183,7 +183,8 @@ impl Timeline {
             let follows = last.position < entry.position && last.time <= entry.time;
             ensure(follows, || format!("{entry:?} after {last:?}"))?;
         }
-        self.latest.append(&self.view, entry)?;
+        let request = entry.answered.as_ref().and_then(|answered| requests.get(&answered.id));
+        self.latest.append(&self.view, entry, request)?;
         let (whole, rest) = (entry, latest::without_latest(&self.view, entry));
         let entry = &*rest;
         match &entry.answered {
@@ -200,7 +201,6 @@ impl Timeline {
             self.change(change, entry, views)?;
         }
         ensure(entry.view == self.view.version, || format!("not at {}: {entry:?}", self.view.version))?;
-        let request = entry.answered.as_ref().and_then(|answered| requests.get(&answered.id));
         self.ledger.append(&self.view, entry, request)?;
         self.sources.append(&self.view, entry)?;
         self.updates.append(&self.view, &self.rows, entry)?;

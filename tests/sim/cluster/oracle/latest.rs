@@ -6,17 +6,19 @@ use std::collections::BTreeMap;
 
 use embergrid_base::row::{RowRef, Scalar};
 use embergrid_base::types::{Key, MapId, Timestamp};
-use embergrid_core::partition::{Change, Entry, View, WindowChange};
+use embergrid_core::partition::{Change, Entry, Op, Request, View};
 use embergrid_core::store::Record;
 
 use super::{Verdict, ensure};
 use crate::grid;
-use crate::payments::{self, COPIED, LATEST, Payment, SILENT_AFTER_MS};
+use crate::payments::{self, COPIED, FORGET_AFTER_MS, LATEST, Payment, SILENT_AFTER_MS};
 
 /// The newest event of each card, as the entries of one partition leave it.
 #[derive(Default)]
 pub(crate) struct Ledger {
     cards: BTreeMap<i64, Newest>,
+    /// The time that each card's last event from the future has taken.
+    replaced: BTreeMap<i64, i64>,
     pub(crate) silences: u64,
 }
 
@@ -29,10 +31,10 @@ struct Newest {
 /// The content of a latest row.
 #[derive(Clone, Debug, PartialEq)]
 struct Shown {
-    time: i64,
-    values: [Option<f64>; COPIED.len()],
-    /// None once the silence is reported.
-    silent_at: Option<Timestamp>,
+    /// The time and the values of its event.
+    event: (i64, [Option<f64>; COPIED.len()]),
+    is_silent: bool,
+    due: Option<Timestamp>,
 }
 
 fn is_named(view: &View, map: MapId, name: &str) -> bool {
@@ -53,66 +55,87 @@ pub(super) fn without_latest<'a>(view: &View, entry: &'a Entry) -> Cow<'a, Entry
     rest
 }
 
-fn row<'a>(view: &'a View, map: MapId, record: &'a Record) -> RowRef<'a> {
-    RowRef::trusted(grid::schema(view, map).unwrap(), record.value()).unwrap()
+fn row<'a>(view: &'a View, map: MapId, value: &'a [u8]) -> RowRef<'a> {
+    RowRef::trusted(grid::schema(view, map).unwrap(), value).unwrap()
 }
 
-fn shown(row: RowRef<'_>, silent_at: Option<Timestamp>) -> Shown {
+fn time_and_values(row: RowRef<'_>) -> (i64, [Option<f64>; COPIED.len()]) {
     let time = row.i64(row.schema().require("time").unwrap()).unwrap();
-    Shown { time, values: COPIED.map(|name| payments::number(row, name)), silent_at }
+    (time, COPIED.map(|name| payments::number(row, name)))
+}
+
+fn shown(view: &View, map: MapId, record: &Record) -> Shown {
+    let row = row(view, map, record.value());
+    let is_silent = row.value(row.schema().require("silent").unwrap()) == Scalar::Bool(true);
+    Shown { event: time_and_values(row), is_silent, due: record.expires_at() }
 }
 
 impl Ledger {
     /// The entry changes exactly the latest rows that it has to.
-    pub(super) fn append(&mut self, view: &View, entry: &Entry) -> Verdict {
-        let is_event = entry
-            .changes
-            .iter()
-            .any(|change| matches!(change, Change::Window { change: WindowChange::Event(_), .. }));
-        let (mut expected, mut found) = (BTreeMap::new(), BTreeMap::new());
-        for (map, old, new) in entry.changes.iter().filter_map(Change::row) {
-            if is_named(view, map, payments::MAP) {
-                let record = new.or(old).unwrap();
-                let (key, row) = (record.key().to_vec(), row(view, map, record));
-                expected.extend(match new {
-                    Some(_) if is_event => self.take_event(key, row, entry.time),
-                    _ => self.take_change(key, row, new.is_none()),
-                });
-            } else if is_named(view, map, LATEST) {
-                let new = new.ok_or_else(|| format!("a latest row is removed: {entry:?}"))?;
-                let card: i64 = Key::from_packed(new.key()).unwrap().to_string().parse().unwrap();
-                let row = row(view, map, new);
-                let is_silent = row.value(row.schema().require("silent").unwrap()) == Scalar::Bool(true);
-                found.insert(card, shown(row, new.expires_at().filter(|_| !is_silent)));
-                if entry.changes.len() == 1 {
-                    expected.extend(self.take_silence(card, entry.time));
+    pub(super) fn append(&mut self, view: &View, entry: &Entry, request: Option<&Request>) -> Verdict {
+        let rows = |name: &'static str| {
+            entry.changes.iter().filter_map(Change::row).filter(move |(map, ..)| is_named(view, *map, name))
+        };
+        let found = BTreeMap::from_iter(rows(LATEST).map(|(map, old, new)| {
+            let key = Key::from_packed(new.or(old).unwrap().key()).unwrap();
+            (key.to_string().parse::<i64>().unwrap(), new.map(|new| shown(view, map, new)))
+        }));
+        let mut changed = Vec::new();
+        for (map, old, new) in rows(payments::MAP) {
+            let record = new.or(old).unwrap();
+            let payment = row(view, map, record.value());
+            changed.extend(match request.map(|request| &request.op) {
+                Some(Op::Put { value, .. }) if old.is_none() => {
+                    self.note_time(Payment::of(payment), Payment::of(row(view, map, value)));
+                    self.take_event(record.key(), payment, entry.time, !found.is_empty())
                 }
-            }
+                _ => self.take_change(record.key(), payment, new.is_none()),
+            });
         }
+        if entry.changes.len() == 1 {
+            changed.extend(found.keys().filter_map(|card| self.take_due(*card, entry.time)));
+        }
+        let present = |card: i64| (card, self.cards.get(&card).map(|newest| newest.shown.clone()));
+        let expected = BTreeMap::from_iter(changed.into_iter().map(present));
         ensure(found == expected, || format!("the latest rows are {found:?}, not {expected:?}: {entry:?}"))
     }
 
-    fn take_event(&mut self, key: Vec<u8>, row: RowRef<'_>, now: Timestamp) -> Option<(i64, Shown)> {
-        let (card, shown) = (Payment::of(row).card, shown(row, Some(Timestamp(now.0 + SILENT_AFTER_MS))));
-        if self.cards.get(&card).is_some_and(|newest| newest.shown.time > shown.time) {
+    fn note_time(&mut self, stored: Payment, stated: Payment) {
+        if stored.time != stated.time {
+            self.replaced.insert(stored.card, stored.time);
+        }
+    }
+
+    /// Returns the card if its row changes, as do the next two. An older event may be taken only behind a time that was replaced.
+    fn take_event(&mut self, key: &[u8], row: RowRef<'_>, now: Timestamp, is_taken: bool) -> Option<i64> {
+        let Payment { card, time, .. } = Payment::of(row);
+        let is_older = self.cards.get(&card).is_some_and(|newest| newest.shown.event.0 > time);
+        if is_older && !(is_taken && self.replaced.get(&card) > Some(&time)) {
             return None;
         }
-        self.cards.insert(card, Newest { key: Some(key), shown: shown.clone() });
-        Some((card, shown))
+        let due = Some(Timestamp(now.0 + SILENT_AFTER_MS));
+        let shown = Shown { event: time_and_values(row), is_silent: false, due };
+        self.cards.insert(card, Newest { key: Some(key.to_vec()), shown });
+        Some(card)
     }
 
-    fn take_change(&mut self, key: Vec<u8>, row: RowRef<'_>, is_removal: bool) -> Option<(i64, Shown)> {
-        let card = Payment::of(row).card;
-        let newest = self.cards.get_mut(&card).filter(|newest| newest.key.as_ref() == Some(&key))?;
+    fn take_change(&mut self, key: &[u8], row: RowRef<'_>, is_removal: bool) -> Option<i64> {
+        let (card, event) = (Payment::of(row).card, time_and_values(row));
+        let newest = self.cards.get_mut(&card).filter(|newest| newest.key.as_deref() == Some(key))?;
         newest.key.take_if(|_| is_removal);
-        let shown = shown(row, newest.shown.silent_at);
-        (std::mem::replace(&mut newest.shown, shown.clone()) != shown).then_some((card, shown))
+        (std::mem::replace(&mut newest.shown.event, event) != event).then_some(card)
     }
 
-    fn take_silence(&mut self, card: i64, now: Timestamp) -> Option<(i64, Shown)> {
+    /// A card falls silent, and is later forgotten.
+    fn take_due(&mut self, card: i64, now: Timestamp) -> Option<i64> {
         let shown = &mut self.cards.get_mut(&card)?.shown;
-        shown.silent_at.take_if(|at| *at <= now)?;
-        self.silences += 1;
-        Some((card, shown.clone()))
+        let due = shown.due.filter(|due| *due <= now)?;
+        if std::mem::replace(&mut shown.is_silent, true) {
+            self.cards.remove(&card);
+        } else {
+            shown.due = Some(Timestamp(due.0 + FORGET_AFTER_MS - SILENT_AFTER_MS));
+            self.silences += 1;
+        }
+        Some(card)
     }
 }

@@ -40,8 +40,41 @@ fn the_newest_event_wins_and_of_equal_times_the_later_one() {
         map.request(map.payment("a3", 10, 4.0));
         assert_eq!(map.request(map.payment("a4", DAY_MS, 5.0)).last().unwrap(), "invalid");
         map.request(with_mode(PutMode::DryRun, map.payment("a5", 20, 6.0)));
-        map.request(with_mode(PutMode::History, map.payment("a6", LAST_YEAR, 7.0)));
-        assert_eq!(map.card("a"), "10: 4 null false");
+        map.request(with_mode(PutMode::History, map.payment("b2", LAST_YEAR, 7.0)));
+        assert_eq!([map.card("a"), map.card("b")], ["10: 4 null false", "0: 3 null false"]);
+    }
+}
+
+#[test]
+fn a_wrong_time_does_not_hide_the_events_behind_it() {
+    for features in [&[COUNT][..], &[]] {
+        let mut map = Payments::of(1, &(rolling(features) + "future = 'now'\n" + LATEST));
+        for (row, ms, expected) in [
+            ("a1", -5_000, -5_000),
+            ("a2", DAY_MS, 0),
+            ("a3", -5_001, 0),
+            ("a4", -4_000, -4_000),
+            ("a5", -4_500, -4_000),
+            ("b1", LAST_YEAR, LAST_YEAR),
+            ("b2", -DAY_MS, -DAY_MS),
+            ("b3", LAST_YEAR + 1, LAST_YEAR + 1),
+        ] {
+            map.pay(row, ms);
+            assert_eq!(map.card(&row[..1]), format!("{expected}: 1 null false"), "{row}");
+        }
+    }
+}
+
+#[test]
+fn a_row_expires_after_its_silence_or_without_one() {
+    let forgetting = format!("{LATEST}forget_after = '3s'");
+    for (latest, silent) in [(forgetting.clone(), " true"), (forgetting.replace("silent_after", "#"), "")] {
+        let mut map = Payments::of(1, &(rolling(&[COUNT]) + &latest));
+        map.pay("a1", 0);
+        map.pass_until(2_999);
+        assert_eq!(map.card("a"), format!("0: 1 null{silent}"));
+        map.pass_until(3_000);
+        assert_eq!(map.card("a"), "none");
     }
 }
 
