@@ -181,6 +181,18 @@ impl<'g> Spec<'g> {
         }
     }
 
+    /// Packs constants once for all nodes that read the same ones.
+    pub(super) fn pack_once<T: Send + Sync + 'static>(
+        &self,
+        constants: Vec<Arc<Tensor>>,
+        pack: impl FnOnce() -> Option<T>,
+    ) -> Option<Arc<T>> {
+        match self.cache {
+            Some(cache) => cache.of_tensors(constants, pack),
+            None => pack().map(Arc::new),
+        }
+    }
+
     /// Compiles the node once for the plan and the columnar program.
     pub(super) fn shared<T: Send + Sync + 'static>(
         &self,

@@ -13,8 +13,13 @@ pub(crate) struct WeightCache {
     /// The panels of each tensor; `None` if there was no memory for them.
     panels: RefCell<HashMap<*const Tensor, Packed>>,
     /// Compiled state that a node's kernel shares with the columnar program.
-    nodes: RefCell<HashMap<*const Node, Arc<dyn Any + Send + Sync>>>,
+    nodes: RefCell<HashMap<*const Node, Compiled>>,
+    /// Weights that are packed from several tensors, with those tensors.
+    combined: RefCell<HashMap<Vec<*const Tensor>, Combined>>,
 }
+
+type Compiled = Arc<dyn Any + Send + Sync>;
+type Combined = (Vec<Arc<Tensor>>, Compiled);
 
 /// A tensor with its panels.
 type Packed = (Arc<Tensor>, Option<Panels>);
@@ -26,6 +31,22 @@ impl WeightCache {
         // The key is an address, so the entry keeps the tensor alive to prevent its reuse.
         let entry = packed.entry(Arc::as_ptr(tensor)).or_insert_with(|| (Arc::clone(tensor), pack()));
         entry.1.clone()
+    }
+
+    /// The packed form of several tensors, such as 8-bit weights and their zero points, made by `pack` on the first call.
+    pub(super) fn of_tensors<T: Any + Send + Sync>(
+        &self,
+        tensors: Vec<Arc<Tensor>>,
+        pack: impl FnOnce() -> Option<T>,
+    ) -> Option<Arc<T>> {
+        let key = Vec::from_iter(tensors.iter().map(Arc::as_ptr));
+        let known = self.combined.borrow().get(&key).map(|(_, packed)| Arc::clone(packed));
+        if let Some(Ok(known)) = known.map(Arc::downcast) {
+            return Some(known);
+        }
+        let packed = Arc::new(pack()?);
+        self.combined.borrow_mut().insert(key, (tensors, Arc::clone(&packed) as Compiled));
+        Some(packed)
     }
 
     /// The compiled form of a node, made by `compile` on the first call. The graph outlives the cache.
@@ -47,6 +68,17 @@ impl WeightCache {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn weights_are_packed_once_for_each_zero_point() {
+        let cache = WeightCache::default();
+        let [weights, zero] = [1.0, 2.0].map(|value| Arc::new(Tensor::f32([1], vec![value])));
+        let get = |tensors: &[Arc<Tensor>], packed: u8| {
+            *cache.of_tensors(tensors.to_vec(), || Some(packed)).unwrap()
+        };
+        let both = [weights, zero];
+        assert_eq!([get(&both, 1), get(&both[..1], 2), get(&both, 3)], [1, 2, 1]);
+    }
 
     #[test]
     fn each_tensor_is_packed_once() {

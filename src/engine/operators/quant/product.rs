@@ -1,5 +1,7 @@
 //! MatMulInteger and QLinearMatMul: products of 8-bit matrices. A constant right factor is packed at load.
 
+use std::sync::Arc;
+
 use super::{
     super::{
         super::{
@@ -51,7 +53,7 @@ fn of_rows(shape: &[usize]) -> Dims {
 struct Product {
     limit: usize,
     /// The right factor, if it is a constant matrix and there is memory for it.
-    packed: Option<Pairs>,
+    packed: Option<Arc<Pairs>>,
 }
 
 impl Product {
@@ -60,11 +62,14 @@ impl Product {
         let pack = || {
             let weights = spec.constant(right).filter(|weights| !weights.data.is_empty())?;
             let zeros = if spec.has(zeros) { Some(spec.constant(zeros)?) } else { None };
-            // Any number of nodes may share the same weights.
-            budget::work(weights.data.len()).ok()?;
-            let mut pairs = Pairs::zeros(weights.shape[..].try_into().ok()?).ok()?;
-            pairs.fill(&of_columns((weights.view(), zeros.as_deref().map(Tensor::view))).ok()?);
-            Some(pairs)
+            let constants = [&weights].into_iter().chain(&zeros).cloned().collect();
+            spec.pack_once(constants, || {
+                // Any number of nodes may read the same weights with other zero points.
+                budget::work(weights.data.len()).ok()?;
+                let mut pairs = Pairs::zeros(weights.shape[..].try_into().ok()?).ok()?;
+                pairs.fill(&of_columns((weights.view(), zeros.as_deref().map(Tensor::view))).ok()?);
+                Some(pairs)
+            })
         };
         Product { limit: spec.limits().elements, packed: pack() }
     }
