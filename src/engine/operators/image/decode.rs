@@ -46,14 +46,15 @@ pub(super) fn decode(file: &[u8]) -> Result<Rgb, Reason> {
 
 fn jpeg(file: &[u8]) -> Result<Rgb, Reason> {
     let damaged = |error| damaged("JPEG", error);
-    // A lenient decoder would fill in the missing part of a truncated file.
     let options = DecoderOptions::default()
-        .set_strict_mode(true)
+        .set_strict_mode(false)
         .set_max_width(MAX_SIDE)
         .set_max_height(MAX_SIDE)
         .jpeg_set_out_colorspace(ColorSpace::RGB);
     let mut decoder = JpegDecoder::new_with_options(ZCursor::new(file), options);
+    // Some cameras write stray bytes between the headers. But a lenient scan would fill in the missing part of a truncated file.
     decoder.decode_headers().map_err(damaged)?;
+    decoder.set_options(options.set_strict_mode(true));
     let (width, height) = decoder.dimensions().unwrap_or_default();
     let coefficients = if decoder.buffers_all_coefficients() == Some(false) { 0 } else { COEFFICIENT_BYTES };
     // A scan of a few bytes can visit every block. Compressed data never contains the marker of a scan.

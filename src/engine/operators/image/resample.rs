@@ -1,4 +1,4 @@
-//! Antialiased resizing with the results of Pillow's `Image.resize`: a horizontal and then a vertical convolution with fixed-point
+//! Antialiased resizing with the results of Pillow's `Image.resize`: a horizontal and a vertical convolution with fixed-point
 //! weights, each rounded to 8 bits.
 //!
 //! Only the pixels of the crop are computed, so a long strip costs no more than a square.
@@ -34,21 +34,71 @@ pub(super) fn resize(
     filter: Interpolation,
 ) -> Result<Vec<[u8; 3]>, Reason> {
     let (rows, columns) = (vertical.taps(filter), horizontal.taps(filter));
-    let (top, bottom) = (rows[0].source.start, rows[rows.len() - 1].source.end);
-    let products = |taps: &[Taps]| 3 * taps.iter().map(|taps| taps.weights.len()).sum::<usize>();
-    budget::check_memory(3 * columns.len() * (bottom - top + rows.len()))?;
-    budget::work((bottom - top) * products(&columns) + columns.len() * products(&rows))?;
+    let source = Plane { pixels: image.bytes.as_chunks().0, width: image.width };
+    let (lines, span) = (covered(&rows), covered(&columns));
+    // The order of the passes changes the rounding. This is the rule of Pillow 13.
+    let [shorter_by, narrower_by] =
+        [vertical, horizontal].map(|axis| axis.source as i64 - axis.resized as i64);
+    if shorter_by > 0 && shorter_by > 2 * narrower_by {
+        let flattened = source.convolve_columns(span.clone(), &rows, 0)?;
+        Plane { pixels: &flattened, width: span.len() }.convolve_lines(0..rows.len(), &columns, span.start)
+    } else {
+        let narrowed = source.convolve_lines(lines.clone(), &columns, 0)?;
+        Plane { pixels: &narrowed, width: columns.len() }.convolve_columns(
+            0..columns.len(),
+            &rows,
+            lines.start,
+        )
+    }
+}
 
-    let mut narrowed = Vec::with_capacity((bottom - top) * columns.len());
-    for line in image.bytes.as_chunks::<3>().0.chunks_exact(image.width).take(bottom).skip(top) {
-        narrowed.extend(columns.iter().map(|taps| taps.apply(line[taps.source.clone()].iter())));
+/// The source pixels that any of the taps reads.
+fn covered(taps: &[Taps]) -> Range<usize> {
+    taps[0].source.start..taps[taps.len() - 1].source.end
+}
+
+/// Pixels in row-major order.
+struct Plane<'a> {
+    pixels: &'a [[u8; 3]],
+    width: usize,
+}
+
+impl Plane<'_> {
+    /// The horizontal pass over some lines. The plane begins at the source's column `left`.
+    fn convolve_lines(
+        &self,
+        lines: Range<usize>,
+        taps: &[Taps],
+        left: usize,
+    ) -> Result<Vec<[u8; 3]>, Reason> {
+        let mut result = reserve(lines.len(), taps)?;
+        for line in self.pixels[lines.start * self.width..lines.end * self.width].chunks_exact(self.width) {
+            result.extend(taps.iter().map(|taps| taps.apply(line[taps.source.start - left..].iter())));
+        }
+        Ok(result)
     }
-    let mut resized = Vec::with_capacity(rows.len() * columns.len());
-    for taps in &rows {
-        let lines = &narrowed[(taps.source.start - top) * columns.len()..];
-        resized.extend((0..columns.len()).map(|at| taps.apply(lines[at..].iter().step_by(columns.len()))));
+
+    /// The vertical pass over some columns. The plane begins at the source's line `top`.
+    fn convolve_columns(
+        &self,
+        columns: Range<usize>,
+        taps: &[Taps],
+        top: usize,
+    ) -> Result<Vec<[u8; 3]>, Reason> {
+        let mut result = reserve(columns.len(), taps)?;
+        for taps in taps {
+            let lines = &self.pixels[(taps.source.start - top) * self.width..];
+            result.extend(columns.clone().map(|at| taps.apply(lines[at..].iter().step_by(self.width))));
+        }
+        Ok(result)
     }
-    Ok(resized)
+}
+
+/// Charges the budget for a pass that applies each of the taps `times` times, and allocates its result.
+fn reserve(times: usize, taps: &[Taps]) -> Result<Vec<[u8; 3]>, Reason> {
+    budget::hold(3 * times * taps.len())?;
+    budget::work(3 * times * taps.iter().map(|taps| taps.weights.len()).sum::<usize>())?;
+    Ok(Vec::with_capacity(times * taps.len()))
 }
 
 impl Axis {
