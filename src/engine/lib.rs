@@ -98,10 +98,12 @@ impl Model {
         passes::run(&mut graph, options)?;
         summary.steps = graph.operators().into_iter().map(|op| op.name.clone()).collect();
         // The passes have dropped unused weights.
-        budget::settle(graph.bytes());
+        let weight_bytes = graph.bytes();
+        budget::settle(weight_bytes);
         // The plan and the columnar program share their packed weights.
         let cache = operators::WeightCache::default();
         let plan = plan::build(&graph, options, &cache)?;
+        let kernel_bytes = budget::alive().saturating_sub(weight_bytes);
         let is_attempted = options.columnar && backend == Backend::Native;
         let columnar = is_attempted.then(|| columnar::compile(&graph, &plan, options, &cache)).transpose()?;
         // Last, so that it takes only what is left of the budget.
@@ -112,7 +114,7 @@ impl Model {
             inputs,
             outputs,
             summary,
-            size: graph.bytes().max(bytes.len()) + OPERATOR_BYTES * graph.operators().len(),
+            size: weight_bytes.max(kernel_bytes).max(bytes.len()) + OPERATOR_BYTES * graph.operators().len(),
             limits: options.limits,
             backend,
             plan,
@@ -161,12 +163,19 @@ impl Model {
         self.examples.get(input)?.as_ref()
     }
 
+    /// Whether it tokenizes or decodes an input. The cost of a row then depends on its contents, and can be a thousand times the usual.
+    pub fn preprocesses(&self) -> bool {
+        self.examples.iter().any(Option::is_some)
+    }
+
     /// `len` elements for a trial run of an input: its [example](Self::example), or else zeros.
     pub fn trial_data(&self, input: usize, len: usize) -> Data {
         self.example(input).map_or_else(|| Data::zeros(self.inputs[input].dtype, len), |it| it.cycled(len))
     }
 
     /// The size of its weights and operators in bytes. Constants that loading has computed can make it far larger than its file.
+    ///
+    /// If its kernels hold more than that, such as packed weights or a tokenizer, it is their size. So a model takes up to twice this.
     pub fn size(&self) -> usize {
         self.size
     }

@@ -117,6 +117,27 @@ fn every_backend_runs_texts_row_by_row() {
 }
 
 #[test]
+fn a_long_text_costs_as_much_as_its_beginning_and_the_tokenizer_counts_in_the_size() {
+    let tokenizer = json(WORDPIECE).to_string();
+    let outputs = vec![("last_hidden_state", Some(MEAN))];
+    let processing = Processing { text: Some(text(&tokenizer)), outputs, ..Default::default() };
+    let limits = Limits { work: 1 << 20, ..Limits::default() };
+    let model = load(ENCODER, &processing, &Options { limits, ..Options::default() }).unwrap();
+    assert!(model.size() > 16 << 20);
+    let embed = |piece: &str, times| run(&model, 1, Data::Str(vec![piece.repeat(times)]));
+    assert_eq!(embed("the lid ", 100_000), Ok(embed("the lid ", 10).unwrap()));
+    assert!(embed("the,lid,", 100_000).unwrap_err().to_string().contains("800,000 bytes is too long"));
+}
+
+#[test]
+fn stray_bytes_between_the_headers_of_a_jpeg_are_skipped() {
+    let (model, whole) = (decoder(CROPPED, Limits::default()).unwrap(), file("images/photo.jpg"));
+    let frame = whole.windows(2).position(|marker| marker == [0xff, 0xc0]).unwrap();
+    let padded = [&whole[..frame], &[1; 8][..], &whole[frame..]].concat();
+    assert_eq!(decode(&model, padded), Ok(decode(&model, whole).unwrap()));
+}
+
+#[test]
 fn a_text_of_four_mebibytes_is_refused() {
     let model = encoder(text(&json(WORDPIECE).to_string()), "last_hidden_state", MEAN).unwrap();
     let error = run(&model, 1, Data::Str(vec!["lid ".repeat(1 << 20)])).unwrap_err();

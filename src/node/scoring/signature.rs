@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use super::{
-    examples::{has_examples, try_examples},
+    examples::try_examples,
     names::check_order,
     processing,
     shape::{MAX_WIDTH, declared_width, row_dims, tensor_shape},
@@ -46,7 +46,8 @@ impl Signature {
             .iter()
             .map(|port| input(port, model.summary(), inputs))
             .collect::<Result<Vec<InputSignature>>>()?;
-        let trial = if has_examples(model) { try_examples(model, &inputs) } else { try_row(model, &inputs) }?;
+        let trial =
+            if model.preprocesses() { try_examples(model, &inputs) } else { try_row(model, &inputs) }?;
         let width = trial.iter().fold(0, |sum: usize, tensor| sum.saturating_add(tensor.data.len()));
         if width > MAX_WIDTH {
             let reason = format!("the model outputs {width} elements per row, over the limit of {MAX_WIDTH}");

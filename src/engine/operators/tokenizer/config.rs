@@ -21,6 +21,8 @@ pub(super) struct Bounds {
     growth: usize,
     /// A model may compare this many bytes at each position.
     longest_token: usize,
+    /// Whether it has a pre-tokenizer, so that the end of a text does not change the tokens of its beginning.
+    pub(super) splits_words: bool,
 }
 
 /// Parses the file, and removes the parts that encoding does not use.
@@ -80,7 +82,7 @@ impl Bounds {
         limit("the length of a token in bytes", longest_token, MAX_TOKEN_BYTES)?;
         // Added tokens are normalised at load.
         budget::check_memory(added.sum::<usize>().saturating_mul(growth).saturating_mul(BYTES_PER_BYTE))?;
-        Ok(Bounds { growth, longest_token })
+        Ok(Bounds { growth, longest_token, splits_words: !config["pre_tokenizer"].is_null() })
     }
 
     /// Charges the budget for the worst text of this length.

@@ -4,7 +4,10 @@
 
 mod config;
 
-use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::{
+    panic::{AssertUnwindSafe, catch_unwind},
+    sync::{Mutex, PoisonError},
+};
 
 use smallvec::smallvec;
 use tokenizers::{EncodeOptions, Encoding, Inputs, Tokenizer, TruncationParams};
@@ -12,11 +15,20 @@ use tokenizers::{EncodeOptions, Encoding, Inputs, Tokenizer, TruncationParams};
 use self::config::Bounds;
 use super::{Refusal, Spec};
 use crate::{
-    DType, Data, Error, Tensor, TensorView,
+    DType, Data, Error, Tensor, TensorView, budget,
     plan::{Kernel, Reason},
     processing::MAX_TOKENS,
 };
 use embergrid_types::count;
+
+/// The library's tables, as a multiple of the file's size.
+const TABLE_COPIES: usize = 4;
+/// The library's cache of 65,536 words, with the tokens of long ones.
+const CACHE_BYTES: usize = 6 << 20;
+/// The buffers that the library keeps, for each byte of the longest text so far.
+const BUFFER_BYTES: usize = 12;
+/// The first guess of the bytes that give one token.
+const TOKEN_BYTES: usize = 8;
 
 pub(super) fn types(spec: &Spec<'_>) -> Result<Vec<DType>, Refusal> {
     match spec.dtype(0)? {
@@ -53,9 +65,10 @@ fn max_tokens(spec: &Spec<'_>) -> Result<usize, Refusal> {
 }
 
 struct Encoder {
-    tokenizer: Tokenizer,
+    /// The library keeps a cache and buffers for each concurrent call. With the lock there is one of each, which the model's size counts.
+    tokenizer: Mutex<Tokenizer>,
     bounds: Bounds,
-    options: EncodeOptions,
+    max_tokens: usize,
     prefix: String,
     max_text_bytes: usize,
 }
@@ -84,34 +97,74 @@ impl Encoder {
                 count(table_rows.unsigned_abs())
             )));
         }
-        Ok(Encoder {
-            tokenizer,
-            bounds,
-            options: EncodeOptions::default().with_truncation(TruncationParams::new(max_tokens)),
-            prefix: spec.text("prefix", "")?.to_owned(),
-            max_text_bytes: spec.limits().text,
-        })
+        let max_text_bytes = spec.limits().text;
+        budget::hold(
+            max_text_bytes
+                .saturating_mul(BUFFER_BYTES)
+                .saturating_add(TABLE_COPIES * json.len() + CACHE_BYTES),
+        )
+        .map_err(Refusal::invalid)?;
+        let prefix = spec.text("prefix", "")?.to_owned();
+        Ok(Encoder { tokenizer: Mutex::new(tokenizer), bounds, max_tokens, prefix, max_text_bytes })
     }
 
-    /// Whole texts are tokenized, and only then cut: where a pair is cut depends on both lengths.
     fn encode(&self, row: TensorView<'_>) -> Result<Encoding, Reason> {
         let TensorView::Str { shape: [1, _], data: texts @ ([first] | [first, _]) } = row else {
             return Err(format!("expected one row of one or two texts, got the shape {:?}", row.shape()));
         };
         Error::limit("the length of a text in bytes", row.longest_text().unwrap_or(0), self.max_text_bytes)
             .map_err(|error| error.to_string())?;
-        let bytes = self.prefix.len() + texts.iter().map(String::len).sum::<usize>();
+        let first = format!("{}{first}", self.prefix);
+        let (first, second) = match texts.get(1).map(String::as_str) {
+            None => (self.shortened(&first, "")?, None),
+            Some(second) if second.len() > first.len() => {
+                (first.as_str(), Some(self.shortened(second, &first)?))
+            }
+            Some(second) => (self.shortened(&first, second)?, Some(second)),
+        };
+        let options = EncodeOptions::default().with_truncation(TruncationParams::new(self.max_tokens));
+        let encoding = self.tokenize(first, second, &options)?;
+        if encoding.is_empty() { Err("the text has no tokens".to_owned()) } else { Ok(encoding) }
+    }
+
+    /// A beginning of a long text that is truncated to the same tokens, so that its cost follows `max_tokens`.
+    ///
+    /// It ends before a space, far beyond the last token that is kept. It has more tokens than the `other` text of a pair, because
+    /// the longer one gets the odd token.
+    fn shortened<'t>(&self, text: &'t str, other: &str) -> Result<&'t str, Reason> {
+        let tokens =
+            |text: &str| self.tokenize(text, None, &EncodeOptions::no_specials()).map(|all| all.len());
+        let margin = 2 * self.max_tokens + 16;
+        let mut bytes = TOKEN_BYTES * margin;
+        if text.len() <= bytes || !self.bounds.splits_words {
+            return Ok(text);
+        }
+        let least = margin.max(tokens(other)? + 1);
+        while let Some(word) = text.as_bytes().iter().skip(bytes).position(|byte| *byte == b' ') {
+            let beginning = &text[..bytes + word];
+            if tokens(beginning)? >= least {
+                return Ok(beginning);
+            }
+            bytes = 2 * beginning.len();
+        }
+        Ok(text)
+    }
+
+    fn tokenize(
+        &self,
+        first: &str,
+        second: Option<&str>,
+        options: &EncodeOptions,
+    ) -> Result<Encoding, Reason> {
+        let bytes = first.len() + second.map_or(0, str::len);
         self.bounds
             .charge(bytes)
             .map_err(|reason| format!("a text of {} bytes is too long: {reason}", count(bytes as u64)))?;
-        let first = format!("{}{first}", self.prefix);
-        let input = match texts.get(1) {
-            Some(second) => Inputs::from((first, second.clone())),
-            None => Inputs::from(first),
-        };
-        let encodings = self.tokenizer.encode(input, &self.options).wait();
-        let encoding = encodings.map_err(|error| format!("the tokenizer fails: {error}"))?.pop();
-        encoding.filter(|encoding| !encoding.is_empty()).ok_or_else(|| "the text has no tokens".to_owned())
+        let input = second.map_or_else(|| Inputs::from(first), |second| Inputs::from((first, second)));
+        let tokenizer = self.tokenizer.lock().unwrap_or_else(PoisonError::into_inner);
+        let encodings = tokenizer.encode(input, options).wait();
+        let mut encodings = encodings.map_err(|error| format!("the tokenizer fails: {error}"))?;
+        encodings.pop().ok_or_else(|| "the tokenizer gives nothing".to_owned())
     }
 }
 

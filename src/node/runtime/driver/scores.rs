@@ -79,6 +79,9 @@ impl ScoreQueue {
     }
 
     fn batch_rows(&self) -> usize {
+        if self.model.model.preprocesses() {
+            return 1;
+        }
         self.model.rows_within(if self.model.model.backend() == Backend::Wgpu {
             GPU_BATCH_US
         } else {
@@ -128,7 +131,9 @@ impl Driver {
         while let Some(at) = self.ready_queue(shared) {
             let (batch, since_us) = self.take_batch(shared, at);
             let expected_us = self.score_queues[at].expected_us(batch.rows());
-            if batch.rows() > 0 && expected_us > shared.inline_us {
+            // The writer chooses the cost of a text or an image, so no estimate makes it safe to run here.
+            let may_take_long = expected_us > shared.inline_us || batch.model().model.preprocesses();
+            if batch.rows() > 0 && may_take_long {
                 self.run_on_pool(shared, at, batch, (since_us, expected_us));
             } else {
                 self.hand_back(shared, now, shared.run_batch(batch, since_us));
