@@ -88,7 +88,7 @@ pub struct OutputFile {
     /// Scales the vector to a Euclidean norm of 1, and names it `embedding`.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub normalize: bool,
-    /// Replaces logits with `probabilities`. A softmax also gives `label`.
+    /// Replaces logits with `probabilities`. A softmax also gives `label` and `confidence`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub activation: Option<Activation>,
 }
@@ -157,13 +157,7 @@ impl Manifest {
 
     /// The steps that it adds to the model file.
     pub fn rewrite(&self) -> Rewrite {
-        if self.text.is_some() || self.image.is_some() {
-            Rewrite::Inputs
-        } else if self.outputs.iter().any(|output| output.is_embedding() || output.activation.is_some()) {
-            Rewrite::Outputs
-        } else {
-            Rewrite::None
-        }
+        Rewrite::of(self)
     }
 
     fn check_rewrite(&self) -> Result<()> {
@@ -172,7 +166,7 @@ impl Manifest {
                 "[text], [image], `pooling`, `normalize` and `activation` need kind = \"onnx\"",
             ));
         }
-        if self.rewrite() == Rewrite::Inputs && self.outputs.is_empty() {
+        if matches!(self.rewrite(), Rewrite::Inputs(_)) && self.outputs.is_empty() {
             return Err(Error::invalid(
                 "with [text] or [image], only the listed outputs are kept, and none is listed",
             )
@@ -297,7 +291,10 @@ library = "scikit-learn==1.7"
     fn refuses_processing_that_contradicts_itself() {
         let text = "[text]\ntokenizer = \"t.json\"\nfeatures = [\"a\"]\nmax_tokens = 8\n[[inputs]]";
         let file = FILE.replace("[[inputs]]", text);
-        assert_eq!(Manifest::parse("m.toml", &file).map(|read| read.rewrite()), Ok(Rewrite::Inputs));
+        assert_eq!(
+            Manifest::parse("m.toml", &file).map(|read| read.rewrite()),
+            Ok(Rewrite::Inputs("max_tokens = 8".into()))
+        );
         for (from, to, says) in [
             ("\"onnx\"", "\"burn\"", "need kind"),
             ("[\"a\"]", "[]", "one feature, or two"),

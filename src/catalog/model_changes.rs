@@ -14,13 +14,15 @@ impl Model {
         self.versions.range(..version).next_back().map(|(_, before)| &**before)
     }
 
-    /// Describes the differences in format, backend, inputs and outputs between a version and the one before it.
+    /// Describes the differences in format, backend, processing, inputs and outputs between a version and the one before it.
     pub fn changes(&self, version: &ModelVersion) -> Vec<String> {
         let mut changes = Changes::default();
         if let Some(before) = self.version_before(version.version) {
             changes.value("the format", before.kind, version.kind);
             let backend = |version: &ModelVersion| version.backend.map_or("the default", BackendKind::name);
             changes.value("the backend", backend(before), backend(version));
+            let [old, new] = [before, version].map(|it| it.rewrite.settings().unwrap_or("none"));
+            changes.value("the processing", format!("`{old}`"), format!("`{new}`"));
             changes.inputs(&before.inputs, &version.inputs);
             changes.outputs(&before.outputs, &version.outputs);
         }

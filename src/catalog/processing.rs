@@ -1,17 +1,80 @@
 //! The parts of a manifest that a deploy adds to the graph: a tokenizer, an image decoder, pooling and activations.
 
+use std::fmt;
+
 use serde::{Deserialize, Serialize};
 
-/// How far the file of a version differs from the one that was uploaded.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+use super::{Manifest, OutputFile};
+
+/// How far the file of a version differs from the one that was uploaded, with the manifest's settings as text.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Rewrite {
     /// It is the same.
     #[default]
     None,
     /// An output is pooled, normalised or has an activation.
-    Outputs,
+    Outputs(String),
     /// It tokenizes texts or decodes images, and may have such outputs too.
-    Inputs,
+    Inputs(String),
+}
+
+impl Rewrite {
+    pub(super) fn of(manifest: &Manifest) -> Rewrite {
+        let text = manifest.text.iter().map(TextFile::settings);
+        let inputs = Vec::from_iter(text.chain(manifest.image.iter().map(ImageFile::settings)));
+        let outputs = Vec::from_iter(manifest.outputs.iter().flat_map(output_settings));
+        match (inputs.is_empty(), outputs.is_empty()) {
+            (true, true) => Rewrite::None,
+            (true, false) => Rewrite::Outputs(outputs.join(", ")),
+            (false, _) => Rewrite::Inputs([inputs, outputs].concat().join(", ")),
+        }
+    }
+
+    /// The settings, such as `max_tokens = 256, mean pooling, normalized`.
+    pub fn settings(&self) -> Option<&str> {
+        match self {
+            Rewrite::None => None,
+            Rewrite::Outputs(settings) | Rewrite::Inputs(settings) => Some(settings),
+        }
+    }
+}
+
+fn output_settings(output: &OutputFile) -> Vec<String> {
+    let settings = [
+        (output.pooling == Some(Pooling::Mean), "mean pooling"),
+        (output.pooling == Some(Pooling::First), "first token"),
+        (output.normalize, "normalized"),
+        (output.activation == Some(Activation::Softmax), "softmax"),
+        (output.activation == Some(Activation::Sigmoid), "sigmoid"),
+    ];
+    settings.into_iter().filter(|(is_set, _)| *is_set).map(|(_, text)| text.to_owned()).collect()
+}
+
+impl TextFile {
+    fn settings(&self) -> String {
+        match self.prefix.as_str() {
+            "" => format!("max_tokens = {}", self.max_tokens),
+            prefix => format!("max_tokens = {}, prefix = \"{prefix:.64}\"", self.max_tokens),
+        }
+    }
+}
+
+impl ImageFile {
+    fn settings(&self) -> String {
+        let ImageFile { size, crop, interpolation, mean, std, .. } = self;
+        let crop = crop.map(|crop| format!(", crop = {crop}")).unwrap_or_default();
+        let filter = if *interpolation == Interpolation::Bicubic { "bicubic" } else { "bilinear" };
+        format!("size = {size}{crop}, {filter}, mean = {mean:?}, std = {std:?}")
+    }
+}
+
+impl fmt::Display for Extent {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Extent::Side(side) => write!(f, "{side}"),
+            Extent::Sides(sides) => write!(f, "{sides:?}"),
+        }
+    }
 }
 
 /// The section `[text]`: a tokenizer fills the graph's inputs `input_ids`, `attention_mask` and `token_type_ids`.

@@ -49,6 +49,8 @@ pub struct VersionStatus {
     pub kind: String,
     /// The backend that its manifest names. Absent: the node's setting, or else the default of the format.
     pub backend: Option<String>,
+    /// The settings of its tokenizer, image decoder, pooling and activation. Absent if its manifest has none.
+    pub processing: Option<String>,
     /// The backend and executor on the node that was asked, or why it cannot run there. Absent in the result of an apply.
     pub execution: Option<String>,
     /// A `deadline_ms` for bindings that fits its cost on the node that was asked. Absent until it has run there, and in the result of an apply.

@@ -120,6 +120,7 @@ fn version_status(model: &Model, version: &ModelVersion) -> VersionStatus {
         digest: version.digest.to_string(),
         kind: version.kind.to_string(),
         backend: version.backend.map(|backend| backend.to_string()),
+        processing: version.rewrite.settings().map(str::to_owned),
         execution: None,
         suggested_deadline_ms: None,
         bytes: version.bytes,

@@ -16,6 +16,7 @@ use embergrid_api::resource::{
     model::ModelSpec,
 };
 use embergrid_base::types::{self, Error};
+use embergrid_engine::processing::EMBEDDING;
 
 /// Show a deployed model's versions, aliases, inputs, outputs and changes between versions, or the contents of a model file.
 ///
@@ -84,6 +85,7 @@ fn text(model: &Typed<ModelSpec>) -> String {
         if let Some(execution) = &version.execution {
             lines.push(format!("  execution: {execution}"));
         }
+        lines.extend(version.processing.iter().map(|settings| format!("  processing: {settings}")));
         lines.extend(version.training.texts().map(|(key, text)| format!("  {key}: {text}")));
         for input in &version.inputs {
             let null = input.missing.as_ref().map_or(input.null.clone(), |text| format!("{text:?}"));
@@ -96,7 +98,10 @@ fn text(model: &Typed<ModelSpec>) -> String {
         }
         for output in &version.outputs {
             let labels = if output.classes.is_empty() { &output.elements } else { &output.classes };
-            let standard = output.standard_name.as_ref().filter(|name| **name != output.name);
+            let standard = output
+                .standard_name
+                .as_ref()
+                .filter(|name| **name != output.name && output.name != EMBEDDING);
             let standard = standard.map(|name| format!(" (in bindings: {name})")).unwrap_or_default();
             lines.push(format!(
                 "  output {} {}: {}{standard}",

@@ -109,7 +109,7 @@ impl OutputPlan {
     /// `invalid` for a class, for a model of texts or images, and for a version that has neither reference rows nor the covers that TreeSHAP needs.
     pub fn check_explainable(&self, model: &ModelVersion) -> Result<()> {
         let name = format!("{}@{}", model.name, model.version);
-        if model.rewrite == Rewrite::Inputs {
+        if let Rewrite::Inputs(_) = model.rewrite {
             return Err(Error::invalid(format!("{name} reads texts or images, and cannot be explained"))
                 .hint("contributions are those of whole features, not of words or pixels"));
         }
