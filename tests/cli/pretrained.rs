@@ -61,6 +61,12 @@ fn a_downloaded_encoder_fills_a_vector_column_on_every_node() {
     let local = run(&["--json", "model", "run", path, "--input", rows.to_str().unwrap()]).lines();
     assert_close(&local[0]["outputs"]["embedding"], &embeddings[0]);
 
+    let quantized = dir.path().join("model_quantized.onnx").display().to_string();
+    fs::copy(version.join("model.onnx"), &quantized).unwrap();
+    let rows = rows.to_str().unwrap();
+    let refusal = run(&["--json", "init", &quantized, "--rows", rows]).refusal(1);
+    assert!(refusal["hint"].as_str().unwrap().contains("config.json"), "{refusal}");
+
     let deploy =
         |path: &str| nodes[1].run(&["model", "deploy", "encoder", path]).refusal(1)["message"].to_string();
     assert!(deploy(&format!("{path}/model.onnx")).contains("a bare file does not inherit"));
@@ -73,6 +79,19 @@ fn a_downloaded_encoder_fills_a_vector_column_on_every_node() {
         fs::write(version.join("manifest.toml"), manifest.replace(from, to)).unwrap();
         assert!(deploy(path).contains(says), "{}", deploy(path));
     }
+
+    // The next version, named by its file. Its vectors replace those of the first.
+    let (file, out) =
+        (format!("{FIXTURES}/encoder/onnx/model.onnx"), dir.path().join("out").display().to_string());
+    let written = nodes[0].run(&["init", &file, "--rows", rows, "--out", &out, "--max-tokens", "4"]).json();
+    follow(&nodes[0], &Vec::<String>::deserialize(&written["commands"]).unwrap());
+    assert_ne!(
+        stored()[0].as_f64().map(|it| (it * 1e3).round()),
+        embeddings[6][0].as_f64().map(|it| (it * 1e3).round())
+    );
+    let shown = nodes[0].run(&["model", "show", "encoder@2"]).json();
+    let changes = shown["status"]["versions"][0]["changes"].to_string();
+    assert!(changes.contains("max_tokens = 16") && changes.contains("max_tokens = 4"), "{changes}");
 }
 
 #[test]
@@ -86,7 +105,9 @@ fn images_get_labels_and_a_damaged_one_is_refused_alone() {
     let commands = init(&node, dir.path(), "vision", ("photos.csv", &rows));
     let version = dir.path().join("out/vision/1");
     fs::create_dir(version.join("test_data_set_0")).unwrap();
-    for name in ["input_0", "output_0", "output_1"].map(|name| format!("test_data_set_0/{name}.pb")) {
+    for name in
+        ["input_0", "output_0", "output_1", "output_2"].map(|name| format!("test_data_set_0/{name}.pb"))
+    {
         fs::write(version.join(&name), fixture(&format!("vision/{name}"))).unwrap();
     }
     let manifest = fs::read_to_string(version.join("manifest.toml")).unwrap();
@@ -99,9 +120,11 @@ fn images_get_labels_and_a_damaged_one_is_refused_alone() {
     let node = Node::start(&["--data-dir", &data]);
     let probabilities = expected("images.json", "/rgb.png/probabilities");
     let get = |key| node.run(&["map", "get", "photos", key]).json();
-    eventually(|| !get("3")["row"]["cup"].is_null() && get("2").to_string().contains("refused"));
+    eventually(|| !get("3")["row"]["label"].is_null() && get("2").to_string().contains("refused"));
     let row = get("3")["row"].take();
-    assert_close(&json!([row["kettle"], row["lid"], row["cup"]]), &probabilities);
+    let best = ["kettle", "lid", "cup"].iter().position(|label| row["label"] == *label).unwrap();
+    assert_close(&json!([row["confidence"]]), &json!([probabilities[best]]));
+    assert!(row["confidence"].as_f64().unwrap() > 1.0 / 3.0);
     assert_eq!(get("2")["row"]["photo"], cut);
 
     let infer = |file: &str| {
@@ -112,10 +135,10 @@ fn images_get_labels_and_a_damaged_one_is_refused_alone() {
     assert!(infer(&cut).to_string().contains("the PNG is damaged"));
     let statement = "SELECT predict('vision@1', 'label') = predict('vision@1', 'label', photo => :file) AS same \
                      FROM photos WHERE __key = 1";
-    let selected =
-        post(&node, "/v1/sql", &json!({"statement": statement, "parameters": {"file": {"bytes": photo}}}));
-    assert!(selected.to_string().contains("true"), "{selected}");
-    let explained = node.run(&["map", "explain", "photos", "1", "--score", "cup"]).refusal(1);
+    let body = json!({"statement": statement, "parameters": {"file": {"bytes": photo}}}).to_string();
+    let selected = node.request("POST", "/v1/sql", &body);
+    assert!(selected.contains("true"), "{selected}");
+    let explained = node.run(&["map", "explain", "photos", "1"]).refusal(1);
     assert_eq!(explained["message"], "vision@1 reads texts or images, and cannot be explained");
 }
 

@@ -231,6 +231,7 @@ def images():
         "input_0": TensorProto(data_type=TensorProto.STRING, dims=[1, 1], string_data=[file]),
         "output_0": numpy_helper.from_array(np.array([probabilities], np.float32)),
         "output_1": TensorProto(data_type=TensorProto.STRING, dims=[1], string_data=[label]),
+        "output_2": numpy_helper.from_array(np.array([[max(probabilities)]], np.float32)),
     }.items():
         write(f"vision/test_data_set_0/{name}.pb", tensor.SerializeToString())
 

@@ -182,11 +182,14 @@ impl Sketch<'_> {
             None => "\"reject\" # or \"store_unscored\"",
         };
         // A text or an image takes milliseconds, so a load would miss most deadlines.
-        let (mode, when) = if self.pretrained.is_some() { ("async", "after") } else { ("sync", "before") };
+        let (mode, when, unused) = match self.pretrained {
+            Some(_) => ("async", "after", "# The deadline applies only with mode = \"sync\".\n"),
+            None => ("sync", "before", ""),
+        };
         let mut text = format!(
             "# Every row written to `{map}` is scored {when} the write is acknowledged.\n\
              format = 1\nname = {name}\nmap = {map_literal}\nmodel = {model} # an alias is followed, a number stays\nmode = \"{mode}\"\n\
-             deadline_ms = {deadline_ms}\non_deadline = {on_deadline}\nnan = \"{nan}\"\n\n\
+             {unused}deadline_ms = {deadline_ms}\non_deadline = {on_deadline}\nnan = \"{nan}\"\n\n\
              # A feature that is not listed is the column of the same name. Any SQL expression may stand for one:\n\
              [features]\n",
             map = self.map,
@@ -200,11 +203,7 @@ impl Sketch<'_> {
             Some((input, input.columns.iter().find(|name| Some(*name) != self.features.key.as_ref())?))
         }) {
             let nothing = if input.kind == ElementKind::Str { "''" } else { "0.0" };
-            let identifier = if is_plain(feature) {
-                feature.clone()
-            } else {
-                format!("\"{}\"", feature.replace('"', "\"\""))
-            };
+            let identifier = identifier(feature);
             let _ = writeln!(
                 text,
                 "# {} = {}",
@@ -288,6 +287,11 @@ fn manifest_input(text: &mut String, input: &Input) {
     } else {
         text.push_str("null = \"reject\" # or \"nan\", if the model supports missing values\n");
     }
+}
+
+/// An SQL identifier, bare where it can be.
+pub(super) fn identifier(name: &str) -> String {
+    if is_plain(name) { name.to_owned() } else { format!("\"{}\"", name.replace('"', "\"\"")) }
 }
 
 /// A TOML string.

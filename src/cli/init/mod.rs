@@ -24,8 +24,8 @@ use serde_json::json;
 use self::{
     existing::Existing,
     features::{Features, Trained},
-    files::Sketch,
-    output_dir::OutputDir,
+    files::{Sketch, identifier},
+    output_dir::{ALIAS, OutputDir},
     pretrained::{Overrides, Pretrained},
     scores::Scores,
     table::Table,
@@ -56,7 +56,7 @@ use embergrid_node::scoring::{Loaded, Signature, format_of, isolate_rows, sugges
 )]
 pub(super) struct Init {
     /// The model: an ONNX file, the safetensors file of a burn module, a model file of XGBoost or LightGBM, an MLflow directory, or a
-    /// directory from Hugging Face with an ONNX file.
+    /// directory from Hugging Face or an ONNX file in it.
     model: PathBuf,
     /// A CSV file of sample rows, with a header.
     #[arg(long, value_name = "FILE")]
@@ -70,7 +70,7 @@ pub(super) struct Init {
     /// The key column [default: a column of unique values with a name such as `id`].
     #[arg(long, value_name = "COLUMN")]
     key: Option<String>,
-    /// The model's name [default: the model of the binding in the output directory, else the file's name].
+    /// The model's name [default: the model of the binding in the output directory, else the name of its file or directory].
     #[arg(long, value_name = "NAME")]
     name: Option<String>,
     /// The model's feature columns, in training order.
@@ -181,8 +181,13 @@ impl Init {
         let file = if is_dir { pretrained::model_file(&self.model)? } else { self.model.clone() };
         let bytes = read_model(&file)?;
         let overrides = Overrides { features: self.features.len(), max_tokens: self.max_tokens };
-        let pretrained = is_dir.then(|| Pretrained::read(&self.model, &bytes, overrides)).transpose()?;
-        Ok(Source { format: Format::detect(&file, &bytes), bytes, training: Training::default(), pretrained })
+        let format = Format::detect(&file, &bytes);
+        let pretrained = match format {
+            _ if is_dir => Some(Pretrained::read(&self.model, &bytes, overrides)?),
+            Format::Onnx => Pretrained::of_file(&file, &bytes, overrides)?,
+            _ => None,
+        };
+        Ok(Source { format, bytes, training: Training::default(), pretrained })
     }
 
     /// Resolves the model's name, and looks up its earlier versions and its map.
@@ -273,9 +278,14 @@ fn notes(dir: &OutputDir<'_>, outcome: &Outcome) -> Vec<String> {
     if dir.needs_reference() {
         notes.push("The binding has `[reasons]`: add `--reference FILE` to `model deploy`.".to_owned());
     }
-    if let Some(command) = dir.rescore_command() {
+    if dir.replaces_vectors() {
+        notes.push("Vectors of two versions cannot be compared: searches are wrong until the job has scored every row.".to_owned());
+    } else if let Some(command) = dir.rescore_command() {
         notes.push(format!("Stored rows may keep their earlier scores. To replace those that no decision rests on: `{command}`."));
     }
+    notes.extend(
+        dir.sketch.pretrained.iter().flat_map(|pretrained| pretrained_notes(&dir.sketch, pretrained)),
+    );
     for scored in &existing.scored_maps {
         if scored != map {
             notes.push(format!(
@@ -321,6 +331,30 @@ fn notes(dir: &OutputDir<'_>, outcome: &Outcome) -> Vec<String> {
         notes.push(format!("{refused} of {rows} rows cannot be scored, among them:{reasons}"));
     }
     notes.extend(outcome.report.iter().map(|report| report.text()));
+    notes
+}
+
+/// The guesses about a model of texts or images, and the statements that follow its load.
+fn pretrained_notes(sketch: &Sketch<'_>, pretrained: &Pretrained) -> Vec<String> {
+    let Sketch { map, model, features, scores, .. } = sketch;
+    let mut notes = Vec::new();
+    if pretrained.is_guessed {
+        notes.push(format!("The manifest is a guess: {}", pretrained::GUESS));
+    }
+    let Some(score) = scores.columns.iter().find(|score| score.stored) else { return notes };
+    let sql = |statement: String| format!("\n  embergrid sql \"{}\"", statement.replace('"', "\\\""));
+    let (map, column, output) = (identifier(map), identifier(&score.name), &score.element);
+    let unscored = sql(format!("SELECT count(*) FROM {map} WHERE {column} IS NULL"));
+    notes.push(format!(
+        "Scores follow the load. This counts the rows that still lack one, or were refused:{unscored}"
+    ));
+    if let (Kind::Vector(_), [feature]) = (score.kind, &features.columns()[..]) {
+        let vector =
+            format!("predict('{model}@{ALIAS}', '{output}', {} => 'your query')", identifier(feature));
+        let search =
+            sql(format!("SELECT __key FROM {map} ORDER BY cosine_distance({column}, {vector}) LIMIT 5"));
+        notes.push(format!("Then search:{search}"));
+    }
     notes
 }
 

@@ -13,7 +13,10 @@ use crate::{
     rows::{Cell, Dialect, Format, Records, csv_line, dialect_options, unreadable, unwritable},
     shell::quoted,
 };
-use embergrid_base::types::{Error, Result};
+use embergrid_base::{
+    row::Kind,
+    types::{Error, Result},
+};
 use embergrid_core::catalog::BindingFile;
 
 /// The alias that `init` gives to each new version.
@@ -105,7 +108,8 @@ impl<'a> OutputDir<'a> {
     pub(super) fn commands(&self, outcome: &Outcome) -> Vec<String> {
         let Sketch { map, model, table, rows, .. } = self.sketch;
         let word = |path: &Path| quoted(&path.to_string_lossy());
-        let alias = if self.is_pinned { String::new() } else { format!(" --alias {ALIAS}") };
+        let force = if self.replaces_vectors() { " --force" } else { "" };
+        let alias = if self.is_pinned { String::new() } else { format!(" --alias {ALIAS}{force}") };
         let mut commands = vec![
             format!("embergrid map create {map} --schema {}", word(&self.schema.path)),
             format!("embergrid model deploy {model} {}{alias}", word(&self.version_path())),
@@ -114,6 +118,7 @@ impl<'a> OutputDir<'a> {
         if self.is_pinned {
             commands.push(format!("embergrid model alias {model} {ALIAS} {}", self.sketch.version()));
         }
+        commands.extend(self.rescore_command().filter(|_| self.replaces_vectors()));
         let rows = self.numbered.as_ref().map_or(rows, |(_, path)| path);
         let mut load = format!("embergrid map load {map} {} --key {}", word(rows), quoted(table.key.name()));
         if Format::of(rows) != Ok(Format::Csv) {
@@ -133,6 +138,14 @@ impl<'a> OutputDir<'a> {
         commands
     }
 
+    /// Whether moving the alias makes this version fill a vector column that an earlier one has filled.
+    pub(super) fn replaces_vectors(&self) -> bool {
+        let Sketch { scores, existing, .. } = self.sketch;
+        let has_vectors =
+            scores.columns.iter().any(|score| score.stored && matches!(score.kind, Kind::Vector(_)));
+        has_vectors && existing.version > 0 && !self.is_pinned
+    }
+
     /// Whether the binding stores reasons that this model can only give with reference rows.
     pub(super) fn needs_reference(&self) -> bool {
         let binding = BindingFile::parse("the binding", &self.binding.text);
@@ -140,7 +153,7 @@ impl<'a> OutputDir<'a> {
     }
 
     /// The command that replaces the scores of earlier versions, if there are such versions. It is not among the
-    /// [`commands`](Self::commands), because it overwrites what was served.
+    /// [`commands`](Self::commands), because it overwrites what was served, unless it [replaces vectors](Self::replaces_vectors).
     pub(super) fn rescore_command(&self) -> Option<String> {
         let binding = BindingFile::parse("the binding", &self.binding.text).ok()?;
         (self.sketch.existing.version > 0)

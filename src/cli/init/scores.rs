@@ -6,7 +6,7 @@ use embergrid_base::{
     types::{Error, Result, label_words, positive_class},
 };
 use embergrid_core::catalog::{ElementKind, OutputSignature, Quantity};
-use embergrid_engine::processing::EMBEDDING;
+use embergrid_engine::processing::{CONFIDENCE, EMBEDDING, LABEL};
 
 /// Outputs with more elements than this get no columns.
 const MAX_ELEMENTS: usize = 64;
@@ -40,7 +40,7 @@ enum Stored {
 
 impl Scores {
     /// Stores the float outputs (only the positive one of two classes, if their labels tell it), or the labels if there are no floats.
-    /// An embedding is one vector.
+    /// An embedding is one vector. Of a softmax head, the label and its confidence are stored.
     pub(super) fn choose(table: &Table, outputs: &[OutputSignature]) -> Result<Scores> {
         let mut scores = Scores { columns: Vec::new(), labelled: Vec::new() };
         let is_number = |output: &OutputSignature| matches!(output.kind, ElementKind::F32 | ElementKind::F64);
@@ -53,9 +53,13 @@ impl Scores {
         }
         let has_numbers = few.iter().any(|output| is_number(output));
         let has_label = outputs.iter().any(|output| !is_number(output) && output.elements.len() == 1);
+        let best_class = [LABEL, CONFIDENCE];
+        let has_best_class = best_class.iter().all(|name| outputs.iter().any(|output| output.name == *name));
         for output in few {
             let is_classifier = has_label || !output.is_numbered() || output.negative_class.is_some();
             let stored = match positive_class(&Vec::from_iter(output.labels()), None) {
+                _ if has_best_class && best_class.contains(&output.name.as_str()) => Stored::All,
+                _ if has_best_class => Stored::None,
                 _ if has_numbers && !is_number(output) => Stored::None,
                 Some(0) if output.lacks_complement(outputs) => Stored::All,
                 Some(at) if is_classifier => Stored::Positive(at),

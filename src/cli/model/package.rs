@@ -27,7 +27,7 @@ pub(super) fn read(path: &Path) -> Result<Deployment> {
     if !manifest_path.exists() {
         let Some(model) = bare_model(path) else {
             return Err(Error::not_found(format!("{}: no {MANIFEST} and no model in it", path.display()))
-                .hint("name a version's directory, as in `models/breast-cancer/1`, or a model file"));
+                .hint("name a version's directory, as in `models/breast-cancer/1`, or a model file; for a downloaded model, run `embergrid init DIR`"));
         };
         return read(&model);
     }

@@ -1,6 +1,6 @@
 //! Heads: the steps that turn an output of a graph into an embedding or into probabilities.
 
-use super::{EMBEDDING, LABEL, PROBABILITIES};
+use super::{CONFIDENCE, EMBEDDING, LABEL, PROBABILITIES};
 use crate::{
     Dim,
     onnx::{
@@ -20,7 +20,7 @@ pub enum Head<'a> {
         /// Whether the vector is scaled to a Euclidean norm of 1.
         normalize: bool,
     },
-    /// Gives [`PROBABILITIES`] that add up to 1, and [`LABEL`].
+    /// Gives [`PROBABILITIES`] that add up to 1, [`LABEL`] and [`CONFIDENCE`].
     Softmax {
         /// The names of the classes; if empty, they are `0`, `1`, ..
         labels: &'a [String],
@@ -55,10 +55,13 @@ impl Head<'_> {
             Head::Softmax { .. } => (PROBABILITIES, along_rows("Softmax")),
             Head::Sigmoid => (PROBABILITIES, editor.node("Sigmoid", &[&matrix], Vec::new())),
         };
-        editor.add_output(name, value, element::FLOAT, vec![rows.clone(), width]);
+        editor.add_output(name, value.clone(), element::FLOAT, vec![rows.clone(), width]);
         if let Head::Softmax { labels } = self {
             let label = best_label(editor, &matrix, labels);
-            editor.add_output(LABEL, label, element::STRING, vec![rows]);
+            editor.add_output(LABEL, label, element::STRING, vec![rows.clone()]);
+            let best = editor.node("ArgMax", &[&matrix], vec![int("axis", 1)]);
+            let confidence = editor.node("GatherElements", &[&value, &best], vec![int("axis", 1)]);
+            editor.add_output(CONFIDENCE, confidence, element::FLOAT, vec![rows, Dim::Fixed(1)]);
         }
         Ok(())
     }

@@ -27,6 +27,8 @@ pub const EMBEDDING: &str = "embedding";
 pub const PROBABILITIES: &str = "probabilities";
 /// The second output of [`Head::Softmax`], the most probable class: `str [rows]`.
 pub const LABEL: &str = "label";
+/// The third output of [`Head::Softmax`], the probability of that class: `f32 [rows, 1]`.
+pub const CONFIDENCE: &str = "confidence";
 
 /// The largest [`Text::max_tokens`].
 pub const MAX_TOKENS: usize = 1 << 16;

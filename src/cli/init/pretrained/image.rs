@@ -5,7 +5,7 @@ use std::path::Path;
 use serde::Deserialize;
 use serde_json::Value;
 
-use super::{classifier, json, number, unsupported};
+use super::{classifier, json, logits, number, unsupported};
 use embergrid_base::types::{Error, Result};
 use embergrid_core::catalog::{CropRounding, Extent, ImageFile, Interpolation, OutputFile};
 
@@ -14,9 +14,15 @@ const CROP_PCT: f64 = 0.875;
 /// From this size on, ConvNeXT's processor does not crop.
 const CONVNEXT_UNCROPPED: usize = 384;
 
+/// Whether a directory has either configuration.
+pub(super) fn is_configured(dir: &Path) -> bool {
+    dir.join("preprocessor_config.json").is_file()
+        || json(dir, "config.json").is_ok_and(|config| config["pretrained_cfg"].is_object())
+}
+
 /// `config` is the directory's `config.json`, and `outputs` are those of the graph.
 pub(super) fn describe(dir: &Path, config: &Value, outputs: &[String]) -> Result<(ImageFile, OutputFile)> {
-    let logits = outputs.iter().find(|name| *name == "logits");
+    let logits = logits(config, outputs);
     let (image, logits) = match (&config["pretrained_cfg"], json(dir, "preprocessor_config.json")?) {
         (Value::Null, Value::Null) => {
             return Err(Error::invalid(

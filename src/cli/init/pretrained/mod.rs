@@ -6,7 +6,6 @@ mod text;
 
 use std::{
     cmp::Reverse,
-    collections::HashSet,
     fs,
     path::{Path, PathBuf},
 };
@@ -15,17 +14,19 @@ use serde::Serialize;
 use serde_json::Value;
 
 use super::table::Table;
-use crate::{command_env::read_text, rows::unreadable};
+use crate::{command_env::read_text, output_file::parent_of, rows::unreadable};
 use embergrid_base::{
     row::Kind,
     types::{Error, Result},
 };
 use embergrid_core::catalog::{Activation, ImageFile, Manifest, ModelKind, OutputFile, TextFile};
-use embergrid_engine::{Contents, Format, Limits};
+use embergrid_engine::{Contents, Dim, Format, Limits, Port};
 use embergrid_node::scoring::rewrite;
 
 /// The tokenizer's file, here and in the version's directory.
 pub(super) const TOKENIZER: &str = "tokenizer.json";
+/// The warning for [`Pretrained::is_guessed`].
+pub(super) const GUESS: &str = "the directory has no modules.json, so check `pooling`, `normalize` and `max_tokens` against the model's card.";
 const MODEL_FILES: [&str; 2] = ["model.onnx", "onnx/model.onnx"];
 
 /// The options of `init` that override the configuration.
@@ -42,6 +43,8 @@ pub(super) struct Pretrained {
     sections: Sections,
     /// `None` for a model of images.
     pub(super) tokenizer: Option<Vec<u8>>,
+    /// Whether it gives an embedding, and the directory does not say how.
+    pub(super) is_guessed: bool,
 }
 
 /// The end of a manifest. Its features have no names until columns are chosen.
@@ -56,11 +59,39 @@ struct Sections {
 pub(super) fn model_file(dir: &Path) -> Result<PathBuf> {
     MODEL_FILES.iter().map(|file| dir.join(file)).find(|file| file.is_file()).ok_or_else(|| {
         Error::not_found(format!("{}: it has neither model.onnx nor onnx/model.onnx", dir.display()))
-            .hint("download the model's ONNX file too, or load it in Python and call `grid.deploy`, which exports it")
+            .hint("name its ONNX file, if it has another; or download one; or load the model in Python and call `grid.deploy`, which exports it")
     })
 }
 
 impl Pretrained {
+    /// Reads the configuration beside an ONNX file or one level up. `None` if the file is not a model of texts or images.
+    pub(super) fn of_file(file: &Path, model: &[u8], overrides: Overrides) -> Result<Option<Self>> {
+        // Loading reports what is wrong with the file.
+        let Ok(graph) = Contents::read(model, Format::Onnx, &Limits::default()) else { return Ok(None) };
+        let has_open_length = |input: &Port| !matches!(input.shape.last(), Some(Dim::Fixed(_)));
+        let needs_configuration = graph.inputs.iter().any(|input| {
+            input.name == "pixel_values"
+                || (input.name == "input_ids" && has_open_length(input) && overrides.features <= 2)
+        });
+        let may_read_images = graph.inputs.iter().any(|input| input.shape.len() == 4);
+        let beside = parent_of(file);
+        let dir =
+            [beside.to_owned(), beside.join("..")].into_iter().find(|dir| dir.join("config.json").is_file());
+        match dir {
+            Some(dir) if needs_configuration || (may_read_images && image::is_configured(&dir)) => {
+                Self::read(&dir, model, overrides).map(Some)
+            }
+            None if needs_configuration => Err(Error::not_found(format!(
+                "{}: it reads texts or images, and has no configuration",
+                file.display()
+            ))
+            .hint(
+                "download the model's config.json and its other JSON files, beside the file or one level up",
+            )),
+            _ => Ok(None),
+        }
+    }
+
     /// Reads the configuration of `model`, the ONNX file of `dir`.
     pub(super) fn read(dir: &Path, model: &[u8], overrides: Overrides) -> Result<Self> {
         let config = json(dir, "config.json")?;
@@ -75,13 +106,14 @@ impl Pretrained {
         if graph.inputs.iter().all(|input| input.name != "input_ids") {
             let (image, output) = image::describe(dir, &config, &graph.outputs).map_err(in_dir)?;
             let sections = Sections { text: None, image: Some(image), outputs: [output] };
-            return Ok(Pretrained { sections, tokenizer: None });
+            return Ok(Pretrained { sections, tokenizer: None, is_guessed: false });
         }
         let (text, output) = text::describe(dir, &config, &graph.outputs, overrides).map_err(in_dir)?;
         let path = dir.join(TOKENIZER);
         let tokenizer = fs::read(&path).map_err(|error| unreadable(&path, &error))?;
+        let is_guessed = output.is_embedding() && !dir.join("modules.json").exists();
         let sections = Sections { text: Some(text), image: None, outputs: [output] };
-        Ok(Pretrained { sections, tokenizer: Some(tokenizer) })
+        Ok(Pretrained { sections, tokenizer: Some(tokenizer), is_guessed })
     }
 
     /// The file that nodes will load.
@@ -127,7 +159,8 @@ impl Pretrained {
     /// The sections of that manifest as TOML.
     pub(super) fn toml(&self, columns: &[String]) -> String {
         // Serialising plain structs cannot fail.
-        toml::to_string(&self.sections(columns)).unwrap_or_default()
+        let sections = toml::to_string(&self.sections(columns)).unwrap_or_default();
+        if self.is_guessed { format!("# GUESSED: {GUESS}\n{sections}") } else { sections }
     }
 
     fn sections(&self, columns: &[String]) -> Sections {
@@ -158,6 +191,13 @@ fn unsupported(what: impl std::fmt::Display) -> Error {
         .hint("write the manifest by hand, if the graph computes the rest: see the reference of files")
 }
 
+/// The output of a classifier's logits. Exporters name it freely, so the architecture may have to tell.
+fn logits<'o>(config: &Value, outputs: &'o [String]) -> Option<&'o String> {
+    let is_classifier =
+        config["architectures"][0].as_str().is_some_and(|name| name.ends_with("Classification"));
+    outputs.iter().find(|name| *name == "logits").or(outputs.first().filter(|_| is_classifier))
+}
+
 /// The logits of a classifier, with the activation that transformers' pipelines apply.
 fn classifier(name: &str, config: &Value) -> OutputFile {
     let names: Vec<&str> = match config["label_names"].as_array() {
@@ -171,10 +211,9 @@ fn classifier(name: &str, config: &Value) -> OutputFile {
         _ => Some(Activation::Softmax),
     };
     // Labels must differ, but ImageNet has a bird and a machine named `crane`.
-    let mut seen = HashSet::new();
-    let distinct = |(class, name): (usize, &&str)| match seen.insert(name.to_string()) {
-        true => name.to_string(),
-        false => format!("{name} ({class})"),
+    let distinct = |(class, name): (usize, &&str)| match names.iter().filter(|other| *other == name).count() {
+        1 => name.to_string(),
+        _ => format!("{name} ({class})"),
     };
     let labels = if names.len() > 1 { names.iter().enumerate().map(distinct).collect() } else { Vec::new() };
     OutputFile { name: name.to_owned(), labels, activation, ..OutputFile::default() }
@@ -189,7 +228,7 @@ mod tests {
     #[test]
     fn labels_follow_their_numbers_and_differ() {
         let output = classifier("logits", &json!({"id2label": {"2": "crane", "0": "crane", "1": "cat"}}));
-        assert_eq!(output.labels, ["crane", "cat", "crane (2)"]);
+        assert_eq!(output.labels, ["crane (0)", "cat", "crane (2)"]);
         assert_eq!(output.activation, Some(Activation::Softmax));
         let output = classifier("logits", &json!({"id2label": {"0": "LABEL_0"}}));
         assert_eq!((output.activation, output.labels.len()), (Some(Activation::Sigmoid), 0));

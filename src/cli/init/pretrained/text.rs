@@ -4,9 +4,9 @@ use std::path::Path;
 
 use serde_json::Value;
 
-use super::{Overrides, TOKENIZER, classifier, json, number, unsupported};
+use super::{Overrides, TOKENIZER, classifier, json, logits, number, unsupported};
 use embergrid_base::types::{Error, Result};
-use embergrid_core::catalog::{OutputFile, Pooling, TextFile};
+use embergrid_core::catalog::{Activation, OutputFile, Pooling, TextFile};
 use embergrid_engine::processing::MAX_TOKENS;
 
 /// These architectures number their positions from 2.
@@ -19,33 +19,38 @@ pub(super) fn describe(
     outputs: &[String],
     overrides: Overrides,
 ) -> Result<(TextFile, OutputFile)> {
-    let (encoder, library) =
-        (json(dir, "sentence_bert_config.json")?, json(dir, "config_sentence_transformers.json")?);
-    if encoder["do_lower_case"] == true {
-        return Err(unsupported("`do_lower_case` of sentence_bert_config.json"));
-    }
-    // Each release of sentence-transformers has stored a cross-encoder's activation elsewhere.
-    let activations = [
-        &library["activation_fn"],
-        &config["sentence_transformers"]["activation_fn"],
-        &config["sbert_ce_default_activation_function"],
+    let encoder = json(dir, "sentence_bert_config.json")?;
+    let library = json(dir, "config_sentence_transformers.json")?;
+    let tokenizer = json(dir, "tokenizer_config.json")?;
+    let settings = [
+        (encoder["do_lower_case"] == true, "`do_lower_case` of sentence_bert_config.json"),
+        (!library["truncate_dim"].is_null(), "`truncate_dim` of config_sentence_transformers.json"),
+        (tokenizer["truncation_side"] == "left", "`truncation_side` of tokenizer_config.json"),
     ];
-    let cross_activation = activations.into_iter().find_map(Value::as_str);
-    let texts = match overrides.features {
-        0 => 1 + usize::from(cross_activation.is_some()),
-        named @ (1 | 2) => named,
-        _ => return Err(Error::invalid("a model of texts reads one feature, or two for pairs")),
-    };
-    let output = match outputs.iter().find(|name| *name == "logits") {
-        Some(name) if cross_activation.is_some_and(|name| name.ends_with("Identity")) => {
-            OutputFile { name: name.clone(), ..OutputFile::default() }
-        }
+    if let Some((_, setting)) = settings.into_iter().find(|(is_set, _)| *is_set) {
+        return Err(unsupported(setting));
+    }
+    let cross_activation = cross_activation(config, &library)?;
+    let mut output = match logits(config, outputs) {
         Some(name) => classifier(name, config),
         None => embedding(dir, outputs)?,
     };
+    output.activation = cross_activation.unwrap_or(output.activation);
+    let texts = match overrides.features {
+        0 if cross_activation.is_some() => 2,
+        0 if config["id2label"].as_object().is_some_and(|labels| labels.len() == 1)
+            && !output.is_embedding() =>
+        {
+            return Err(Error::invalid("the model gives one number, and may read one text or a pair")
+                .hint("name its one or two columns with `--features`"));
+        }
+        0 => 1,
+        named @ (1 | 2) => named,
+        _ => return Err(Error::invalid("a model of texts reads one feature, or two for pairs")),
+    };
     let max_tokens = match overrides.max_tokens.or(number(&encoder["max_seq_length"])) {
         Some(max_tokens) => max_tokens,
-        None => longest_input(config, &json(dir, "tokenizer_config.json")?)?,
+        None => longest_input(config, &tokenizer)?,
     };
     let prompt = library["default_prompt_name"].as_str().and_then(|name| library["prompts"][name].as_str());
     let text = TextFile {
@@ -55,6 +60,21 @@ pub(super) fn describe(
         prefix: prompt.unwrap_or_default().to_owned(),
     };
     Ok((text, output))
+}
+
+/// The activation that a cross-encoder states, which may be none. Each release of sentence-transformers has stored it elsewhere.
+fn cross_activation(config: &Value, library: &Value) -> Result<Option<Option<Activation>>> {
+    let stated = [
+        &library["activation_fn"],
+        &config["sentence_transformers"]["activation_fn"],
+        &config["sbert_ce_default_activation_function"],
+    ];
+    match stated.into_iter().find_map(Value::as_str) {
+        None => Ok(None),
+        Some(class) if class.ends_with(".Identity") => Ok(Some(None)),
+        Some(class) if class.ends_with(".Sigmoid") => Ok(Some(Some(Activation::Sigmoid))),
+        Some(class) => Err(unsupported(format_args!("the activation `{class}`"))),
+    }
 }
 
 /// The smaller of the tokenizer's limit and the model's positions. A tokenizer without a limit states a huge one.
@@ -107,6 +127,39 @@ mod tests {
     use serde_json::json;
 
     use super::*;
+
+    /// The number of texts and the activation for a classifier whose directory has this file.
+    fn described(
+        labels: &Value,
+        features: usize,
+        (file, content): (&str, Value),
+    ) -> Result<(usize, Option<Activation>)> {
+        let dir = tempfile::tempdir().expect("a directory");
+        std::fs::write(dir.path().join(file), content.to_string()).expect("a file");
+        let config = json!({"architectures": ["BertForSequenceClassification"], "id2label": labels});
+        let overrides = Overrides { features, max_tokens: Some(8) };
+        let (text, output) = describe(dir.path(), &config, &["linear_37".to_owned()], overrides)?;
+        Ok((text.features.len(), output.activation))
+    }
+
+    #[test]
+    fn settings_that_would_change_the_scores_are_followed_or_refused() {
+        let (one, two) = (json!({"0": "a"}), json!({"0": "a", "1": "b"}));
+        let library = |content| ("config_sentence_transformers.json", content);
+        let activation = |name: &str| library(json!({"activation_fn": format!("torch.nn.{name}")}));
+        assert_eq!(described(&two, 0, library(json!({}))), Ok((1, Some(Activation::Softmax))));
+        assert_eq!(described(&two, 0, activation("Sigmoid")), Ok((2, Some(Activation::Sigmoid))));
+        assert_eq!(described(&one, 0, activation("Identity")), Ok((2, None)));
+        assert_eq!(described(&one, 2, library(json!({}))), Ok((2, Some(Activation::Sigmoid))));
+        for (file, says) in [
+            (library(json!({})), "one text or a pair"),
+            (activation("Tanh"), "Tanh"),
+            (library(json!({"truncate_dim": 64})), "truncate_dim"),
+            (("tokenizer_config.json", json!({"truncation_side": "left"})), "truncation_side"),
+        ] {
+            assert!(described(&one, 0, file).unwrap_err().message.contains(says), "{says}");
+        }
+    }
 
     #[test]
     fn the_length_fits_both_the_tokenizer_and_the_positions() {
