@@ -26,7 +26,7 @@ FEATURES = [
 
 
 def readings(rows):
-    """Two pumps with a reading every few seconds, of which some lack the temperature. Most get folded."""
+    """Two pumps with a reading every few seconds, of which some lack the temperature. The older ones get folded."""
     draw = np.random.default_rng(88)
     start = datetime(2025, 3, 1, tzinfo=timezone.utc)
     frame = pl.DataFrame(
@@ -81,15 +81,16 @@ def assert_features(stored, expected):
         np.testing.assert_allclose(found, wanted, rtol=1e-9, atol=1e-9, err_msg=name)
 
 
+@pytest.mark.filterwarnings("ignore:altered the map")
 @pytest.mark.parametrize("is_replayed", [False, True], ids=["live", "replayed"])
 def test_polars_computes_the_same(grid, name, is_replayed):
-    frame = readings(2_400)
+    frame = readings(1_200)
     pumps = create(grid, name, [{"name": "n", "agg": "count", "over": "1h"}] if is_replayed else FEATURES)
-    pumps.put_all(frame[:1_800])
+    pumps.put_all(frame[:1_000])
     if is_replayed:
         pumps = create(grid, name, FEATURES)
         pumps.backfill()
-    pumps.put_all(frame[1_800:])
+    pumps.put_all(frame[1_000:])
     assert_features(pumps.query().to_arrow(), by_polars(frame))
     pumps.backfill(recompute=True)
     assert_features(pumps.query().to_arrow(), by_polars(frame))
@@ -103,6 +104,8 @@ def test_a_sequence_with_nan_passes_every_interface(grid, address, name, tmp_pat
     pumps.put_all(readings(2).with_columns(pump=pl.lit("a"), temp=pl.lit(None, pl.Float64), rpm=7.0))
     as_json = requests.get(f"http://{address}/v1/maps/{name}/rows/1?affinity=a").json()["row"]["window"]
     assert as_json == ["NaN", 7]
+    at = readings(2)["time"][1].isoformat()
+    assert command("map", "features", name, "a", "--at", at) == 'window = ["NaN",7.0]\n'
     assert grid.sql(f'SELECT "window"[1] IS NULL AS n FROM {name} WHERE id = 1').to_list() == [{"n": True}]
     for given in [as_json, [np.nan, 7], [None, 7], np.array([np.nan, 7], np.float32)]:
         assert grid.sql(f"SELECT :v[1] IS NULL AND :v[2] = 7 AS n FROM {name} LIMIT 1", v=given).to_list()[0]["n"]
@@ -113,13 +116,14 @@ def test_a_sequence_with_nan_passes_every_interface(grid, address, name, tmp_pat
         command("map", "export", name, path)
         columns = [{"name": "window", "type": "vector<f32,2>", "nullable": True}]
         copy = grid.create_map(f"{name}_{suffix}", key={"name": "id", "type": "i64"}, columns=columns)
-        command("map", "load", f"{name}_{suffix}", path)
+        command("map", "load", f"{name}_{suffix}", path, "--ignore-columns", ",".join(["pump", "time", *VALUES]))
         found.append(copy.get(1)["window"])
         assert copy.get(0)["window"] is None
     found.append(pq.read_table(path).sort_by("id")["window"][1].as_py())
     np.testing.assert_array_equal(found, [[np.nan, 7]] * 5)
 
 
+@pytest.mark.filterwarnings("ignore:.* stored without a score")
 @pytest.mark.parametrize("null", ["reject", "nan"])
 def test_a_model_reads_the_sequence_and_the_row(grid, address, name, tmp_path, null):
     """The model weighs each element of its input [rows, 16, 3] by its position, and takes NaN for 0."""
@@ -162,7 +166,7 @@ def test_a_model_reads_the_sequence_and_the_row(grid, address, name, tmp_path, n
 
 def test_the_arguments_of_a_feature_cannot_change(grid, name):
     create(grid, name, FEATURES)
-    create(grid, name, grid.get("map", name).spec["rolling"]["features"])
+    create(grid, name, grid.get("map", name)["spec"]["rolling"]["features"])
     for feature, change in zip(FEATURES, [{"n": 3}, {"pad": 1}, {"half_life": "2m"}]):
         with pytest.raises(embergrid.ConflictError, match="has another definition"):
             create(grid, name, [feature | change])

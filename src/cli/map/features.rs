@@ -4,7 +4,10 @@ use clap::Args;
 use serde_json::json;
 
 use crate::{command_env::CommandEnv, failure::Result};
-use embergrid_base::{row::features_to_json, types::Timestamp};
+use embergrid_base::{
+    row::{Scalar, features_to_json, scalar_to_json},
+    types::Timestamp,
+};
 
 /// Show the rolling features (time-window aggregates) that the next row of an entity, such as a card, would
 /// get.
@@ -42,7 +45,10 @@ impl Features {
             env.output.note("features are null if `--at` precedes the entity's newest event by more than the map's lateness");
         }
         let features = features_to_json(row);
-        let lines: Vec<String> = row.features().map(|(name, value)| format!("{name} = {value}")).collect();
+        let lines = Vec::from_iter(row.features().map(|(name, value)| match value {
+            Scalar::Vector(_) => format!("{name} = {}", scalar_to_json(value)),
+            _ => format!("{name} = {value}"),
+        }));
         Ok(env.output.answer(&json!({ "entity": self.value, "features": features }), lines.join("\n"))?)
     }
 }
