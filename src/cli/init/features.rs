@@ -112,6 +112,11 @@ impl Features {
         let Some((input, at)) = self.reader(column) else {
             return if column.is_epoch { Kind::Timestamp } else { column.kind() };
         };
+        if let Some(len) = column.vector_len
+            && !matches!(input.kind, ElementKind::Str | ElementKind::Bytes)
+        {
+            return Kind::Vector(len);
+        }
         let read_as = match input.text_categories.get(at).copied().flatten() {
             Some(true) => Kind::Str,
             Some(false) if column.kind() == Kind::I64 => Kind::I64,

@@ -19,7 +19,7 @@ pub(super) fn numbered(table: &Table, ports: &[Port]) -> Option<Vec<String>> {
         .find_map(|prefix| (0..width(port)?).map(|at| known(format!("{prefix}{at}"))).collect())
 }
 
-/// The inputs of a model whose columns are listed.
+/// The inputs of a model whose columns are listed. A column of vectors fills as many elements as it has.
 pub(super) fn by_list(
     table: &Table,
     ports: &[Port],
@@ -27,16 +27,22 @@ pub(super) fn by_list(
     trained: Trained<'_>,
 ) -> Result<Vec<Input>> {
     let mut left = trained.columns;
-    if let Some(wanted) =
-        ports.iter().map(width).sum::<Option<usize>>().filter(|wanted| *wanted != left.len())
-    {
-        return Err(Error::invalid(format!(
-            "the model takes {wanted} features, and {} are named",
-            left.len()
-        )));
+    let takes_numbers = kinds.iter().any(|kind| !matches!(kind, ElementKind::Str | ElementKind::Bytes));
+    let elements = |name: &String| {
+        let vector_len = find(name, table.columns.iter()).and_then(|column| column.vector_len);
+        vector_len.filter(|_| takes_numbers).map_or(1, |len| len as usize)
+    };
+    let named: usize = left.iter().map(&elements).sum();
+    if let Some(wanted) = ports.iter().map(width).sum::<Option<usize>>().filter(|wanted| *wanted != named) {
+        return Err(Error::invalid(format!("the model takes {wanted} features, and {named} are named")));
     }
     let input = |(port, kind): (&Port, &ElementKind)| {
-        let (columns, rest) = left.split_at(width(port).unwrap_or(usize::MAX).min(left.len()));
+        let mut filled = 0;
+        let fitting = left.iter().take_while(|name| {
+            filled += elements(name);
+            width(port).is_none_or(|width| filled <= width)
+        });
+        let (columns, rest) = left.split_at(fitting.count());
         left = rest;
         Input::trained(port, *kind, table, Trained { columns, ..trained })
     };
@@ -116,7 +122,7 @@ pub(super) fn trained_column<'t>(
     let Some(column) = find(name, table.columns.iter().chain(&table.key_column)) else {
         return Err(no_column(&what, name, table));
     };
-    if !are_texts(categories) && !column.mostly_fills(kind) {
+    if !are_texts(categories) && column.vector_len.is_none() && !column.mostly_fills(kind) {
         return Err(misfit(&what, column));
     }
     Ok(column)

@@ -221,10 +221,12 @@ impl Init {
         if !self.features.is_empty() {
             return listed(&self.features);
         }
-        let found = listed(trained.columns)?;
-        match found.are_guessed().then(|| listed(&existing.features)) {
+        let found = listed(trained.columns);
+        // A guess fails if the file has too few numbers, as when the previous version reads a vector.
+        let is_guess = found.as_ref().map_or(trained.columns.is_empty(), Features::are_guessed);
+        match is_guess.then(|| listed(&existing.features)) {
             Some(Ok(before)) if !existing.features.is_empty() => Ok(before.inherited()),
-            _ => Ok(found),
+            _ => found,
         }
     }
 

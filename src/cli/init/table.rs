@@ -5,10 +5,11 @@ use std::{collections::HashSet, fs::File, ops::Range, path::Path};
 use super::survey;
 use crate::rows::{Cells, Dialect, Records, VERSION, civil, is_stream, unreadable};
 use embergrid_base::{
-    row::{Column, Kind, Observed, Schema, schema_file::check_column},
+    row::{Column, Kind, Observed, Schema, schema_file::check_column, special_float},
     types::{Error, KeyKind, Result, TimeUnit, Timestamp, nearest},
 };
 use embergrid_core::catalog::ElementKind;
+use serde_json::Value;
 
 /// The profile of a CSV file.
 #[derive(Debug)]
@@ -58,6 +59,8 @@ pub(super) struct ColumnStats {
     pub(super) fractions: u64,
     /// The first value that is not a number.
     pub(super) first_text: Option<String>,
+    /// The length of every cell, if all are vectors of one length, as an export writes a sequence.
+    pub(super) vector_len: Option<u32>,
     /// The hashes of a key candidate's values; `None` after the first duplicate.
     distinct: Option<HashSet<u64>>,
 }
@@ -185,6 +188,14 @@ fn is_identifier(cell: &str) -> bool {
             || cell.parse::<i64>().is_err())
 }
 
+/// The length of a cell that is a JSON array of numbers.
+fn vector_len(cell: &str) -> Option<u32> {
+    let elements: Vec<Value> = serde_json::from_str(cell).ok()?;
+    let is_number =
+        |element: &Value| element.is_number() || element.as_str().and_then(special_float).is_some();
+    u32::try_from(elements.len()).ok().filter(|len| *len > 0 && elements.iter().all(is_number))
+}
+
 /// Picks the best-ranked column whose values are unique.
 fn guessed(columns: &[ColumnStats], map: &str) -> Key {
     let able = columns.iter().filter(|column| column.empty == 0 && column.distinct.is_some());
@@ -253,6 +264,7 @@ impl ColumnStats {
             numbers: 0,
             fractions: 0,
             first_text: None,
+            vector_len: None,
             distinct: may_be_key.then(HashSet::new),
         }
     }
@@ -267,6 +279,10 @@ impl ColumnStats {
             self.empty += 1;
             self.words += u64::from(!cell.is_empty());
             return;
+        }
+        if self.filled == 0 || self.vector_len.is_some() {
+            self.vector_len =
+                vector_len(cell).filter(|len| self.vector_len.is_none_or(|known| known == *len));
         }
         self.filled += 1;
         self.bytes += cell.len() as u64;

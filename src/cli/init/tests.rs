@@ -408,6 +408,17 @@ lookups = [{ name = "owner", map = "owners", key = "card", columns = ["age"] }]"
 }
 
 #[test]
+fn a_named_column_of_vectors_fills_several_elements() {
+    let table = table("id,window,temp,rpm\n1,,3,4\n2,\"[1.5,\"\"NaN\"\"]\",5,6\n", None);
+    let columns = names(&["window", "temp", "rpm"]);
+    let ports = [port("x", DType::F32, 3), port("y", DType::F32, 1)];
+    let features =
+        Features::find(&table, &ports, Trained { columns: &columns, ..Trained::default() }).unwrap();
+    assert_eq!(features.inputs[0].columns, ["window", "temp"]);
+    assert_eq!(features.kind_of(&table.columns[0]), Kind::Vector(2));
+}
+
+#[test]
 fn rows_that_can_be_read_only_once_are_refused() {
     let path = std::path::PathBuf::from("/dev/null");
     let refusal = Table::read(&path, "things", None, &Dialect::default()).unwrap_err();
