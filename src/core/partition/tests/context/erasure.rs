@@ -204,7 +204,7 @@ fn a_full_node_erases_rows_values_and_copies_and_keeps_the_sums() {
 
 #[test]
 fn a_latest_row_goes_with_its_entity_and_with_the_row_that_it_shows() {
-    let latest = "[rolling.latest]\nmap = 'cards'\ncolumns = ['amount']\n";
+    let latest = "[rolling.latest]\nmap = 'newest'\ncolumns = ['amount']\n";
     let mut map = Payments::new(&[ROLLING, latest, SALES]);
     for (row, shop) in [("a1", "x"), ("b2", "y"), ("c3", "y"), ("c4", "x")] {
         map.pay(row, &[("shop", Scalar::Str(shop))]);

@@ -3,8 +3,8 @@
 use super::*;
 use crate::partition::{Change, JobBatch, JobWork, Origin, replica::window_states::entity_of};
 
-const CARDS: MapId = MapId(4);
-const LATEST: &str = "[rolling.latest]\nmap = 'cards'\ncolumns = ['amount', 'risk']\nsilent_after = '1s'\n";
+const NEWEST: MapId = MapId(4);
+const LATEST: &str = "[rolling.latest]\nmap = 'newest'\ncolumns = ['amount', 'risk']\nsilent_after = '1s'\n";
 
 fn with_latest(replicas: u64, features: &[&str]) -> Payments {
     Payments::of(replicas, &(rolling(features) + LATEST))
@@ -13,18 +13,18 @@ fn with_latest(replicas: u64, features: &[&str]) -> Payments {
 impl Payments {
     /// The latest row of a card: its time on the bench's clock, and its other values.
     fn card(&self, card: &str) -> String {
-        let Some(record) = self.bench.read(CARDS, card) else { return "none".into() };
-        let row = RowRef::new(self.bench.catalog.map("cards").unwrap().schema().unwrap(), record.value());
+        let Some(record) = self.bench.read(NEWEST, card) else { return "none".into() };
+        let row = RowRef::new(self.bench.catalog.map("newest").unwrap().schema().unwrap(), record.value());
         let row = row.unwrap();
         let values: String = row.values().skip(1).map(|value| format!(" {value}")).collect();
         format!("{}:{values}", row.i64(0).unwrap() - WALL)
     }
 
     /// The committed changes of latest rows.
-    fn changes_of_cards(&self) -> usize {
+    fn latest_changes(&self) -> usize {
         let entries = self.bench.core.log().after_seq(Seq(0)).unwrap();
-        let is_of_cards = |change: &&Change| change.row().is_some_and(|(map, ..)| map == CARDS);
-        entries.map(|entry| entry.changes.iter().filter(is_of_cards).count()).sum()
+        let is_latest = |change: &&Change| change.row().is_some_and(|(map, ..)| map == NEWEST);
+        entries.map(|entry| entry.changes.iter().filter(is_latest).count()).sum()
     }
 }
 
@@ -114,11 +114,11 @@ fn a_silence_is_flagged_once_and_only_a_newer_event_ends_it() {
     map.request(map.payment("a2", 600, 2.0));
     assert_eq!(map.card("a"), "600: 2 null false");
     map.pass_until(1_600);
-    assert_eq!((map.card("a").as_str(), map.changes_of_cards()), ("600: 2 null true", 4));
+    assert_eq!((map.card("a").as_str(), map.latest_changes()), ("600: 2 null true", 4));
 
     map.pay("a3", 599);
     map.pass_until(5_000);
-    assert_eq!(map.changes_of_cards(), 4);
+    assert_eq!(map.latest_changes(), 4);
     map.request(map.payment("a2", 600, 3.0));
     assert_eq!(map.card("a"), "600: 3 null true");
     map.pay("a4", 5_000);
@@ -129,7 +129,7 @@ fn a_silence_is_flagged_once_and_only_a_newer_event_ends_it() {
 fn a_latest_map_gains_columns_and_silence_with_the_next_event() {
     let mut map = Payments::new();
     map.pay("a1", 0);
-    map.apply(payments(&(rolling(&[COUNT]) + "[rolling.latest]\nmap = 'cards'")));
+    map.apply(payments(&(rolling(&[COUNT]) + "[rolling.latest]\nmap = 'newest'")));
     map.pay("a1", 0);
     map.pay("b1", 0);
     assert_eq!([map.card("a"), map.card("b")], ["none", "0:"]);
@@ -139,7 +139,7 @@ fn a_latest_map_gains_columns_and_silence_with_the_next_event() {
     map.pay("b2", 2_000);
     assert_eq!(map.card("b"), "2000: 1 1 false");
 
-    map.apply(Command::delete("map", "cards"));
+    map.apply(Command::delete("map", "newest"));
     assert_eq!(map.pay("b3", 2_000), ["b3 n=2"]);
     map.pass_until(4_000);
 }
@@ -148,15 +148,15 @@ fn a_latest_map_gains_columns_and_silence_with_the_next_event() {
 fn no_request_changes_a_latest_row() {
     let mut map = with_latest(1, &[COUNT]);
     map.pay("a1", 0);
-    let value = map.bench.read(CARDS, "a").unwrap().value().to_vec().into();
+    let value = map.bench.read(NEWEST, "a").unwrap().value().to_vec().into();
     for op in [
         Op::Put { value, mode: PutMode::Always, want_old: false, ttl: None },
         Op::Remove { expected: None, want_old: false },
         Op::SetTtl { ttl: None },
     ] {
-        assert_eq!(map.request(bench::op(0, CARDS, "a", op)), ["invalid"]);
+        assert_eq!(map.request(bench::op(0, NEWEST, "a", op)), ["invalid"]);
     }
-    assert_eq!(map.changes_of_cards(), 1);
+    assert_eq!(map.latest_changes(), 1);
 }
 
 #[test]
