@@ -130,7 +130,6 @@ fn truncate(value: f64) -> i64 {
     if (-LIMIT..LIMIT).contains(&value) { value as i64 } else { i64::MIN }
 }
 
-/// For messages: text and bytes are cut short.
 impl<'a> From<KeyRef<'a>> for Scalar<'a> {
     fn from(key: KeyRef<'a>) -> Self {
         match key {
@@ -141,6 +140,7 @@ impl<'a> From<KeyRef<'a>> for Scalar<'a> {
     }
 }
 
+/// For messages: text and bytes are cut short.
 impl fmt::Display for Scalar<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         const SHOWN: usize = 40;
