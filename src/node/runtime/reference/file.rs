@@ -6,7 +6,7 @@ use super::sample::{RowSample, Scored, check_time};
 use crate::runtime::{grid::Grid, shared::Shared};
 use embergrid_base::{
     row::{Column, Kind, Schema},
-    types::{CategoryValues, Error, ErrorDetail, Key, Result, SchemaId},
+    types::{CategoryValues, ErrorDetail, Key, Result, SchemaId},
 };
 use embergrid_control::task_error;
 use embergrid_core::{
