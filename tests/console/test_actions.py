@@ -74,6 +74,31 @@ def test_models_show_who_deployed_them_and_take_aliases(grid, console):
     assert grid.http("models/payments")["spec"]["aliases"]["spare"] == 2
 
 
+def test_an_alias_that_fills_a_vector_column_moves_only_when_the_user_insists(empty, open_console, tmp_path):
+    (tmp_path / "classes.toml").write_text("""format = 1
+        [map.payments]
+        key = { name = "id", type = "i64" }
+        columns = [{ name = "cents", type = "i64" }, { name = "share_of_balance", type = "f64" }]
+        scores = [{ name = "classes", type = "vector<f32,2>" }]
+        [binding.classes]
+        map = "payments"
+        model = "withdrawals@live"
+        outputs = { classes = "probabilities" }""")
+    empty.run("model", "deploy", "withdrawals", "models/withdrawals/1", "--alias", "live")
+    empty.run("model", "deploy", "withdrawals", "models/withdrawals/1/model.onnx")
+    empty.run("apply", "-f", tmp_path / "classes.toml")
+    console = open_console(empty.nodes[0].address)
+    console.go("models")
+    console.excuse("/aliases/live")
+    console.act(console.row("Versions of withdrawals", "").filter(has_text=re.compile(r"^\s*2")), "Set alias")
+    expect(console.dialog.get_by_role("alert")).to_contain_text("cannot be compared")
+    console.dialog.get_by_label("Do it anyway").check()
+    expect(console.dialog.locator(".command code")).to_contain_text("--force")
+    console.dialog.get_by_role("button", name="Set alias").click()
+    expect(console.dialog.get_by_role("status")).to_contain_text("job score payments --binding classes")
+    assert empty.http("models/withdrawals")["spec"]["aliases"] == {"live": 2}
+
+
 def test_a_connector_is_paused_and_resumed_and_the_audit_log_has_both_nodes(grid, console, open_console):
     other = open_console(grid.nodes[2].address, grid.token)
     for tab, label, state in [(console, "Pause", "paused"), (other, "Resume", "running")]:

@@ -1,5 +1,6 @@
 package io.embergrid;
 
+import static org.junit.jupiter.api.Assertions.assertArrayEquals;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertFalse;
 import static org.junit.jupiter.api.Assertions.assertThrows;
@@ -65,6 +66,23 @@ class ScoringTest extends ProxiedTest {
         assertFalse(put.overwrote() || put.tooLate() || put.missed());
         assertTrue(payments.put(ONE, payment("first")).overwrote());
         assertHint("affinity", Wait.forError(ErrorClass.INVALID, () -> payments.get(ONE)));
+    }
+
+    @Test
+    void aPutReturnsAVectorScore() {
+        node.run("model", "deploy", "withdrawals", "models/withdrawals/1");
+        GridMap withdrawals = grid.map(node.createMap("""
+                key = { name = "id", type = "i64" }
+                columns = [{ name = "cents", type = "i64" }, { name = "share_of_balance", type = "f64" }]
+                scores = [{ name = "classes", type = "vector<f32,2>" }]
+                [binding.MAP]
+                map = "MAP"
+                model = "withdrawals@1"
+                deadline_ms = 60000
+                outputs = { classes = "probabilities" }"""));
+        float[] classes = withdrawals.put(ONE, Map.of("cents", 5_000, "share_of_balance", 0.5)).score("classes", float[].class).orElseThrow();
+        assertEquals(1, classes[0] + classes[1], 1e-6);
+        assertArrayEquals(classes, withdrawals.get(ONE).orElseThrow().get("classes", float[].class));
     }
 
     @Test
