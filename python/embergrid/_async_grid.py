@@ -139,6 +139,7 @@ class AsyncGrid:
         model: str,
         sample: Any,
         score: str | Mapping[str, Any] | None = None,
+        mode: Literal["sync", "async"] | None = None,
         deadline: Seconds | None = None,
         timezone: Zone = None,
         force: bool = False,
@@ -163,6 +164,8 @@ class AsyncGrid:
             "features": _scoring.features(spec, version, key),
             "outputs": _scoring.outputs(spec, owner["outputs"] if owner else {}, scores),
         }
+        if mode is not None:
+            spec["mode"] = mode
         if deadline is not None:
             spec["deadline_ms"] = duration("deadline", deadline) // MILLISECOND
         read = [feature for feature in version.features if feature == key or feature not in spec["features"]]

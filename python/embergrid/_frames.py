@@ -96,7 +96,8 @@ class NumpyFrame(PandasFrame):
 
     def __init__(self, matrix: Any) -> None:
         if matrix.ndim != 2:
-            raise InvalidError(f"the array has the shape {matrix.shape}", "give it the shape (rows, features)")
+            hint = "give it the shape (rows, features); or for sequences, a frame with a column of flat vectors"
+            raise InvalidError(f"the array has the shape {matrix.shape}", hint)
         super().__init__(pd.DataFrame(matrix).add_prefix("x"))
 
     def like(self, table: pa.Table) -> Any:

@@ -109,7 +109,8 @@ class Grid:
                 that are generated from them. The columns of an array are called `x0`, `x1`, .. Of texts the first
                 32 rows are compared, and of images, which are the bytes of JPEG or PNG files, the first 16.
             features: The sample's columns that the model reads, in its order; by default all that it knows. They fill
-                a network's input in row-major order, and a column of vectors gives all its elements.
+                a network's input in row-major order. A column of vectors gives all its elements, also to an estimator
+                that was fitted on an array; then no feature may be null.
             reference: At least 1,000 rows that drift is measured against and explanations compare with, such as the
                 training data. By default the sample; a smaller one gives no drift report, as `Deployed.drift` says.
                 A model of texts or images has no default.
@@ -222,6 +223,7 @@ class Grid:
         model: str,
         sample: Any,
         score: str | Mapping[str, Any] | None = None,
+        mode: Literal["sync", "async"] | None = None,
         deadline: Seconds | None = None,
         timezone: Zone = None,
         force: bool = False,
@@ -246,9 +248,11 @@ class Grid:
             sample: Rows as they will be written, for their names and types. They are not stored.
             score: Another name for the scores, or the class for each column: `{"risk": "malignant"}`. The name
                 of an output gives a vector of all its elements: `{"code": "prediction"}`.
+            mode: `sync`, at first the default: a write waits for its score. `async`: the score follows the write.
             deadline: Seconds that a write waits for its score. At first 0.05 by default, or more for a slow model.
             timezone: The zone of times that have none, in all writes through the returned map.
-            force: Accepts a change after which a binding cannot be rolled back, which is otherwise a `ConflictError`.
+            force: Accepts a change after which a binding cannot be rolled back, or another version fills a
+                vector column. Otherwise these are a `ConflictError`.
 
         Raises:
             InvalidError: The sample lacks the key or a feature, or has a column with the name of a score; or the
@@ -267,6 +271,7 @@ class Grid:
                     model=model,
                     sample=sample,
                     score=score,
+                    mode=mode,
                     deadline=deadline,
                     timezone=timezone,
                     force=force,
@@ -405,8 +410,9 @@ class Grid:
             resources: Specs by kind and name; a resource or a list of them, as `get` and `resources` return them; or
                 the path of a file, or of a directory of `*.toml` and `*.json` files, of which hidden ones are skipped.
             dry_run: Checks everything and reports the outcomes, but changes nothing.
-            force: Accepts a change after which a binding cannot be rolled back, and a source that reads records again
-                although they may then count twice in rolling features.
+            force: Accepts a change after which a binding cannot be rolled back, or another version fills a
+                vector column; and a source that reads records again although they may then count twice in rolling
+                features.
 
         Returns:
             The result for each resource, in the order of their dependencies.

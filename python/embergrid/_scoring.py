@@ -8,7 +8,7 @@ from typing import Any
 
 from . import _native
 from ._frames import listed
-from ._model import ModelVersion, Score
+from ._model import CONFIDENCE, ModelVersion, Score
 from .errors import InvalidError
 
 MAX_NAME = 64
@@ -40,6 +40,8 @@ def only_binding(bindings: list[_native.BindingInfo], model: str) -> _native.Bin
 
 def binding_name(map_name: str, scores: list[str]) -> str:
     """`map-score` where that is a valid and unambiguous name. Names of bindings are global."""
+    if scores and scores[1:] == [f"{scores[0]}_{CONFIDENCE}"]:
+        scores = scores[:1]
     name = f"{map_name}-{''.join(scores)}"
     if len(scores) == 1 and scores[0].isidentifier() and name.isascii() and len(name) <= MAX_NAME:
         return name

@@ -46,7 +46,7 @@ def normalize(value: Any, zone: Zone) -> tuple[str, Any]:
         vector = np.asarray(value)
         if vector.ndim == 1 and vector.dtype.kind in "biuf":
             return "vector", _singles(value, vector).tobytes()
-    raise InvalidError(f"no column can hold this {type(value).__name__}", "convert it to a number or a string")
+    raise InvalidError(f"no column can hold this {type(value).__name__}", "convert it to a number, a string or bytes")
 
 
 def _singles(given: Any, vector: Any) -> Any:

@@ -1,11 +1,13 @@
 """Outputs that fill one column, and models that read them. tests/networks has the libraries that give such outputs."""
 
+import lightgbm
 import numpy as np
 import onnx
 import pandas as pd
 import pytest
+import xgboost
 from numpy.testing import assert_allclose
-from sklearn.linear_model import LinearRegression
+from sklearn.linear_model import LinearRegression, LogisticRegression
 from test_onnx_files import FEATURES, command, rows
 
 
@@ -38,7 +40,28 @@ def test_a_classifier_with_a_confidence_gives_its_label(grid, address, name, tmp
     stored = grid.score_on_write(name, key="id", model=name, sample=frame, deadline=60)
     for scores in stored.put_all(frame), grid.predict(name, frame):
         assert scores.to_dict("records") == [{name: "c", f"{name}_confidence": pytest.approx(0.5)}]
-    assert grid.predict(name, frame, score={"first": "a"})["first"][0] == pytest.approx(0.1)
+    grid.score_on_write(name, key="id", model=name, sample=frame, score={name: "label", "first": "a"})
+    assert stored.put_all(frame.assign(id=2))["first"][0] == pytest.approx(0.1)
+    assert len(grid.get("binding", f"{name}-{name}")["spec"]["outputs"]) == 3
+
+
+@pytest.mark.parametrize(
+    "model",
+    [LogisticRegression(), xgboost.XGBClassifier(n_estimators=3), lightgbm.LGBMClassifier(n_estimators=3, verbose=-1)],
+    ids=lambda model: type(model).__name__,
+)
+def test_an_estimator_reads_the_elements_of_a_vector(grid, name, model):
+    numbers = np.random.default_rng(0).normal(size=(60, 4)).astype("f4")
+    model.fit(numbers, numbers[:, 1] > numbers[:, 3])
+    frame = pd.DataFrame({"id": range(60), "embed": list(numbers[:, :3]), "x": numbers[:, 3]})
+    grid.deploy(name, model, sample=frame.assign(embed=[None, *frame["embed"][1:]]), features=["embed", "x"])
+    stored = grid.score_on_write(name, key="id", model=name, sample=frame, deadline=60)
+    assert_allclose(stored.put_all(frame)[name], model.predict_proba(numbers)[:, 1], atol=1e-5)
+
+
+def test_a_binding_may_be_async(grid, bind, frame, name):
+    assert bind(frame, mode="async").put(1, {"amount": 1.0, "country": "DE"}).scores == {"risk": None}
+    assert bind(frame).defined.outcome == "unchanged"
 
 
 def test_a_device_is_scored_by_two_models_in_a_row(grid, name):

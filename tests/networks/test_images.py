@@ -102,6 +102,7 @@ def test_a_pipeline_keeps_its_processor(grid, name, processor):
     config = transformers.ResNetConfig(embedding_size=4, hidden_sizes=[8], depths=[1], num_labels=3)
     model = transformers.ResNetForImageClassification(config).eval()
     classify = transformers.pipeline("image-classification", model, image_processor=processor())
-    grid.deploy(name, classify, sample=PHOTOS["PNG"], tolerance=1e-3)
+    with pytest.warns(match="EXIF"):
+        grid.deploy(name, classify, sample=PHOTOS["PNG"], tolerance=1e-3)
     [best, *_] = classify(str(FILES[0]))
     assert grid.predict(name, PHOTOS["PNG"].head(1)).iloc[0].tolist() == [best["label"], pytest.approx(best["score"], abs=1e-3)]

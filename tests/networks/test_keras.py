@@ -1,7 +1,6 @@
 """Keras on the backend that `KERAS_BACKEND` names."""
 
 import keras
-import numpy as np
 import pytest
 from keras import layers
 from numpy.testing import assert_allclose
@@ -33,13 +32,13 @@ def test_what_does_not_fit_is_refused(grid, name, readings):
         grid.deploy(name, keras.Model([first, second], layers.Concatenate()([first, second])), sample=readings)
     model = keras.Sequential([keras.Input((16, 3)), layers.Dense(1)])
     with pytest.raises(embergrid.InvalidError, match="`window` holds neither"):
-        grid.deploy(name, model, sample=readings.assign(window=[None, *readings["window"][1:]]))
+        grid.deploy(name, model, sample=readings.assign(window=[[1.0], *readings["window"][1:]]))
 
 
 def test_an_open_dimension_follows_from_the_sample(grid, name, readings, sequences):
     model = keras.Sequential([keras.Input((None, 3)), layers.Dense(1), layers.GlobalMaxPooling1D()])
-    grid.deploy(name, model, sample=readings)
-    assert_allclose(grid.predict(name, readings), np.asarray(keras.ops.convert_to_numpy(model(sequences))), atol=1e-5)
+    grid.deploy(name, model, sample=readings.assign(window=[None, *readings["window"][1:]]))
+    assert_allclose(grid.predict(name, readings), keras.ops.convert_to_numpy(model(sequences)), atol=1e-5)
 
 
 def test_an_hdf5_file_is_loaded_by_keras(grid, name, readings, tmp_path):

@@ -127,6 +127,13 @@ def test_a_tokenizer_of_another_model_is_refused(grid, name, tiny):
     assert name not in [model["name"] for model in grid.resources("model")]
 
 
+def test_a_generated_text_that_only_the_grid_refuses_fails_the_deploy(grid, name, tiny, monkeypatch):
+    # Beyond the node's limit on a text.
+    monkeypatch.setattr("embergrid._export.texts.VARIANTS", [lambda text: text + " " * (1 << 21)])
+    with pytest.raises(embergrid.ExportError, match="the grid refuses row 0 of the sample with `text` set to"):
+        grid.deploy(name, transformers.pipeline("text-classification", tiny), sample=SAMPLE)
+
+
 def test_what_cannot_be_reproduced_is_refused(grid, name, tiny):
     def refusal(model, sample=SAMPLE):
         with pytest.raises(embergrid.Error) as raised:

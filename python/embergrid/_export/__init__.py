@@ -8,7 +8,7 @@ from typing import Any
 
 from .._frames import is_instance
 from ..errors import ExportError, InvalidError
-from . import boosted, mlflow, pipeline, steps
+from . import boosted, mlflow, pipeline, steps, vectors
 from .package import Package
 from .sample import Sample
 
@@ -42,7 +42,10 @@ def _export(model: Any, sample: Sample, converters: Mapping[type, tuple[Any, ...
     if exporter := _network_exporter(model):
         package: Package = getattr(import_module(f".{exporter[0]}", __name__), exporter[1])(model, sample)
         return package
-    model = steps.unwrap(model)
+    return vectors.fold(_export_estimator(steps.unwrap(model), sample, converters))
+
+
+def _export_estimator(model: Any, sample: Sample, converters: Mapping[type, tuple[Any, ...]]) -> Package:
     if boosted.is_xgboost(model) or boosted.is_lightgbm(model):
         steps.refuse_subclass(model)
     if boosted.is_xgboost(model):

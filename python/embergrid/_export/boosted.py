@@ -11,6 +11,7 @@ import pyarrow as pa
 
 from .._frames import is_instance
 from ..errors import ExportError
+from . import vectors
 from .package import Input, Output, Package
 from .sample import Golden, Sample
 
@@ -31,7 +32,7 @@ def export_xgboost(model: Any, sample: Sample) -> Package:
     is_booster = isinstance(model, xgboost.Booster)
     booster = model.copy() if is_booster else _predicting_trees(model)
     booster.set_attr(scikit_learn=None)
-    sample = sample.select(booster.feature_names)
+    sample = vectors.select(sample, booster.feature_names)
 
     def predict(frame: pd.DataFrame) -> Any:
         rows = sample.as_given(frame) if booster.feature_names else frame.to_numpy(float)
@@ -115,7 +116,7 @@ def export_lightgbm(model: Any, sample: Sample) -> Package:
     import lightgbm
 
     booster = model if isinstance(model, lightgbm.Booster) else model.booster_
-    sample = sample.select(_lightgbm_features(booster.feature_name(), sample))
+    sample = vectors.select(sample, _lightgbm_features(booster.feature_name(), sample))
     golden, features = Golden(sample, lambda frame: _predict(model, frame)), list(sample.frame)
     categories = dict(zip(sample.frame.select_dtypes("category"), booster.pandas_categorical or (), strict=False))
     inputs = [Input("features", "f64", features, golden.probe_nulls(features), categories)]

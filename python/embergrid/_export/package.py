@@ -37,7 +37,7 @@ def _numbers(name: str, values: pd.Series) -> Any:
     except (TypeError, ValueError):
         raise InvalidError(
             f"the column `{name}` holds neither numbers nor vectors of one length",
-            "leave out the rows in which a vector is null, or choose other columns with `features=`",
+            "give a sample in which it has values, or choose other columns with `features=`",
         ) from None
 
 

@@ -11,6 +11,7 @@ from sklearn.pipeline import Pipeline
 from .._columns import from_pandas
 from .._frames import NumpyFrame
 from ..errors import ExportError, InvalidError
+from . import vectors
 from .foreign import Converters
 from .graph import Graph
 from .package import Input, Output, Package
@@ -19,7 +20,7 @@ from .steps import Converter, Flow
 
 
 def export(model: Any, sample: Sample, converters: Converters) -> Package:
-    sample, method = sample.select(_feature_names(model)), _method(model)
+    sample, method = vectors.select(sample, _feature_names(model)), _method(model)
     if method == "predict_proba" and isinstance(getattr(model, "classes_", None), list):
         raise ExportError("a classifier of several targets cannot be exported", "deploy a model for each target")
     golden = Golden(sample, lambda frame: getattr(model, method)(_as_trained(model, frame, sample)))

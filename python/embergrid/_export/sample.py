@@ -25,6 +25,8 @@ class Sample:
     #: The kind of frame that the user gave.
     origin: type[Frame]
     takes_nulls: bool
+    #: The sample with vectors, if this one has a column for each of their elements.
+    unspread: Sample | None = None
 
     @staticmethod
     def of(rows: Any, takes_nulls: bool) -> Sample:
@@ -45,6 +47,14 @@ class Sample:
             raise InvalidError(f"the sample lacks {listed(lacking)}", "include the columns of the training data")
         return replace(self, frame=self.frame[list(features)])
 
+    def vector_columns(self) -> list[str]:
+        columns = self.frame.select_dtypes(exclude=["number", "bool"]).items()
+        return [name for name, values in columns if any(isinstance(each, list | tuple | np.ndarray) for each in values)]
+
+    def without_null_vectors(self) -> Sample:
+        """The rows that a model of vectors can score. An entity's first events have no sequence yet."""
+        return replace(self, frame=self.frame.dropna(subset=self.vector_columns()).reset_index(drop=True))
+
     def of_media(self, kind: type, widths: Collection[int], rows: int) -> Sample:
         """The first `rows` for a model that reads values of `kind`, from as many columns as one of `widths` says."""
         frame, wanted = self.frame.head(rows).astype(object), "texts" if kind is str else "the bytes of image files"
@@ -56,7 +66,8 @@ class Sample:
         for name, values in frame.items():
             if (at := next((at for at, value in enumerate(values) if not isinstance(value, kind)), None)) is not None:
                 raise InvalidError(
-                    f"the model reads {wanted}, and `{name}` is {values[at]!r:.40} in row {at} of the sample"
+                    f"the model reads {wanted}, and row {at} has a {type(values[at]).__name__} in `{name}`",
+                    "leave out the rows without a text" if kind is str else "read each file with `Path.read_bytes()`",
                 )
         return replace(self, frame=frame)
 

@@ -15,7 +15,7 @@ from .sample import Golden, Sample
 
 def row_shape(declared: Sequence[int | None], sample: Sample) -> list[int]:
     """The dimensions of one row. One that is `declared` as None follows from the sample's width."""
-    width = to_matrix(sample.frame, "f64").shape[1]
+    width = to_matrix(sample.without_null_vectors().frame, "f64").shape[1]
     fixed = math.prod(each for each in declared if each is not None)
     shape = [width // fixed if each is None else each for each in declared]
     if math.prod(shape) != width or list(declared).count(None) > 1:
@@ -35,7 +35,7 @@ def package(
     library: str,
 ) -> Package:
     """`predict` takes an array of shape (rows, *shape). `convert` takes an example, and leaves `rows` open."""
-    features = list(sample.frame)
+    sample, features = sample.without_null_vectors(), list(sample.frame)
     golden = Golden(sample, lambda frame: predict(to_matrix(frame, kind).reshape(-1, *shape)))
     predictions = golden.predictions()
     name = "probabilities" if (predictions >= 0).all() and np.allclose(predictions.sum(axis=1), 1) else "prediction"

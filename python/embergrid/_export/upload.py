@@ -98,12 +98,15 @@ async def _compare(session: Session, version: ModelVersion, package: Package, at
 async def _compare_probes(
     session: Session, version: ModelVersion, package: Package, probes: Probes, rtol: float, atol: float
 ) -> None:
-    """The grid may refuse a probe, since a writer would see that error. It must not return a different value."""
+    """The grid must not return a different value. It may refuse a probe, such as an unseen category, but no text."""
     batches, dtype = Halving(len(probes.rows)), DTYPES[package.output.kind]
     for batch in batches:
         try:
             given = await _predict(session, version, package, probes.rows.iloc[batch])
-        except InvalidError:
+        except InvalidError as error:
+            if package.media and len(batch) == 1:
+                refusal = f"the grid refuses {probes.origins[batch[0]]}, which {package.library} takes: {error}"
+                raise ExportError(refusal, "nothing was deployed") from None
             batches.refuse(batch)
             continue
         expected = probes.predictions[batch].astype(dtype)
