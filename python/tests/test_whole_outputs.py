@@ -33,9 +33,8 @@ def test_an_embedding_is_one_column(grid, address, name, tmp_path):
 
 
 def test_a_classifier_with_a_confidence_gives_its_label(grid, address, name, tmp_path):
-    body = "logits = Identity(x) p = Softmax(x) confidence = ReduceMax<axes = [1]>(p)"
     head = f'[[outputs]]\nname = "logits"\nactivation = "softmax"\nlabels = {list("abcdef")}\n'
-    deploy(address, tmp_path, name, "float[N, 6] logits, float[N, 1] confidence", body, head)
+    deploy(address, tmp_path, name, "float[N, 6] logits", "logits = Identity(x)", head)
     frame = pd.DataFrame(np.log([[1, 1, 5, 1, 1, 1]]), columns=FEATURES).assign(id=1)
     stored = grid.score_on_write(name, key="id", model=name, sample=frame, deadline=60)
     for scores in stored.put_all(frame), grid.predict(name, frame):

@@ -2,22 +2,13 @@
 
 from collections import Counter
 from collections.abc import Sequence
-from typing import Any
 
-from .._model import CONFIDENCE
 from .package import Output
-
-#: The outputs of the exported graph. The node turns the first into `probabilities` and `label`.
-OUTPUTS = ("logits", CONFIDENCE)
-
-
-def tensors(logits: Any) -> tuple[Any, Any]:
-    """The values of `OUTPUTS`, in PyTorch."""
-    return logits, logits.softmax(1).amax(1, keepdim=True)
 
 
 def output(labels: Sequence[str]) -> Output:
-    return Output(OUTPUTS[0], "f32", list(labels), activation="softmax")
+    """The node turns the logits into `probabilities`, `label` and `confidence`."""
+    return Output("logits", "f32", list(labels), activation="softmax")
 
 
 def distinct(labels: Sequence[str]) -> list[str]:

@@ -11,7 +11,7 @@ import pandas as pd
 from onnx import ModelProto, numpy_helper
 
 from .._frames import listed
-from .._model import CONFIDENCE, EMBEDDING
+from .._model import EMBEDDING
 from .._native import canonical_label
 from .._resources import to_json
 from ..errors import InvalidError
@@ -104,9 +104,8 @@ class Output:
         """Its name in the deployed version."""
         return EMBEDDING if self.pooling else "probabilities" if self.activation else self.name
 
-    def manifest(self) -> list[dict[str, Any]]:
-        entry = {"name": self.name, "labels": self.labels, "pooling": self.pooling, "activation": self.activation}
-        return [entry, {"name": CONFIDENCE}] if self.activation == "softmax" else [entry]
+    def manifest(self) -> dict[str, Any]:
+        return {"name": self.name, "labels": self.labels, "pooling": self.pooling, "activation": self.activation}
 
     def golden(self, expected: Any) -> list[Any]:
         """The values of all outputs of the deployed version, given those of this one."""
@@ -184,7 +183,7 @@ class Package:
                 "kind": self.kind,
                 "backend": self.backend,
                 **({self.media.input.name: self.media.settings} if self.media else inputs),
-                "outputs": self.output.manifest(),
+                "outputs": [self.output.manifest()],
                 "golden": {"dirs": [GOLDEN], "rtol": 0.0, "atol": atol} if has_golden else None,
                 "training": {"library": self.library, "trained_until": self.trained_until, **self.provenance},
             }

@@ -28,12 +28,8 @@ def export(model: Any, sample: Sample) -> Package:
             result = model(torch.stack([prepare(image) for image in images.decode(frame)]))
         return (result.softmax(1) if is_classifier else result).numpy()
 
-    if is_classifier:
-        output = classifier.output(classifier.distinct(_labels(model)))
-        graph = pytorch.trace(model, lambda net, pixels: classifier.tensors(net(pixels)), example, classifier.OUTPUTS)
-    else:
-        output = Output(EMBEDDING, "f32", [])
-        graph = pytorch.trace(model, lambda net, pixels: net(pixels).flatten(1), example, [EMBEDDING])
+    output = classifier.output(classifier.distinct(_labels(model))) if is_classifier else Output(EMBEDDING, "f32", [])
+    graph = pytorch.trace(model, lambda net, pixels: net(pixels).flatten(1), example, [output.name])
     return Package.of_media(graph, media, output, sample, predict, LIBRARY)
 
 

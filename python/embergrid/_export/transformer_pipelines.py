@@ -42,7 +42,7 @@ def export(pipeline: Any, sample: Sample) -> Package:
 
 def _classify_texts(pipeline: Any, sample: Sample) -> Package:
     sample, cut = texts.rows(sample, [1, 2]), _truncation(pipeline)
-    output, names, head = _head(pipeline)
+    output, head = _head(pipeline)
 
     def predict(frame: Any) -> Any:
         # Outside a list, an empty second text would turn a pair into a single text.
@@ -53,7 +53,7 @@ def _classify_texts(pipeline: Any, sample: Sample) -> Package:
         return _scores(pipeline, pipeline(pairs, top_k=None, batch_size=1, **cut))
 
     media = texts.media(pipeline.tokenizer, sample, cut["max_length"])
-    graph = _trace_texts(pipeline, sample, lambda result: head(result.logits), names)
+    graph = _trace_texts(pipeline, sample, lambda result: head(result.logits), [output.name])
     return Package.of_media(graph, media, output, sample, predict, LIBRARY)
 
 
@@ -74,14 +74,16 @@ def _embed_texts(pipeline: Any, sample: Sample) -> Package:
 def _classify_images(pipeline: Any, sample: Sample) -> Package:
     sample, transform = images.rows(sample), _transform(pipeline.image_processor)
     media = transform.media(sample, lambda image: pipeline.preprocess(image)["pixel_values"][0])
-    output, names, head = _head(pipeline)
+    output, head = _head(pipeline)
     warnings.warn("unlike the pipeline, the grid ignores the EXIF orientation: write photos upright", stacklevel=2)
 
     def predict(frame: Any) -> Any:
         return _scores(pipeline, pipeline(images.decode(frame), top_k=pipeline.model.config.num_labels))
 
     example = {"pixel_values": torch.tensor(transform.example())}
-    graph = pytorch.trace(pipeline.model, lambda model, pixels: head(model(pixel_values=pixels).logits), example, names)
+    graph = pytorch.trace(
+        pipeline.model, lambda model, pixels: head(model(pixel_values=pixels).logits), example, [output.name]
+    )
     return Package.of_media(graph, media, output, sample, predict, LIBRARY)
 
 
@@ -108,19 +110,19 @@ def _trace_texts(pipeline: Any, sample: Sample, select: Callable[[Any], Any], na
     return pytorch.trace(pipeline.model, forward, example, names, texts.OPEN_DIMENSIONS)
 
 
-def _head(pipeline: Any) -> tuple[Output, list[str], Callable[[Any], Any]]:
-    """A classifier's output, the names of the graph's outputs, and their values for the logits."""
+def _head(pipeline: Any) -> tuple[Output, Callable[[Any], Any]]:
+    """A classifier's output, and its value for the logits."""
     config = pipeline.model.config
     labels = classifier.distinct([config.id2label[at] for at in range(config.num_labels)])
     config.id2label = dict(enumerate(labels))
     match _activation(pipeline):
         case "softmax":
-            return classifier.output(labels), list(classifier.OUTPUTS), classifier.tensors
+            return classifier.output(labels), lambda logits: logits
         case "sigmoid" if len(labels) > 1:
-            return Output("logits", "f32", labels, activation="sigmoid"), ["logits"], lambda logits: logits
+            return Output("logits", "f32", labels, activation="sigmoid"), lambda logits: logits
         case other:
             output = Output("prediction", "f32", labels if len(labels) > 1 else [])
-            return output, [output.name], torch.sigmoid if other == "sigmoid" else lambda logits: logits
+            return output, torch.sigmoid if other == "sigmoid" else lambda logits: logits
 
 
 def _activation(pipeline: Any) -> str:
