@@ -38,7 +38,7 @@ pub struct BindingSpec {
     /// Whether a write waits for its score.
     #[serde(default)]
     pub mode: Mode,
-    /// The longest time that a write waits for its score: 1 to 60,000 milliseconds. If it reads the scores of other bindings, this
+    /// The time that a write allows for its score: 1 to 60,000 milliseconds. If it reads the scores of other bindings, this
     /// is added to their time.
     #[serde(default = "default_deadline_ms")]
     pub deadline_ms: u64,

@@ -124,17 +124,32 @@ impl ScoreSet {
         (0..self.slots.len()).filter(|at| self.is_ready(*at)).map(|at| &self.slots[at].0)
     }
 
-    /// The time that the [next stage](Self::next_stage) has, in microseconds from the start of the first; none if there is no such stage.
-    /// It is the shortest among its bindings, and each of them has its own deadline after those of its earlier ones.
+    /// The time that the current stage has, or else the [next](Self::next_stage), in microseconds from the start of the first; none if
+    /// there is no such stage. A stage lasts as long as one of its unanswered bindings is within its own deadline, which follows the
+    /// longest deadline of each earlier stage.
     pub(crate) fn stage_deadline_us(&self) -> Option<u64> {
-        let mut totals = SmallVec::<[u64; 2]>::new();
+        let stages = self.stages();
+        let longest_us = |stage| {
+            let bindings = self.bindings().zip(&stages).filter(|(_, of)| **of == stage);
+            bindings.map(|(binding, _)| binding.deadline_us).max().unwrap_or(0)
+        };
+        let total_us = |at: usize| {
+            (0..stages[at]).map(longest_us).fold(self.slots[at].0.deadline_us, u64::saturating_add)
+        };
+        let is_requested = |at: &usize| matches!(self.slots[*at].1, ScoreSlot::Requested(_));
+        let current = (0..stages.len()).filter(is_requested).map(total_us).max();
+        current.or_else(|| (0..stages.len()).filter(|at| self.is_ready(*at)).map(total_us).max())
+    }
+
+    /// The stage of each binding, from 0.
+    fn stages(&self) -> SmallVec<[usize; 2]> {
+        let mut stages = SmallVec::<[usize; 2]>::new();
         for binding in self.bindings() {
             let earlier =
-                self.bindings().zip(&totals).filter(|(earlier, _)| binding.score_from(earlier).is_some());
-            let start_us = earlier.map(|(_, total_us)| *total_us).max().unwrap_or(0);
-            totals.push(start_us.saturating_add(binding.deadline_us));
+                self.bindings().zip(&stages).filter(|(earlier, _)| binding.score_from(earlier).is_some());
+            stages.push(earlier.map(|(_, stage)| stage + 1).max().unwrap_or(0));
         }
-        (0..totals.len()).filter(|at| self.is_ready(*at)).map(|at| totals[at]).min()
+        stages
     }
 
     /// Requests the [next stage](Self::next_stage) through `issue`.
@@ -165,6 +180,12 @@ impl ScoreSet {
     /// Stores the result of a request; none if it failed.
     pub(crate) fn resolve(&mut self, ticket: Ticket, scores: Option<Scores>) {
         self.fill(ticket, scores.map_or(ScoreSlot::Missing, ScoreSlot::Computed));
+    }
+
+    /// Ends the current stage: its unanswered requests count as failed.
+    pub(crate) fn end_stage(&mut self) {
+        let unanswered = self.slots.iter_mut().filter(|(_, slot)| matches!(slot, ScoreSlot::Requested(_)));
+        unanswered.for_each(|(_, slot)| *slot = ScoreSlot::Missing);
     }
 
     /// Notes that the model cannot take the row, so that it is not tried again.

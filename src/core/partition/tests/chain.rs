@@ -18,6 +18,7 @@ use embergrid_base::{
 };
 
 const MAP: &str = "[map.tickets]
+key = { name = 'id', type = 'str' }
 columns = [{ name = 'amount', type = 'f64' }, { name = 'extra', type = 'f64' }, { name = 'note', type = 'f64' }]
 scores = [{ name = 'first', type = 'f32' }, { name = 'second', type = 'f32' }, { name = 'decision', type = 'str' }]";
 const LENIENT: &str = "on_deadline = 'store_unscored'";
@@ -214,6 +215,32 @@ fn the_deadlines_of_a_chain_add_up() {
     kept.raise("extra");
     kept.tick(50_000);
     assert!(kept.reply.starts_with("deadline"), "{}", kept.reply);
+}
+
+#[test]
+fn a_binding_beside_a_chain_keeps_its_own_deadline() {
+    let beside = |options: &str| {
+        let mut chain = Chain { bench: Bench::new(), requests: Vec::new(), reply: String::new() };
+        chain.apply(&MAP.replace("scores = [", "scores = [{ name = 'third', type = 'f32' }, "));
+        chain.bind("", "");
+        chain.apply(&format!(
+            "[binding.third]\nmap = 'tickets'\nmodel = 'fraud@champion'\noutputs = {{ third = 'p' }}\n{options}"
+        ));
+        chain.put(PutMode::Always);
+        chain.answer("first", Ok(1.0));
+        chain
+    };
+    let mut slow = beside("deadline_ms = 1000");
+    slow.tick(999_000);
+    assert_eq!(slow.answer("third", Ok(3.0)), ["second"]);
+    slow.tick(1_049_000);
+    slow.answer("second", Ok(2.0));
+    assert!(slow.reply.starts_with("applied"), "{}", slow.reply);
+
+    let mut late = beside(&format!("deadline_ms = 10\n{LENIENT}"));
+    assert_eq!(late.tick(10_000), ["second"]);
+    late.answer("second", Ok(2.0));
+    assert!(late.reply.starts_with("applied"), "{}", late.reply);
 }
 
 #[test]

@@ -216,10 +216,11 @@ fn of_two_bindings_one_may_be_late() {
             "score 3 other@1 a"
         ]
     );
-    // Both must be in time if one that is late rejects.
+    // The short deadline of one does not cut that of the other.
     bench.request(card(2, "b", 1.0));
+    assert!(bench.tick(59_000).is_empty());
     assert_eq!(
-        bench.tick(20_000),
+        bench.tick(60_000),
         ["reply 2 deadline: the score of the binding `risk` did not come in time"]
     );
 }

@@ -66,6 +66,15 @@ impl OperationTable {
         self.ready.push_front((id, wake));
     }
 
+    /// Lets a parked operation wait until another time.
+    pub(super) fn reset_timer(&mut self, id: OpId, until_us: u64) {
+        let Some(parked) = self.parked.get_mut(&id) else { return };
+        if let Some(old_us) = parked.until_us.replace(until_us) {
+            self.deadlines.remove((old_us, id));
+        }
+        self.deadlines.insert((until_us, id), ());
+    }
+
     /// The highest id so far.
     pub(crate) fn last_id(&self) -> OpId {
         OpId(self.last_id)

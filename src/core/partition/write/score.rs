@@ -74,7 +74,12 @@ impl WritePath<'_> {
             return;
         };
         if let Some(wake) = take_score(op, write, ticket, result) {
-            self.wake(id, wake, effects);
+            return self.wake(id, wake, effects);
+        }
+        // The bindings that have yet to answer may have shorter deadlines.
+        match write.scores.stage_deadline_us().map(|allowed_us| deadline_us(op, allowed_us)) {
+            Some(until_us) if until_us > self.log.env.now.mono_us => self.table.reset_timer(id, until_us),
+            _ => self.wake(id, Wake::Deadline, effects),
         }
     }
 }

@@ -51,7 +51,10 @@ impl WritePath<'_> {
             (Stage::Lock | Stage::Process(_), Wake::Deadline) => Stage::refusal(deadline_error(&op)),
             (Stage::Context(write, reads), Wake::Values | Wake::Deadline) => Stage::Context(write, reads),
             (Stage::Score(write), Wake::Scores) => Stage::Score(write),
-            (Stage::Score(write), Wake::Deadline) => Stage::Order(write),
+            (Stage::Score(mut write), Wake::Deadline) => {
+                write.scores.end_stage();
+                Stage::Score(write)
+            }
             (Stage::Score(mut write), Wake::CandidateFailed(stable)) => {
                 // The stable revision must not be late through the candidate's fault.
                 op.score_from_us = now_us;
