@@ -15,6 +15,7 @@ use embergrid_base::{
 };
 
 const MAP: &str = "[map.tickets]
+key = { name = 'id', type = 'i64' }
 columns = [{ name = 'size', type = 'f64' }]
 scores = [{ name = 'embedding', type = 'vector<f32,3>' }, { name = 'topic', type = 'f32' }, { name = 'rank', type = 'f32' }, { name = 'queue', type = 'str' }]";
 const EMBED: &str =
@@ -178,7 +179,7 @@ fn an_earlier_score_must_be_there_in_time() {
         let error = refusal(&catalog, &command);
         assert!(error.contains(expected), "{error}");
     }
-    admit(&catalog, &apply(&format!("{EMBED}\nmode = 'async'\n{TOPIC}\nmode = 'async'"), false)).unwrap();
+    admit(&catalog, &apply(&format!("{EMBED}\nmode = 'async'\n{TOPIC}\nmode = 'async'"), true)).unwrap();
 }
 
 #[test]
@@ -209,4 +210,28 @@ rolling = { entity = 'device', time = 'time', features = [{ name = 'embedding', 
     row.set(schema.column("embedding").unwrap(), ScoreValue::vector([1.0, f32::NAN, 3.0]).scalar()).unwrap();
     let row = row.finish().unwrap();
     watch.gather(&RowRef::trusted(schema, &row).unwrap(), &Key::from(1), &mut Features::new(&watch)).unwrap();
+}
+
+#[test]
+fn nan_in_a_looked_up_vector_is_refused() {
+    let resources = "[map.products]
+key = { name = 'id', type = 'i64' }
+columns = [{ name = 'embedding', type = 'vector<f32,3>' }]
+[map.tickets]
+key = { name = 'id', type = 'i64' }
+columns = [{ name = 'item', type = 'i64' }, { name = 'size', type = 'f64' }]
+scores = [{ name = 'topic', type = 'f32' }]
+context = { lookups = [{ name = 'product', map = 'products', key = 'item', columns = ['embedding'] }] }";
+    let text = format!("{resources}\n{TOPIC}\nfeatures = {{ embedding = 'product_embedding' }}");
+    let catalog =
+        admit(&catalog(), &apply(&text.replace("tickets", "orders").replace("classify", "sort"), false))
+            .unwrap();
+    let map = catalog.map("orders").unwrap();
+    let (schema, sort) = (map.schema().unwrap(), compile_all(&catalog, map).unwrap().remove(0));
+    let (mut row, vector) = (Editor::blank(schema), ScoreValue::vector([1.0, f32::NAN, 3.0]));
+    row.set(schema.column("product_embedding").unwrap(), vector.scalar()).unwrap();
+    let row = row.finish().unwrap();
+    let gathered =
+        sort.gather(&RowRef::trusted(schema, &row).unwrap(), &Key::from(1), &mut Features::new(&sort));
+    assert_eq!(gathered.unwrap_err().message, "the feature `embedding` is NaN");
 }

@@ -13,7 +13,7 @@ use crate::{
     expr::Program,
 };
 use embergrid_base::{
-    row::{CREATED, Column, Schema},
+    row::{CREATED, Column, Schema, rolling_file::Aggregate},
     types::{Error, KeyKind, Result, nearest},
 };
 
@@ -70,6 +70,7 @@ fn compile_binding(binding: &Binding, map: &Map, model: &ModelVersion, purpose: 
         nan: spec.nan,
         outputs: outputs::plan(binding, schema, model)?,
         score_inputs: score_inputs(&inputs, schema),
+        sequences: sequences(map, schema),
         reads: reads::plan(binding, &inputs, schema),
         former: binding
             .former
@@ -88,6 +89,11 @@ fn compile_binding(binding: &Binding, map: &Map, model: &ModelVersion, purpose: 
 fn score_inputs(inputs: &[InputPlan], schema: &Schema) -> Vec<usize> {
     let read = inputs.iter().flat_map(|input| &input.features).flat_map(|feature| feature.source.columns());
     Vec::from_iter(BTreeSet::from_iter(read.filter(|at| schema.columns()[*at].is_score)))
+}
+
+fn sequences(map: &Map, schema: &Schema) -> Vec<usize> {
+    let sequences = map.features().filter(|feature| feature.aggregate == Aggregate::Sequence);
+    sequences.filter_map(|feature| schema.column(&feature.name)).collect()
 }
 
 fn check_on_deadline(spec: &BindingSpec, map: &Map) -> Result<()> {

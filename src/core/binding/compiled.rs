@@ -29,7 +29,7 @@ pub struct Compiled {
     pub model: ModelKey,
     /// Whether a write waits for its score.
     pub mode: Mode,
-    /// The scoring deadline: the longest time that a write waits, in microseconds.
+    /// The scoring deadline: the time that a write allows for its score after the earlier ones, in microseconds.
     pub deadline_us: u64,
     /// The treatment of a write whose score is late.
     pub on_deadline: OnDeadline,
@@ -39,6 +39,8 @@ pub struct Compiled {
     pub outputs: Vec<OutputPlan>,
     /// The scores of other bindings that its features read, in ascending order.
     pub score_inputs: Vec<usize>,
+    /// The columns of the map's sequences, in which NaN stands for null.
+    pub(super) sequences: Vec<usize>,
     /// The reasons that it stores.
     pub reasons: Option<ReasonsPlan>,
     /// The source of each input of the model, in the model's order.

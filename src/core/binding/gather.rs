@@ -306,8 +306,7 @@ impl<const LANES: usize> Input<'_, '_, LANES> {
     /// any vector may be a copy of a sequence.
     #[cold]
     fn nan_in_vector(&self, feature: &FeaturePlan) -> Option<Error> {
-        let columns = self.rows[0].row.schema().columns();
-        let is_sequence = |at: usize| columns[at].is_derived && matches!(columns[at].kind, Kind::Vector(_));
+        let is_sequence = |at| self.binding.sequences.contains(&at);
         if self.binding.is_bound() && !feature.source.columns().into_iter().any(is_sequence) {
             return Some(self.nan(feature));
         }

@@ -72,6 +72,7 @@ impl Compiled {
             nan: if model.inputs.iter().all(takes_nan) { Nan::Pass } else { Nan::Reject },
             outputs,
             score_inputs: Vec::new(),
+            sequences: Vec::new(),
             reads: ReadSet::default(),
             reasons: None,
             former: Vec::new(),
