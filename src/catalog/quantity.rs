@@ -79,7 +79,9 @@ impl Quantity {
     pub fn select_any(text: &str, model: &ModelVersion) -> Result<Quantity> {
         let is_vector = |view: &View<'_>| {
             let has_floats = matches!(view.output.kind, ElementKind::F32 | ElementKind::F64);
-            view.name == text && has_floats && view.labels().nth(1).is_some()
+            // A sigmoid's own name stands for its one number, even if that is also the standard name of both classes.
+            let is_one_number = view.output.name == text && view.output.elements.len() == 1;
+            view.name == text && has_floats && view.labels().nth(1).is_some() && !is_one_number
         };
         let Some(view) = View::all(&model.outputs).into_iter().find(is_vector) else {
             return Quantity::select(text, model);
