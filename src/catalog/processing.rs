@@ -61,8 +61,9 @@ impl TextFile {
 
 impl ImageFile {
     fn settings(&self) -> String {
-        let ImageFile { size, crop, interpolation, mean, std, .. } = self;
-        let crop = crop.map(|crop| format!(", crop = {crop}")).unwrap_or_default();
+        let ImageFile { size, crop, crop_rounding, interpolation, mean, std, .. } = self;
+        let rounding = if *crop_rounding == CropRounding::Down { " (rounded down)" } else { "" };
+        let crop = crop.map(|crop| format!(", crop = {crop}{rounding}")).unwrap_or_default();
         let filter = if *interpolation == Interpolation::Bicubic { "bicubic" } else { "bilinear" };
         format!("size = {size}{crop}, {filter}, mean = {mean:?}, std = {std:?}")
     }
