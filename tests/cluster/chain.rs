@@ -37,7 +37,12 @@ outputs = { urgency = "prediction" }
 "#;
 
 /// A LightGBM model whose trees each give one value if the first input is above 0.5, and another if not.
-fn stumps(name: &str, objective: &str, (feature, width): (&str, usize), leaves: &[[i32; 2]]) -> Deployment {
+fn stumps(
+    (name, version): (&str, usize),
+    objective: &str,
+    (feature, width): (&str, usize),
+    leaves: &[[i32; 2]],
+) -> Deployment {
     let tree = |(at, [low, high]): (usize, &[i32; 2])| {
         format!(
             "Tree={at}\nnum_leaves=2\nsplit_feature=0\nthreshold=0.5\nleft_child=-1\nright_child=-2\n\
@@ -52,7 +57,7 @@ fn stumps(name: &str, objective: &str, (feature, width): (&str, usize), leaves: 
          feature_names={names}\nfeature_infos={infos}\n\n{trees}end of trees\n"
     );
     let manifest = format!(
-        "format = 1\nname = '{name}'\nfile = 'model.txt'\nkind = 'lightgbm'\n\
+        "format = 1\nname = '{name}'\nversion = {version}\nfile = 'model.txt'\nkind = 'lightgbm'\n\
          inputs = [{{ name = 'features', type = 'f64', features = ['{feature}'] }}]"
     );
     Deployment {
@@ -64,16 +69,19 @@ fn stumps(name: &str, objective: &str, (feature, width): (&str, usize), leaves: 
     }
 }
 
-/// Version 1 gives [1, 0] for a high `x`, and [0, 1] for a low one. Version 2 swaps them.
+/// An odd version gives [1, 0] for a high `x`, and [0, 1] for a low one. An even version swaps them.
 fn embedder(version: usize) -> Deployment {
     let mut leaves = [[-200, 200], [200, -200]];
-    leaves.rotate_left(version - 1);
-    Deployment { alias: Some("live".into()), ..stumps("embed", "multiclass num_class:2", ("x", 1), &leaves) }
+    leaves.rotate_left((version - 1) % 2);
+    Deployment {
+        alias: Some("live".into()),
+        ..stumps(("embed", version), "multiclass num_class:2", ("x", 1), &leaves)
+    }
 }
 
 async fn tickets(client: &Client) -> Map {
     client.deploy(embedder(1)).await.unwrap();
-    client.deploy(stumps("triage", "regression", ("embedding", 2), &[[1, 9]])).await.unwrap();
+    client.deploy(stumps(("triage", 1), "regression", ("embedding", 2), &[[1, 9]])).await.unwrap();
     client.call(Apply::document("tickets.toml", RESOURCES)).await.unwrap();
     client.map("tickets").await.unwrap()
 }
@@ -135,8 +143,8 @@ async fn an_embedding_is_stored_searched_and_read_by_another_model() {
     .await;
     assert_eq!(scores(&cluster, 1).await, json!([[0.0, 1.0], 1.0]));
 
-    assert_eq!(client.deploy(embedder(1)).await.unwrap_err().class, Class::Conflict);
-    let forced = client.deploy(Deployment { force: true, ..embedder(1) }).await.unwrap();
+    assert_eq!(client.deploy(embedder(3)).await.unwrap_err().class, Class::Conflict);
+    let forced = client.deploy(Deployment { force: true, ..embedder(3) }).await.unwrap();
     assert!(forced.changes.concat().contains("job score tickets"), "{forced:?}");
 }
 
@@ -147,7 +155,7 @@ async fn a_model_behind_an_async_one_is_compared_on_live_writes() {
     let map = tickets(&client).await;
     let resources = RESOURCES.replace("deadline_ms = 60000", "mode = 'async'");
     client.call(Apply::document("tickets.toml", resources)).await.unwrap();
-    client.deploy(stumps("triage", "regression", ("embedding", 2), &[[2, 3]])).await.unwrap();
+    client.deploy(stumps(("triage", 2), "regression", ("embedding", 2), &[[2, 3]])).await.unwrap();
     let binding = || "triage".to_owned();
     client.call(Shadow { binding: binding(), model: Some("triage@2".into()), file: None }).await.unwrap();
     let report = soon(async {
@@ -168,7 +176,7 @@ async fn a_model_behind_an_async_one_is_compared_on_live_writes() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_reference_tells_which_features_of_an_input_are_vectors() {
     let cluster = Cluster::found(1).await;
-    let mut model = stumps("mixed", "regression", ("embedding', 'x", 3), &[[1, 9]]);
+    let mut model = stumps(("mixed", 1), "regression", ("embedding', 'x", 3), &[[1, 9]]);
     let rows = (0..1_000).map(|at| format!("{}\n", json!({ "x": at, "embedding": [at % 2, 0] })));
     model.files.push(("rows.jsonl".into(), String::from_iter(rows).into()));
     let deployed =

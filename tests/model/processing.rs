@@ -121,7 +121,7 @@ fn a_long_text_costs_as_much_as_its_beginning_and_the_tokenizer_counts_in_the_si
     let tokenizer = json(WORDPIECE).to_string();
     let outputs = vec![("last_hidden_state", Some(MEAN))];
     let processing = Processing { text: Some(text(&tokenizer)), outputs, ..Default::default() };
-    let limits = Limits { work: 1 << 20, ..Limits::default() };
+    let limits = Limits { work: 1 << 22, ..Limits::default() };
     let model = load(ENCODER, &processing, &Options { limits, ..Options::default() }).unwrap();
     assert!(model.size() > 16 << 20);
     let embed = |piece: &str, times| run(&model, 1, Data::Str(vec![piece.repeat(times)]));

@@ -25,7 +25,8 @@ rolling.features = [{ name = 'n', agg = 'count', over = '1h' }]
 const LATEST: &str = "rolling.latest = { map = 'devices', columns = ['temp'], silent_after = '5m' }\n";
 const ALERTS: &str = "[map.alerts]
 key = { name = 'id', type = 'i64' }
-context.lookups = [{ name = 'device', map = 'devices', key = 'id', columns = ['silent'] }]
+columns = [{ name = 'source', type = 'i64' }]
+context.lookups = [{ name = 'device', map = 'devices', key = 'source', columns = ['silent'] }]
 ";
 
 fn defined() -> Catalog {

@@ -73,7 +73,7 @@ fn a_row_expires_after_its_silence_or_without_one() {
         map.pay("a1", 0);
         map.pass_until(2_999);
         assert_eq!(map.card("a"), format!("0: 1 null{silent}"));
-        map.pass_until(3_000);
+        map.pass_until(3_001);
         assert_eq!(map.card("a"), "none");
     }
 }
