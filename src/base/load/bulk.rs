@@ -11,8 +11,7 @@ use std::{
 
 use crate::types::{Class, Error, Key, Precedence, Result};
 
-/// Keeps the events of each entity in order. Entities are known by the hash of their
-/// affinity: two that collide share a partition and a chain.
+/// Keeps the events of each entity in order.
 #[derive(Debug)]
 pub(super) struct Sequencer {
     last_token: u64,
@@ -45,7 +44,7 @@ pub(super) struct BulkWrite<T> {
     outage: Option<Error>,
 }
 
-/// The identity of a row's entity. Its placement hash is none, because entities with the same `{tag}` share that.
+/// The entity of a row: its affinity, or else its key. Entities with the same `{tag}` share a placement hash, so that cannot identify them.
 fn entity(key: &Key) -> &[u8] {
     key.affinity().unwrap_or(key.packed())
 }

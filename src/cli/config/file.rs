@@ -171,7 +171,7 @@ pub struct ScoringSection {
     pub backend: Option<String>,
     /// Size of the thread pool for large batches; by default the number of cores minus one.
     pub threads: Option<usize>,
-    /// Estimated run time above which a batch runs in the thread pool instead of inline with other operations.
+    /// Estimated run time above which a batch runs in the thread pool instead of inline with other operations. Texts and images always do.
     pub inline_us: u64,
 }
 

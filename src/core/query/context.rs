@@ -38,7 +38,7 @@ pub struct Context<'a> {
     pub model: &'a dyn Fn(&str) -> Result<Arc<ModelVersion>>,
 }
 
-/// The reference that a query over a map with these bindings means by the one in its text. The bare name of a model that fills a
+/// Resolves a model reference of a query over a map with these bindings. The bare name of a model that fills a
 /// vector column stands for the version that fills it: the vectors of the highest version could not be compared with the stored ones.
 ///
 /// # Errors

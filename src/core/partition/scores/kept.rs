@@ -37,7 +37,7 @@ pub(crate) struct KeptScores {
     pub(crate) has_decision: bool,
 }
 
-/// The facts by which a write keeps scores, once its decisions are known.
+/// The inputs of `keep_scores`: what a write has changed, and its decisions.
 struct Keeping<'a, 'w> {
     write: &'a Overwrite<'w>,
     stable: &'a MapView,
