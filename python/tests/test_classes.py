@@ -86,7 +86,7 @@ def test_no_class_is_chosen_by_its_position_among_texts(grid, name, promote, bin
 
 def test_a_single_margin_is_stored_only_for_its_own_class():
     def output(kind, label):
-        names = {"labels": [label], "words": [label], "selectors": [f"{kind}.{label}"]}
+        names = {"labels": [label], "words": [label], "selector": kind, "selectors": [f"{kind}.{label}"]}
         return {"name": kind, "kind": kind, "is_classifier": False, "width": 1, **names}
 
     version = ModelVersion("svc", 1, {}, [output("str", "0"), output("f32", "legit")])

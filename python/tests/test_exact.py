@@ -157,7 +157,7 @@ def test_generated_rows_find_what_the_sample_does_not(grid, name, build, change,
 
 def test_generated_rows_are_bounded_and_repeatable():
     wide = pd.DataFrame(np.random.RandomState(4).rand(10, 120)).add_prefix("x")
-    package = export(DecisionTreeRegressor(random_state=0).fit(wide, wide.x0), wide, {}, "reject")
+    package = export(DecisionTreeRegressor(random_state=0).fit(wide, wide.x0), wide, None, {}, "reject")
     first, second = (pd.concat(each.rows for each in probes.generate(package.golden, list(wide))) for _ in range(2))
     assert 0 < len(first) <= 1800
     assert first.equals(second)
