@@ -118,6 +118,8 @@ pub struct Delivery {
     pub map: MapId,
     /// The catalog version that the receiver must have cut over to.
     pub catalog: CatalogVersion,
+    /// The generation and the epoch of the sender. They fence off the announcements of earlier primaries.
+    pub sent_in: (Generation, Epoch),
     /// The events, oldest first. Those of one entry are never split.
     pub events: Vec<OutboxEvent>,
 }

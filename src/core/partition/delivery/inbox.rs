@@ -69,6 +69,7 @@ impl Exchanges<'_> {
         if !is_informed || self.log.check_disks().is_err() || is_refused {
             return;
         }
+        self.log.maintenance.in_flight.note_sender(from, delivery.sent_in);
         let inbox = &mut self.log.maintenance.inbox;
         if inbox.bytes >= BYTES_PER_FLUSH {
             return;

@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, VecDeque, btree_map, hash_map};
 use embergrid_base::{
     mutant::Mutant,
     topology::{partition_of, partition_of_packed},
-    types::{CatalogVersion, MapId, PartitionId, Position, Result, RowVersion, Seq},
+    types::{CatalogVersion, Epoch, Generation, MapId, PartitionId, Position, Result, RowVersion, Seq},
 };
 use serde::{Deserialize, Serialize};
 use smallvec::SmallVec;
@@ -131,7 +131,7 @@ impl Outbox {
         &mut self,
         (map, to): (MapId, PartitionId),
         catalog: CatalogVersion,
-        now_us: u64,
+        env: &ReplicaEnv,
         effects: &mut Vec<Effect>,
     ) {
         let Some(queue) = self.queues.get_mut(&(map, to)) else { return };
@@ -143,14 +143,14 @@ impl Outbox {
             bytes += event.0.size();
             fits
         });
-        let delivery = Delivery { map, catalog, events: fitting.cloned().collect() };
+        let delivery = Delivery { map, catalog, sent_in: sent_in(env), events: fitting.cloned().collect() };
         effects.push(Effect::Exchange {
             to,
             message: Exchange::Deliver(delivery),
             is_repeat: queue.pause_us > 0,
         });
         queue.pause_us = (2 * queue.pause_us).clamp(FIRST_RETRY_US, LAST_RETRY_US);
-        let retry_us = now_us + queue.pause_us;
+        let retry_us = env.now.mono_us + queue.pause_us;
         if let Some(before_us) = queue.retry_us.replace(retry_us) {
             self.retries.remove((before_us, map, to));
         }
@@ -253,10 +253,10 @@ impl Outbox {
         }
         for target in targets {
             if self.queues.get(&target).is_some_and(|queue| queue.retry_us.is_none()) {
-                self.send(target, catalog, env.now.mono_us, effects);
+                self.send(target, catalog, env, effects);
             } else if Mutant::DeliveriesOvertake.is_on() {
                 let events = self.queues[&target].events.back().cloned().into_iter().collect();
-                let delivery = Delivery { map: target.0, catalog, events };
+                let delivery = Delivery { map: target.0, catalog, sent_in: sent_in(env), events };
                 effects.push(Effect::exchange(target.1, Exchange::Deliver(delivery)));
             }
         }
@@ -275,11 +275,15 @@ impl Outbox {
         }
         for ((map, to), events) in deliveries {
             if !self.queues.contains_key(&(map, to)) {
-                let delivery = Delivery { map, catalog: entry.view, events };
+                let delivery = Delivery { map, catalog: entry.view, sent_in: sent_in(env), events };
                 effects.push(Effect::exchange(to, Exchange::Deliver(delivery)));
             }
         }
     }
+}
+
+fn sent_in(env: &ReplicaEnv) -> (Generation, Epoch) {
+    (env.configuration.generation, env.configuration.epoch)
 }
 
 impl Exchanges<'_> {
@@ -300,7 +304,7 @@ impl Exchanges<'_> {
         let delivered: SmallVec<[OutboxEvent; 4]> = queue.get_mut().events.drain(..count).collect();
         queue.get_mut().pause_us = 0;
         if !queue.get().events.is_empty() {
-            outbox.send((map, from), self.log.head.catalog, now_us, effects);
+            outbox.send((map, from), self.log.head.catalog, self.log.env, effects);
         } else if let Some(retry_us) = queue.remove().retry_us {
             outbox.retries.remove((retry_us, map, from));
         }
@@ -318,7 +322,7 @@ impl Exchanges<'_> {
             && retry_us <= now_us
         {
             outbox.retries.remove((retry_us, map, to));
-            outbox.send((map, to), self.log.head.catalog, now_us, effects);
+            outbox.send((map, to), self.log.head.catalog, self.log.env, effects);
         }
         while let Some((deadline_us, seq)) = outbox.deadlines.first()
             && deadline_us <= now_us

@@ -46,7 +46,9 @@ impl<'a> Exchanges<'a> {
     /// Whether a later delivery of its source has overtaken a read, and may have brought its event. If not, a repeat will show that.
     fn may_be_delivered(&self, from: PartitionId, read: &Read) -> bool {
         let mark = || Positions(&self.log).get::<Position>(read.map.marks(), from.0.into());
-        read.announcement.as_ref().is_some_and(|event| mark() >= event.earliest)
+        // A later primary may have delivered an earlier attempt, whose number is below the position of this one.
+        let is_fenced = |position| self.log.maintenance.in_flight.is_fenced(from, position);
+        read.announcement.as_ref().is_some_and(|event| mark() >= event.earliest || is_fenced(event.earliest))
             && !Mutant::AnnouncesAfterDelivery.is_on()
     }
 

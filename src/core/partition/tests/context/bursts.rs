@@ -107,6 +107,20 @@ fn a_first_attempt_that_commits_after_all_replaces_its_retry() {
 }
 
 #[test]
+fn a_retry_that_arrives_after_a_third_primary_has_delivered_the_first_attempt_is_ignored() {
+    let mut map = Payments::new(&[ROLLING, SALES]);
+    let Some(Exchange::Deliver(mut delivery)) = map.append("a1").pop() else {
+        panic!("nothing is delivered")
+    };
+    delivery.sent_in.1 = Epoch(10);
+    map.receive(vec![Exchange::Deliver(delivery)]);
+    let mut retry = Payments::void_read("a1", &[]);
+    let event = retry.announcement.as_mut().unwrap();
+    (event.tenure, event.earliest.epoch) = (Epoch(9), Epoch(9));
+    assert_eq!((map.answer_to(*retry), map.counted()), (None, Some(1)));
+}
+
+#[test]
 fn an_unannounced_delivery_replaces_a_void_event_of_its_row() {
     let mut map = Payments::new(&[ROLLING, SALES]);
     map.answer_to(*Payments::void_read("a1", &[("time", at(-5))]));
