@@ -154,7 +154,7 @@ async fn a_model_behind_an_async_one_is_compared_on_live_writes() {
     let client = cluster.client(0).await;
     let map = tickets(&client).await;
     let resources = RESOURCES.replace("deadline_ms = 60000", "mode = 'async'");
-    client.call(Apply::document("tickets.toml", resources)).await.unwrap();
+    client.call(Apply { force: true, ..Apply::document("tickets.toml", resources) }).await.unwrap();
     client.deploy(stumps(("triage", 2), "regression", ("embedding", 2), &[[2, 3]])).await.unwrap();
     let binding = || "triage".to_owned();
     client.call(Shadow { binding: binding(), model: Some("triage@2".into()), file: None }).await.unwrap();
