@@ -13,6 +13,7 @@ import signal
 import sys
 import threading
 import time
+import tomllib
 from datetime import datetime, timezone
 from statistics import median
 
@@ -67,7 +68,7 @@ def main():
     with contextlib.ExitStack() as stack:
         cluster = Cluster(options.binary, 3, "off", stack)
         grid = stack.enter_context(embergrid.connect(cluster.addresses, timeout=60))
-        grid.apply(READINGS.format(options.silent_after))
+        grid.apply(tomllib.loads(READINGS.format(options.silent_after)))
         alerts, reports = stack.enter_context(grid.map("devices").subscribe("silent")), []
         threading.Thread(target=listen, args=(alerts, reports), daemon=True).start()
         last_sent = send(grid.map("readings"), options, cluster.nodes[-1])
