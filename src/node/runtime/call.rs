@@ -78,7 +78,7 @@ impl Grid {
 }
 
 /// Waits until a node is down or no longer a member.
-async fn down(mut catalog: watch::Receiver<Arc<Catalog>>, node: NodeId) {
+pub(super) async fn down(mut catalog: watch::Receiver<Arc<Catalog>>, node: NodeId) {
     if catalog.wait_for(|catalog| !catalog.is_up(node)).await.is_err() {
         // The control group has shut down, so no change will come.
         std::future::pending().await

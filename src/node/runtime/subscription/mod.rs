@@ -23,6 +23,8 @@ mod tests;
 
 use std::{collections::HashMap, sync::Arc, time::Duration};
 
+use tokio::sync::watch;
+
 pub(super) use self::{queue::Subscribers, remote::answer, remote_subscribers::expire_remote_subscribers};
 
 use self::{
@@ -35,6 +37,7 @@ use self::{
 use super::{fan_out::FanOut, shared::Shared};
 use embergrid_base::types::{Epoch, Error, Generation, NodeId, PartitionId, Position, Result, Seq};
 use embergrid_core::{
+    catalog::Catalog,
     feed::{self, Event, EventKinds, Start, SubscriberId, Token, TokenKey},
     filter::RowFilter,
     worker::Input,
@@ -97,10 +100,17 @@ pub struct Subscription {
     /// Schedules the opening of parts, and their reopening after a source has ended.
     fan_out: FanOut,
     pumps: HashMap<NodeId, Pump>,
+    /// Tells the pumps when their nodes are down.
+    catalog: watch::Receiver<Arc<Catalog>>,
 }
 
 impl Subscription {
-    fn open(shared: &Arc<Shared>, target: Target, credits: u32) -> Subscription {
+    fn open(
+        shared: &Arc<Shared>,
+        catalog: watch::Receiver<Arc<Catalog>>,
+        target: Target,
+        credits: u32,
+    ) -> Subscription {
         let (id, queue) = shared.subscribers.add();
         let position = |start: &Start| match start {
             Start::After(position) => *position,
@@ -130,6 +140,7 @@ impl Subscription {
             fan_out: FanOut::new((0..target.start.len() as u16).map(PartitionId), Duration::MAX),
             parts: target.start.into_iter().map(Part::new).collect(),
             pumps: HashMap::new(),
+            catalog,
         };
         // An error here recurs in `next`.
         let _ = subscription.open_parts();
@@ -233,7 +244,8 @@ impl Subscription {
         let opening = Opening { partition, start, credits: self.credits };
         let pump = self.pumps.remove(&node).filter(|pump| pump.open(opening));
         let pump = pump.unwrap_or_else(|| {
-            let pump = Pump::start(&self.shared, node, self.reading(), self.queue.clone());
+            let pump =
+                Pump::start(&self.shared, self.catalog.clone(), node, self.reading(), self.queue.clone());
             // A new pump either accepts the part, or ends it with an item.
             pump.open(opening);
             pump

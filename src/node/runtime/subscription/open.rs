@@ -58,7 +58,7 @@ impl Grid {
     ) -> Subscription {
         let (filter_hash, condition) = (condition_hash(condition), condition.map(str::to_owned));
         let target = Target { filter, condition, kinds, filter_hash, start };
-        Subscription::open(&self.inner.shared, target, self.inner.options.subscriber_credits)
+        Subscription::open(&self.inner.shared, self.follow(), target, self.inner.options.subscriber_credits)
     }
 
     /// Validates a resume token, and returns the start position of every partition.

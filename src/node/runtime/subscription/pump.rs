@@ -2,14 +2,15 @@
 
 use std::{collections::BTreeSet, sync::Arc, thread};
 
-use tokio::sync::mpsc;
+use tokio::sync::{mpsc, watch};
 
 use super::{
     queue::{Item, Queue},
     remote::{CALL_TIMEOUT, Change, FeedSpec, Opening, Poll},
 };
-use crate::runtime::shared::Shared;
+use crate::runtime::{call::down, shared::Shared};
 use embergrid_base::types::{Error, NodeId, PartitionId, Result};
+use embergrid_core::catalog::Catalog;
 use embergrid_net::Net;
 
 /// A task that reads on behalf of a subscription, and ends with it.
@@ -25,11 +26,17 @@ enum Asked {
 }
 
 impl Pump {
-    pub(super) fn start(shared: &Arc<Shared>, node: NodeId, spec: FeedSpec, queue: Arc<Queue>) -> Self {
+    pub(super) fn start(
+        shared: &Arc<Shared>,
+        catalog: watch::Receiver<Arc<Catalog>>,
+        node: NodeId,
+        spec: FeedSpec,
+        queue: Arc<Queue>,
+    ) -> Self {
         let (asked, asking) = mpsc::unbounded_channel();
         let net = shared.net.clone();
         let reading = Reading { node, spec, queue, asking, open: BTreeSet::new() };
-        shared.runtime.spawn(reading.run(net));
+        shared.runtime.spawn(reading.run(net, catalog));
         Pump { asked }
     }
 
@@ -56,9 +63,15 @@ struct Reading {
 }
 
 impl Reading {
-    async fn run(mut self, net: Option<Net>) {
+    async fn run(mut self, net: Option<Net>, catalog: watch::Receiver<Arc<Catalog>>) {
+        let node = self.node;
         let outcome = match net {
-            Some(net) => self.read(&net).await,
+            // A poll of a killed node times out only long after its partitions have new primaries.
+            Some(net) => tokio::select! {
+                biased;
+                outcome = self.read(&net) => outcome,
+                () = down(catalog, node) => Err(Error::unavailable(format!("node {node} is down"))),
+            },
             None => Err(Error::unavailable("this node has no peers")),
         };
         let Err(error) = outcome else { return };
