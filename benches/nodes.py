@@ -18,9 +18,9 @@ START_SECONDS = 60
 
 
 class Cluster:
-    """Nodes on loopback. With more than one, a write is refused unless `copies` have it."""
+    """Nodes on loopback. With more than one, a write is refused unless `min_in_sync` of its `copies` have it: by default, all."""
 
-    def __init__(self, binary, nodes, durability, stack, copies=2, peer_hosts=("127.0.0.1", "127.0.0.1"), prefix=()):
+    def __init__(self, binary, nodes, durability, stack, copies=2, peer_hosts=("127.0.0.1", "127.0.0.1"), prefix=(), min_in_sync=None):
         """`peer_hosts` are the address at which nodes listen for peers, and the one that they advertise. `prefix` runs each node."""
         directory = Path(stack.enter_context(tempfile.TemporaryDirectory()))
         free = free_addresses(2 * nodes)
@@ -30,7 +30,7 @@ class Cluster:
         environment = os.environ | {
             "EMBERGRID_CLUSTER_SECRET": "a secret of the benches",
             "EMBERGRID_NODE__BACKUP_COUNT": str(copies - 1),
-            "EMBERGRID_NODE__MIN_IN_SYNC": str(copies),
+            "EMBERGRID_NODE__MIN_IN_SYNC": str(min_in_sync or copies),
         }
         self.binary, self.addresses, self.directory, logs = binary, addresses, directory, {}
         for number, (address, peer) in enumerate(zip(addresses, peers)):

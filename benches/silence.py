@@ -1,10 +1,12 @@
 """Alerts on silence: devices stop sending around the moment at which one of three nodes is killed.
 
-    python benches/silence.py BINARY [--devices N] [--stopping N] [--period S] [--silent-after S]
+    python benches/silence.py BINARY [--devices N] [--stopping N] [--period S] [--silent-after S] [--min-in-sync N]
 
 It needs the Python package. Every device sends a reading in each period. The stopping ones send their last at different times, so
 that their silences begin before, during and after the failover. It fails unless each of them is reported once, within 2 s of its
 time, and no other device is. A silence is taken to begin `silent_after` after the last reading was sent, which is never too late.
+
+Partitions have one backup. With `--min-in-sync 2` they take no write, and so flag no row, until a lost copy has been replaced.
 """
 
 import argparse
@@ -64,9 +66,10 @@ def main():
     parser.add_argument("--stopping", type=positive, default=2_000)
     parser.add_argument("--period", type=positive, default=5, help="seconds between two readings of a device")
     parser.add_argument("--silent-after", type=positive, default=10, help="seconds")
+    parser.add_argument("--min-in-sync", type=positive, default=1, help="the setting of the nodes, with its default")
     options = parser.parse_args()
     with contextlib.ExitStack() as stack:
-        cluster = Cluster(options.binary, 3, "off", stack)
+        cluster = Cluster(options.binary, 3, "off", stack, min_in_sync=options.min_in_sync)
         grid = stack.enter_context(embergrid.connect(cluster.addresses, timeout=60))
         grid.apply(tomllib.loads(READINGS.format(options.silent_after)))
         alerts, reports = stack.enter_context(grid.map("devices").subscribe("silent")), []
