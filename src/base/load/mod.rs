@@ -137,6 +137,9 @@ pub struct Receipt<'a> {
     pub ignored: &'a [String],
 }
 
+const CRAWLING_WARNING: &str = "even single rows miss the deadline of a binding and are sent again, which slows the load; \
+                                raise `deadline_ms`, or load with the binding's `mode` set to `async`";
+
 /// A load in progress. `T` is the reply to a write.
 #[derive(Debug)]
 pub struct Load<T> {
@@ -266,6 +269,11 @@ impl<T> Load<T> {
         self.pace.answer(&mut self.write, batch, answers, random)
     }
 
+    /// The warning that retries have slowed the load to single rows; none unless they have.
+    pub fn pace_warning(&self) -> Option<&'static str> {
+        self.pace.is_crawling().then_some(CRAWLING_WARNING)
+    }
+
     /// Answers the open rows, and all later ones, with this error.
     pub fn give_up(&mut self, error: Error) {
         self.write.give_up(error);
@@ -323,8 +331,8 @@ impl<T> Load<T> {
         let uncounted = self.uncounted.iter().map(|column| uncounted_warning(column));
         let ignored = self.ignored.iter().map(|column| ignored_warning(column));
         let unordered = self.is_unordered.then(|| UNORDERED_WARNING.to_owned());
-        let warnings =
-            uncounted.chain(ignored).chain(unordered).chain(self.plan.past.warning(map, found)).collect();
+        let (crawling, past) = (self.pace_warning().map(str::to_owned), self.plan.past.warning(map, found));
+        let warnings = uncounted.chain(ignored).chain(unordered).chain(crawling).chain(past).collect();
         LoadReport { unscored_reason, warnings, ..self.counts.clone() }.conclude(&self.plan, self.has_gaps)
     }
 }

@@ -17,6 +17,8 @@ pub const BATCH_BYTES: usize = 4 << 20;
 const MAX_STALLS: u32 = 20;
 /// The load gives up after this many such batches that were `overloaded`. Each has already waited for the session's timeout.
 const MAX_OVERLOADS: u32 = 3;
+/// A load crawls once so many batches of one row have missed their deadline: smaller batches cannot help.
+const LATE_SINGLE_ROWS: u32 = 3;
 const RETRY: Backoff = Backoff::new(Duration::from_millis(10), Duration::from_millis(250));
 
 #[derive(Debug)]
@@ -29,13 +31,29 @@ pub(super) struct Pace {
     overloads: u32,
     /// The number of consecutive rows that were given up after a transient error.
     lost: usize,
+    /// The number of batches of one row that have missed their deadline.
+    late_single_rows: u32,
     backoff: Backoff,
 }
 
 impl Pace {
     pub(super) fn new() -> Self {
         let batch = BATCH_ROWS;
-        Pace { retries: false, batch, max_batch: batch, stalls: 0, overloads: 0, lost: 0, backoff: RETRY }
+        Pace {
+            retries: false,
+            batch,
+            max_batch: batch,
+            stalls: 0,
+            overloads: 0,
+            lost: 0,
+            late_single_rows: 0,
+            backoff: RETRY,
+        }
+    }
+
+    /// Whether rows keep missing their deadline although they are sent one at a time.
+    pub(super) fn is_crawling(&self) -> bool {
+        self.late_single_rows >= LATE_SINGLE_ROWS
     }
 
     /// Limits the batches for rows of this average size.
@@ -74,6 +92,8 @@ impl Pace {
         let is_full = answered == 0 && retried.as_ref().is_some_and(|error| error.class == Class::Overloaded);
         self.overloads = if is_full { self.overloads + 1 } else { 0 };
         let error = retried?;
+        let is_late_alone = sent == 1 && error.class == Class::Deadline;
+        self.late_single_rows = self.late_single_rows.saturating_add(is_late_alone.into());
         if self.overloads == MAX_OVERLOADS {
             write.give_up(error);
         }

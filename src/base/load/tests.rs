@@ -38,6 +38,20 @@ fn batches_shrink_until_they_meet_the_deadline() {
 }
 
 #[test]
+fn a_load_warns_once_single_rows_miss_the_deadline() {
+    let (mut load, key) = (load(LoadMode::Live, None), Key::from(1));
+    load.set_retries(true);
+    load.queue([(&key, &[][..])].into_iter());
+    let warned = [(); 3].map(|()| {
+        let batch = load.next_batch(BATCH_ROWS).unwrap();
+        load.answer(batch, vec![Err(Error::deadline("slow"))], 0);
+        load.pace_warning().is_some()
+    });
+    assert_eq!(warned, [false, false, true]);
+    assert_eq!(load.report("m", Ok(false)).warnings, [CRAWLING_WARNING]);
+}
+
+#[test]
 fn a_load_gives_up_on_a_full_or_unreachable_cluster() {
     assert_eq!(write(100, |_| Err(Error::overloaded("full"))), (vec![8, 4, 2], 0));
     assert_eq!(write(100, |_| Err(Error::unavailable("down"))), (vec![8], 0));

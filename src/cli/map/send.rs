@@ -66,6 +66,11 @@ impl Sending {
 
     /// Sends all lines, and prints the warnings. Returns the report, and the error that has stopped the load.
     pub(super) async fn run(&mut self) -> (LoadReport, Result<()>) {
+        let (warning, progress, output) = (self.loader.pace_warning(), self.progress.clone(), self.output);
+        tokio::spawn(async move {
+            let Some(warning) = warning.await else { return };
+            progress.suspend(|| output.note(format_args!("warning: {warning}")));
+        });
         let ended = self.send_lines().await;
         self.progress.finish_and_clear();
         let report = self.loader.report().await;

@@ -3,6 +3,7 @@
 use std::mem;
 
 use bytes::Bytes;
+use tokio::sync::oneshot;
 
 use super::{
     Packed,
@@ -80,6 +81,8 @@ pub struct Loader {
     repacker: Repacker,
     /// Whether a row of the last batch has found no primary within the timeout.
     has_outage: bool,
+    /// The receiver of [`pace_warning`](Self::pace_warning).
+    pace_listener: Option<oneshot::Sender<&'static str>>,
 }
 
 impl Loader {
@@ -94,7 +97,16 @@ impl Loader {
             queue: Queue::default(),
             has_outage: false,
             occurrences: Occurrences::default(),
+            pace_listener: None,
         }
+    }
+
+    /// Resolves to a warning as soon as retries have slowed the load to single rows, or to `None` when the loader is dropped. The
+    /// [report](Self::report) has that warning too.
+    pub fn pace_warning(&mut self) -> impl Future<Output = Option<&'static str>> + use<> {
+        let (listener, warning) = oneshot::channel();
+        self.pace_listener = Some(listener);
+        async { warning.await.ok() }
     }
 
     /// Loads all rows; an error stands for a malformed one. If the plan allows, it reads the next rows while others are in flight.
@@ -259,6 +271,11 @@ impl Loader {
                 (batch, puts) = batch.into_iter().zip(puts).filter(|(_, put)| !is_outdated(put)).unzip();
             }
             if let Some(backoff) = self.load.answer(batch, puts, fastrand::u64(..)) {
+                if let Some(warning) = self.load.pace_warning()
+                    && let Some(listener) = self.pace_listener.take()
+                {
+                    let _ = listener.send(warning);
+                }
                 tokio::time::sleep(backoff).await;
             }
             // The refusal of a closed client would blame the rows, and deny that an attempt may have taken effect.
