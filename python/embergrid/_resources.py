@@ -40,6 +40,11 @@ def documents(declared: Declared) -> list[tuple[str, str]]:
         return [("resources", to_json(declared))]
     if not isinstance(declared, str | os.PathLike):
         return [("resources", to_json({"resources": list(declared)}))]
+    if isinstance(declared, str) and "\n" in declared:
+        raise InvalidError(
+            "`apply` reads a string as a path, but this one has several lines; "
+            "pass `tomllib.loads(text)` or `json.loads(text)`"
+        )
     path = Path(declared)
     files = sorted(filter(_is_document, path.iterdir())) if path.is_dir() else [path]
     if not files:

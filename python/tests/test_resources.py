@@ -39,6 +39,11 @@ def test_a_directory_is_applied_whole_or_not_at_all(address, name, tmp_path):
     asyncio.run(scenario())
 
 
+def test_the_text_of_a_file_is_not_taken_for_its_path(grid):
+    with pytest.raises(embergrid.InvalidError, match="tomllib.loads"):
+        grid.apply("[map.cards]\nkind = 'plain'\n" * 20)
+
+
 def test_any_administrative_call_is_made_by_its_name(grid):
     partitions = grid.call("Status", partitions=True)["partitions"]
     assert len(partitions["each"]) == partitions["total"]
