@@ -32,12 +32,7 @@ impl Grid {
     /// has executed the call.
     pub async fn call_node<C: Call>(&self, node: NodeId, call: &C, within: Duration) -> Result<C::Answer> {
         let net = self.net().ok_or_else(|| Error::unavailable("this node has no network"))?;
-        tokio::select! {
-            // Prefer the response: a stopping node responds first, and is then marked as down.
-            biased;
-            answer = net.call(node, call, within) => answer,
-            () = down(self.follow(), node) => Err(Error::unavailable(format!("node {node} is down"))),
-        }
+        unless_down(self.follow(), node, net.call(node, call, within)).await
     }
 
     /// Calls all members at the same time, and returns the answer of each. `local` is the answer of this node.
@@ -77,8 +72,22 @@ impl Grid {
     }
 }
 
+/// Awaits work that needs another node, or fails with `unavailable` as soon as the cluster marks that node as down.
+pub(super) async fn unless_down<T>(
+    catalog: watch::Receiver<Arc<Catalog>>,
+    node: NodeId,
+    work: impl Future<Output = Result<T>>,
+) -> Result<T> {
+    tokio::select! {
+        // Prefer the response: a stopping node responds first, and is then marked as down.
+        biased;
+        outcome = work => outcome,
+        () = down(catalog, node) => Err(Error::unavailable(format!("node {node} is down"))),
+    }
+}
+
 /// Waits until a node is down or no longer a member.
-pub(super) async fn down(mut catalog: watch::Receiver<Arc<Catalog>>, node: NodeId) {
+async fn down(mut catalog: watch::Receiver<Arc<Catalog>>, node: NodeId) {
     if catalog.wait_for(|catalog| !catalog.is_up(node)).await.is_err() {
         // The control group has shut down, so no change will come.
         std::future::pending().await
@@ -104,7 +113,7 @@ mod tests {
         let founding = Founding { others: vec![node(5)], ..Founding::alone(9, 3, node(8)) };
         catalog.apply(&Command::Found(founding)).expect("a cluster");
         let (told, watching) = watch::channel(Arc::new(catalog.clone()));
-        let waiting = tokio::spawn(down(watching.clone(), NodeId(5)));
+        let waiting = tokio::spawn(unless_down::<()>(watching.clone(), NodeId(5), std::future::pending()));
         tokio::task::yield_now().await;
         assert!(!waiting.is_finished(), "it is up");
 
@@ -112,7 +121,8 @@ mod tests {
             .apply(&Command::FailNode { node: NodeId(5), incarnation: Incarnation(1) })
             .expect("it was heard");
         told.send_replace(Arc::new(catalog));
-        waiting.await.expect("no panic");
+        assert_eq!(waiting.await.expect("no panic"), Err(Error::unavailable("node 5 is down")));
+        assert_eq!(unless_down(watching.clone(), NodeId(5), async { Ok(1) }).await, Ok(1), "a response wins");
         down(watching, NodeId(7)).await;
     }
 }

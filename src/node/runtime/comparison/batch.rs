@@ -1,6 +1,6 @@
 //! One batch of rows under both sides. These runs do not count in the metrics of the models.
 
-use std::time::Duration;
+use std::{borrow::Cow, time::Duration};
 
 use crate::{
     runtime::clock::thread_cpu_time,
@@ -76,10 +76,10 @@ pub(super) fn compare(
 }
 
 /// The cases with the earlier scores that the sides read. Those are computed once for both.
-fn with_earlier_scores(models: &Models, pairing: &Pairing, cases: &[Case]) -> Vec<Case> {
-    let mut cases = cases.to_vec();
+fn with_earlier_scores<'c>(models: &Models, pairing: &Pairing, cases: &'c [Case]) -> Cow<'c, [Case]> {
+    let mut cases = Cow::Borrowed(cases);
     for binding in pairing.earlier() {
-        let waiting = Vec::from_iter(cases.iter_mut().filter(|case| pairing.awaits(case, binding)));
+        let waiting = Vec::from_iter(cases.to_mut().iter_mut().filter(|case| pairing.awaits(case, binding)));
         let rows = waiting.iter().map(|case| case.record.unpack(&pairing.schema));
         let results = score_rows(models, binding, rows).unwrap_or_default();
         for (case, scores) in waiting.into_iter().zip(results) {

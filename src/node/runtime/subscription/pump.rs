@@ -8,7 +8,7 @@ use super::{
     queue::{Item, Queue},
     remote::{CALL_TIMEOUT, Change, FeedSpec, Opening, Poll},
 };
-use crate::runtime::{call::down, shared::Shared};
+use crate::runtime::{call::unless_down, shared::Shared};
 use embergrid_base::types::{Error, NodeId, PartitionId, Result};
 use embergrid_core::catalog::Catalog;
 use embergrid_net::Net;
@@ -67,11 +67,7 @@ impl Reading {
         let node = self.node;
         let outcome = match net {
             // A poll of a killed node times out only long after its partitions have new primaries.
-            Some(net) => tokio::select! {
-                biased;
-                outcome = self.read(&net) => outcome,
-                () = down(catalog, node) => Err(Error::unavailable(format!("node {node} is down"))),
-            },
+            Some(net) => unless_down(catalog, node, self.read(&net)).await,
             None => Err(Error::unavailable("this node has no peers")),
         };
         let Err(error) = outcome else { return };
