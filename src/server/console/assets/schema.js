@@ -14,6 +14,9 @@ export function describe(map, allBindings) {
   const derived = Object.entries(map.status.rolling_columns ?? {}).map(([name, type]) => ({ name, type }));
   const time = written.find(({ name, type, label }) => (rolling ? name === rolling.time : type === "timestamp" && !label));
   const entity = written.find(({ name }) => name === key?.affinity);
+  const entityNames = [key?.affinity, rolling?.entity, ...(map.spec.context?.windows ?? []).map((window) => window.entity)].flat();
+  const discrete = written.filter(({ type, label }) => !label && (type === "str" || isInteger(type)));
+  const entities = discrete.filter(({ name }) => entityNames.includes(name));
   return {
     name: map.name,
     spec: map.spec,
@@ -22,12 +25,15 @@ export function describe(map, allBindings) {
     entity,
     time,
     written,
+    labels: columns.filter(({ label }) => label),
+    entities,
+    searchable: [...new Set([...entities, ...discrete])],
     derived: derived.filter(({ name }) => (name === "__context" || !name.startsWith("__")) && !written.some((column) => column.name === name)),
     scores,
     numericScores: scores.filter(({ type }) => isNumeric(type)),
     bindings,
     decisions: bindings.flatMap(({ spec }) => spec.decision ?? []),
-    notable: notable(written.filter((column) => column !== time && column !== entity), rolling),
+    notable: notable(written.filter((column) => column !== time && column !== entity && !column.label), rolling),
   };
 }
 

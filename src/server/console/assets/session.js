@@ -3,13 +3,14 @@
 import { createContext } from "preact";
 import { useContext, useEffect, useState } from "preact/hooks";
 import { get, request, token } from "./api.js";
+import { noteLogout } from "./oidc.js";
 import { repeat } from "./repeat.js";
 
 const HEARTBEAT_MS = 1000;
 /** A node that hangs counts as lost after this time. */
 const TIMEOUT_MS = 4000;
 /** The grants that another one includes. */
-const INCLUDED_IN = { monitor: "operate", predict: "deploy" };
+const INCLUDED_IN = { monitor: "operate", predict: "deploy", rules: "admin" };
 
 /** Reaches the other tabs of this origin, which share a login and a logout. */
 const tabs = new BroadcastChannel("embergrid.session");
@@ -19,13 +20,14 @@ export const Session = createContext(null);
 /**
  * - `identity`: the answer of `/v1/whoami`; null until it is known.
  * - `needsToken`, `wasRevoked`: whether the user has to log in, and whether that is because its token has become invalid.
+ * - `providers`: those at which the user can log in.
  * - `lostAt`: the time at which the node stopped answering; null while it answers. `refusal`: its error, if it has given one.
  * - `may(grant)`: whether the user has a grant such as `read:payments`.
  */
 export const useSession = () => useContext(Session);
 
 export function useSessionState() {
-  const [state, setState] = useState({ identity: null, needsToken: false, wasRevoked: false, lostAt: null, refusal: null });
+  const [state, setState] = useState({ identity: null, needsToken: false, wasRevoked: false, providers: [], lostAt: null, refusal: null });
   // Changes with the token, which restarts the heartbeat and discards the answers to the old one.
   const [generation, setGeneration] = useState(0);
   const update = (changes) =>
@@ -60,7 +62,7 @@ export function useSessionState() {
       token.set(text);
       restart({ identity, needsToken: false });
     },
-    logOut: () => (forget(), tabs.postMessage({ hasLoggedOut: true })),
+    logOut: () => (noteLogout(), forget(), tabs.postMessage({ hasLoggedOut: true })),
   };
 }
 
@@ -68,7 +70,8 @@ export function useSessionState() {
 async function heartbeat(stopped) {
   const [signal, bearer] = [AbortSignal.any([stopped, AbortSignal.timeout(TIMEOUT_MS)]), token.get()];
   try {
-    if (!bearer && (await get("authentication", signal)).token_required) return { identity: null, needsToken: true, refusal: null };
+    const { token_required: needsToken, providers } = bearer ? {} : await get("authentication", signal);
+    if (needsToken) return { identity: null, needsToken, providers, refusal: null };
     return { identity: await get("whoami", signal), needsToken: false, refusal: null };
   } catch (error) {
     if (error.kind !== "unauthenticated") return { lostAt: new Date(), refusal: error.kind === "unreachable" ? null : error.message };

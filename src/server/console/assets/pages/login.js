@@ -1,20 +1,23 @@
-// The form for the access token.
+// The login: at a provider, or with an access token.
 
 import { useState } from "preact/hooks";
 import { ApiError } from "../api.js";
+import { startLogin } from "../oidc.js";
 import { useSession } from "../session.js";
 import { html } from "../ui/html.js";
 import { Notice, Page, Problem } from "../ui/layout.js";
 
-export function Login() {
-  const { logIn, wasRevoked } = useSession();
-  const [error, setError] = useState(null);
+const TOKEN = /^([0-9a-f]{64}|[\w-]+\.[\w-]+\.[\w-]*)$/i;
+
+export function Login({ failure }) {
+  const { logIn, wasRevoked, providers } = useSession();
+  const [error, setError] = useState(failure);
 
   function submit(event) {
     event.preventDefault();
     const text = event.target.elements.token.value.trim();
-    if (/^[0-9a-f]{64}$/i.test(text)) logIn(text).catch(setError);
-    else setError(new ApiError("invalid", "this is not an access token", "a token has 64 hexadecimal digits"));
+    if (TOKEN.test(text)) logIn(text).catch(setError);
+    else setError(new ApiError("invalid", "this is not an access token", "a token has 64 hexadecimal digits, or is a JSON Web Token"));
   }
 
   return html`
@@ -23,13 +26,22 @@ export function Login() {
         <form class="card" onSubmit=${submit}>
           ${wasRevoked && html`<${Notice} tone="warn">Your token is no longer valid.<//>`}
           ${!isSecureContext && html`<${Notice} tone="bad">This connection is not encrypted: others on the network can read the token. Use https.<//>`}
-          <label>Access token<input id="token" type="password" required autofocus autocomplete="off" /></label>
           ${error && html`<${Problem} error=${error} />`}
-          <button class="primary">Log in</button>
+          ${providers.map((provider) => html`<${Provider} provider=${provider} onError=${setError} />`)}
+          <label>Access token<input id="token" type="password" required autofocus=${providers.length === 0} autocomplete="off" /></label>
+          <button class=${providers.length === 0 ? "primary" : ""}>Log in</button>
           <p class="muted">
             An administrator gets you a token with <code>embergrid user add</code>. The browser keeps it for this node's tabs until you log out.
           </p>
         </form>
       <//>
     </div>`;
+}
+
+function Provider({ provider, onError }) {
+  const isReachable = Boolean(provider.authorization_endpoint);
+  // Without https, a browser has no SHA-256 for the code challenge.
+  return html`
+    <button type="button" class="primary" disabled=${!isReachable || !isSecureContext} onClick=${() => startLogin(provider).catch(onError)}>Log in with ${provider.name}</button>
+    ${!isReachable && html`<${Notice} tone="warn">This node cannot reach <code>${provider.issuer}</code>, and keeps trying. Access tokens still work.<//>`}`;
 }

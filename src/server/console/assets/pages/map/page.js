@@ -7,6 +7,7 @@ import { findMap } from "../../schema.js";
 import { html } from "../../ui/html.js";
 import { Card, Facts, Loaded, Needs, Page } from "../../ui/layout.js";
 import { Table } from "../../ui/table.js";
+import { FindEntity } from "../entity.js";
 import { NoMap, useRowCounts } from "./list.js";
 import { examples, Query } from "./query.js";
 
@@ -18,7 +19,7 @@ export function MapPage({ name, params }) {
     <${Needs} grant="read:${name}" to="query this map"><${Query} map=${map} statement=${statement} view=${params.view} /><//>
     <${Schema} map=${map} />`;
   return html`
-    <${Page} title=${name} parents=${[["Maps", "#/maps"]]} tools=${map && html`<${FindRow} map=${map} />`}
+    <${Page} title=${name} parents=${[["Maps", "#/maps"]]} tools=${map && html`<${FindEntity} map=${map} /><${FindRow} map=${map} />`}
       commands=${map ? [cli("sql", [statement]), cli("get", ["map", name])] : []}>
       <${Loaded} poll=${definitions}>${content}<//>
     <//>`;

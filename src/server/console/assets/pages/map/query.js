@@ -2,6 +2,7 @@
 
 import { useEffect, useMemo, useState } from "preact/hooks";
 import { select } from "../../api.js";
+import { saveCsv } from "../../csv.js";
 import { brief, count, plural } from "../../format.js";
 import { usePoll } from "../../poll.js";
 import { identifier } from "../../quote.js";
@@ -46,6 +47,7 @@ export function Query({ map, statement, view }) {
         <div class="tools">
           <button class="primary">Run</button>
           <span class="muted spacer" role="status">${poll.isBusy ? "Running…" : poll.data && !poll.error ? plural(poll.data.rows.length, "row") : ""}</span>
+          ${poll.data && !poll.error && html`<button type="button" class="small" onClick=${() => saveCsv(map.name, poll.data)}>Export CSV</button>`}
           ${choice("Table", null)}${choice("Chart", "chart")}
         </div>
       </form>

@@ -4,6 +4,7 @@ import { get, path } from "../../api.js";
 import { time } from "../../format.js";
 import { useDefinitions, usePoll } from "../../poll.js";
 import { cli } from "../../quote.js";
+import { href } from "../../route.js";
 import { useSession } from "../../session.js";
 import { html } from "../../ui/html.js";
 import { Badge, Card, Empty, Loaded, Needs, Page } from "../../ui/layout.js";
@@ -21,21 +22,27 @@ export function BindingPage({ name }) {
   const content = ({ models }) =>
     binding ? html`<${Binding} binding=${binding} models=${models} />` : html`<${Empty}>There is no binding <code>${name}</code>, or you have no grant for its map.<//>`;
   return html`
-    <${Page} title="Binding ${name}" parents=${[["Models", "#/models"]]} commands=${verbs.map((verb) => cli(`binding ${verb}`, [name]))}>
+    <${Page} title="Binding ${name}" parents=${[["Models", "#/models"]]} tools=${binding?.spec.decision && html`<a href=${href(["rules"], { binding: name })}>Edit the rules</a>`}
+      commands=${verbs.map((verb) => cli(`binding ${verb}`, [name]))}>
       <${Loaded} poll=${definitions}>${content}<//>
     <//>`;
 }
 
+const grantToSee = (may, { spec }) => (may(`admin:${spec.map}`) ? `admin:${spec.map}` : `read:${spec.map}`);
+
+export function useRevisionLog(binding) {
+  const [{ may }, { name, status }] = [useSession(), binding];
+  return usePoll(may(grantToSee(may, binding)) && ((signal) => get(path`bindings/${name}/revisions`, signal)), [status.revision, status.candidate?.revision], 2000);
+}
+
 function Binding({ binding, models }) {
-  const [{ may }, { name, spec, status }] = [useSession(), binding];
-  const grant = may(`admin:${spec.map}`) ? `admin:${spec.map}` : `read:${spec.map}`;
-  const revisionLog = usePoll(may(grant) && ((signal) => get(path`bindings/${name}/revisions`, signal)), [status.revision, status.candidate?.revision], 2000);
+  const [{ spec, status }, grant, revisionLog] = [binding, grantToSee(useSession().may, binding), useRevisionLog(binding)];
   return html`
     <${Needs} grant=${grant} to="see the revisions of this binding">
       <${Loaded} poll=${revisionLog}>${({ revisions }) => html`
         <${Rollout} binding=${binding} revisions=${revisions} models=${models} />
         <${Needs} grant="read:${spec.map}" to="see comparisons and drift">
-          ${status.candidate && html`<${Comparison} binding=${name} revision=${status.candidate.revision} />`}
+          ${status.candidate && html`<${Comparison} binding=${binding} />`}
           <${Drift} binding=${binding} />
         <//>
         <${RevisionLog} revisions=${revisions} />`}

@@ -1,26 +1,51 @@
-// The candidate compared with the stable revision on live writes.
+// A candidate compared with the stable revision.
 
 import { get, path } from "../../api.js";
-import { count, micros, percent, plural, rounded } from "../../format.js";
+import { brief, count, micros, percent, plural, rounded } from "../../format.js";
 import { usePoll } from "../../poll.js";
+import { rowHref } from "../../route.js";
 import { html } from "../../ui/html.js";
-import { Card, Empty, Loaded, Warnings } from "../../ui/layout.js";
+import { Card, Empty, Loaded, useShowAll, Warnings } from "../../ui/layout.js";
 import { Outcome, Table } from "../../ui/table.js";
 
-export function Comparison({ binding, revision }) {
-  const poll = usePoll((signal) => get(path`bindings/${binding}/compare`, signal), [revision], 3000);
+const FIRST_ROWS = 8;
+
+const amount = new Intl.NumberFormat("en-US", { maximumFractionDigits: 2 });
+
+export function Comparison({ binding: { name, spec, status } }) {
+  const poll = usePoll((signal) => get(path`bindings/${name}/compare`, signal), [status.candidate.revision], 3000);
   // The candidate has just ended, and the page is about to learn it.
   if (poll.error?.kind === "conflict") return null;
   return html`
     <${Card} title="Comparison on live writes">
-      <${Loaded} poll=${poll} tone="warn">${(report) => html`
-        <${Warnings} of=${[...report.warnings, ...[report.baseline.error, report.candidate.error].filter(Boolean)]} />
-        ${report.rows > 0 ? html`<${Report} ...${report} />` : html`<${Empty}>No write has been compared yet.<//>`}`}
-      <//>
+      <${Loaded} poll=${poll} tone="warn">${(report) => html`<${Report} map=${spec.map} noun="write" report=${report} />`}<//>
     <//>`;
 }
 
-function Report({ compared, changed, skipped, baseline, candidate, scores, decisions, rules }) {
+/** The report of a live comparison or of a backtest. `noun` names what was compared. */
+export function Report({ map, noun, report, children }) {
+  return html`
+    <${Warnings} of=${[...report.warnings, ...[report.baseline.error, report.candidate.error].filter(Boolean)]} />
+    ${report.rows > 0 ? html`<${Figures} noun=${noun} ...${report} />` : html`<${Empty}>No ${noun} has been compared yet.<//>`}
+    ${children}
+    ${report.changed_rows.length > 0 && html`<${ChangedRows} map=${map} rows=${report.changed_rows} total=${report.changed} />`}`;
+}
+
+function ChangedRows({ map, rows, total }) {
+  const [showsAll, toggle] = useShowAll();
+  const columns = [
+    { title: "Key", cell: ({ key, affinity }) => html`<a href=${rowHref(map, key, affinity)}>${brief(key)}</a>` },
+    ...(rows.some(({ affinity }) => affinity != null) ? [{ title: "Affinity", cell: ({ affinity }) => affinity }] : []),
+    { title: "Stable", cell: (row) => html`<${Outcome} value=${row.baseline} />` },
+    { title: "Candidate", cell: (row) => html`<${Outcome} value=${row.candidate} />` },
+  ];
+  return html`
+    <h3>Rows that change${rows.length < total ? `: a sample of ${count(rows.length)}` : ""}</h3>
+    <${Table} label="Rows that change" columns=${columns} rows=${showsAll ? rows : rows.slice(0, FIRST_ROWS)} />
+    ${rows.length > FIRST_ROWS && html`<div>${toggle(rows.length)}</div>`}`;
+}
+
+function Figures({ noun, compared, changed, skipped, baseline, candidate, scores, decisions, sum, rules }) {
   const sides = [
     ...rules.map((one) => [`Hits of the rule ${one.rule}`, count(one.baseline), count(one.candidate)]),
     ...scores.map((one) => [`${one.column}, p${+(100 * one.quantile).toFixed(1)}`, rounded(one.baseline), rounded(one.candidate)]),
@@ -35,9 +60,10 @@ function Report({ compared, changed, skipped, baseline, candidate, scores, decis
     { title: "Candidate", cell: (pair) => html`<${Outcome} value=${pair.candidate} />` },
     { title: "Rows", kind: "number", cell: ({ rows }) => count(rows) },
     { title: "Share", kind: "number", cell: ({ rows }) => percent(rows / compared) },
+    ...(sum ? [{ title: `Sum of ${sum}`, kind: "number", cell: (pair) => amount.format(pair.sum) }] : []),
   ];
   const isChange = (pair) => pair.baseline !== pair.candidate;
-  const totals = `${plural(compared, "compared write")}${skipped > 0 ? `; skipped or still queued: ${count(skipped)}` : ""}.`;
+  const totals = `${plural(compared, `compared ${noun}`)}${skipped > 0 ? `; skipped or still queued: ${count(skipped)}` : ""}.`;
   return html`
     <p>${decisions.length > 0 ? html`<span class="big">${percent(changed / compared)}</span> of the decisions change: ${count(changed)} of ${totals}` : totals}</p>
     <div class="columns">

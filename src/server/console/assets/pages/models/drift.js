@@ -19,6 +19,7 @@ const toneOf = (psi) => (psi > MAJOR ? "bad" : psi > MODERATE ? "warn" : "good")
 
 /** The larger of both measures, on the scale of the PSI. */
 const shiftOf = ({ psi, fold_change: fold }) => Math.max(psi, (MAJOR * (fold - 1)) / (MAJOR_FOLD - 1));
+export const hasDrifted = (measure) => shiftOf(measure) > MAJOR;
 const largestFirst = (rows) => rows.toSorted((a, b) => shiftOf(b) - shiftOf(a));
 const shiftBadge = (shift) => (shift > MODERATE ? html`<${Badge} tone=${toneOf(shift)}>${shift > MAJOR ? "major" : "moderate"}<//>` : "little");
 

@@ -4,6 +4,7 @@
 
 import { ApiError, path, post } from "../../api.js";
 import { count, percent as share, time } from "../../format.js";
+import { stringify } from "../../json.js";
 import { cli } from "../../quote.js";
 import { useSession } from "../../session.js";
 import { Action } from "../../ui/action.js";
@@ -25,6 +26,9 @@ export function Rollout({ binding, revisions, models }) {
   const [previous, candidate] = ["previous", "candidate"].map((state) => revisions.find((one) => one.state === state));
   const tried = candidate && candidate.revision === status.candidate?.revision ? { ...candidate, ...status.candidate } : null;
   const grant = `admin:${spec.map}`;
+  const stable = revisions.find((one) => one.state === "stable");
+  // The node decides; this only disables the buttons that it would refuse.
+  const grantFor = (other) => (stable && withoutRules(other) === withoutRules(stable) ? `rules:${spec.map}` : grant);
   const alias = spec.model?.match(/@(.*\D.*)/)?.[1];
   const stableFacts = [["Model", stableModel(binding) ?? "rules only"], ["Serves", `${+(100 - (tried?.percent ?? 0)).toFixed(2)} % of the entities`], ["Follows", alias ? `the alias ${alias}` : "no alias"]];
   return html`
@@ -32,17 +36,19 @@ export function Rollout({ binding, revisions, models }) {
       <${Card} title=${html`Stable <${Badge} tone="good">revision ${status.revision}<//>`}>
         <${Facts} of=${stableFacts} />
         <${Rules} decision=${spec.decision} />
-        ${!status.candidate && previous && html`<div class="tools"><${RollBackStable} binding=${binding} previous=${previous} grant=${grant} /></div>`}
+        ${!status.candidate && previous && html`<div class="tools"><${RollBackStable} binding=${binding} previous=${previous} grant=${grantFor(previous)} /></div>`}
       <//>
       <${Card} title=${html`Candidate ${tried && html`<${Badge} tone="warn">revision ${tried.revision}<//>`}`}>
-        ${tried ? html`<${Candidate} binding=${binding} candidate=${tried} grant=${grant} />` : html`<${NoCandidate} binding=${binding} models=${models} grant=${grant} />`}
-        ${!useSession().may(grant) && html`<p class="muted">To change the binding, you need the grant <code>${grant}</code>.</p>`}
+        ${tried ? html`<${Candidate} binding=${binding} candidate=${tried} grant=${grant} guardedGrant=${grantFor(tried)} />` : html`<${NoCandidate} binding=${binding} models=${models} grant=${grant} />`}
+        ${!useSession().may(grant) && html`<p class="muted">To change the binding, you need the grant <code>${grant}</code>. For a guarded rollout of other rules, <code>rules:${spec.map}</code> is enough.</p>`}
       <//>
     </div>`;
 }
 
+const withoutRules = ({ model, spec }) => stringify({ ...spec, model, decision: { ...spec.decision, rules: null, otherwise: null, fallback: null } });
+
 /** The rules that differ from those of `other` are marked. */
-function Rules({ decision, other }) {
+export function Rules({ decision, other }) {
   if (!decision) return null;
   const isNew = ({ when, then }) => other && !other.rules.some((rule) => rule.when === when && rule.then === then);
   const line = (then, text, isChanged) => html`<li><${Outcome} value=${then} /><span>${text}${isChanged && html` <mark>changed</mark>`}</span></li>`;
@@ -67,7 +73,7 @@ function numeric({ percent, ...options }) {
   return { ...options, percent: Number(percent) };
 }
 
-function Candidate({ binding: { name, spec }, candidate, grant }) {
+function Candidate({ binding: { name, spec }, candidate, grant, guardedGrant }) {
   const { revision, model, percent, guarded, since } = candidate;
   const { steps, hold, min_rows: minRows, max_changed: maxChanged, max_ratio: maxRatio, exempt } = { ...DEFAULTS, ...candidate.spec.rollout };
   const outcome = exempt.length ? `an outcome other than ${exempt.join(", ")}` : "an outcome";
@@ -80,13 +86,13 @@ function Candidate({ binding: { name, spec }, candidate, grant }) {
     ${guarded && html`<p><${Message} text=${candidate.event} /></p>`}
     <div class="tools">
       ${!guarded && html`
-        <${Action} grant=${grant} tone="primary" label="Start rollout" title="Roll out revision ${revision} with automatic rollback?" ...${verb("promote", name, () => ({ guarded: true, revision }))}
+        <${Action} grant=${guardedGrant} tone="primary" label="Start rollout" title="Roll out revision ${revision} with automatic rollback?" ...${verb("promote", name, () => ({ guarded: true, revision }))}
           text="The cluster takes it through its steps (${steps.map(stepName).join(", ")}). Each lasts at least ${hold} and ${count(minRows)} compared writes. It is rolled back if more than ${share(maxChanged)} of the decisions change, the share of ${outcome} changes by more than a factor of ${maxRatio}, or another limit in its [rollout] section is exceeded." />`}
       <${Action} grant=${grant} label="Set canary" title="Send a share of the traffic to revision ${revision}?" ...${verb("canary", name, ({ percent }) => ({ percent, revision }))}
         text="Its scores and decisions are stored and returned for this percentage of entities (such as cards or customers). A manual canary is not rolled back automatically." fields=${[{ name: "percent", label: "Percent", value: String(percent || 5) }]} />
       <${Action} grant=${grant} label="Promote" title="Promote revision ${revision} now?" ...${verb("promote", name, () => ({ revision }))}
-        text="It scores and decides all writes at once, with no automatic rollback. Moving a model alias then no longer affects the binding." />
-      <${Action} grant=${grant} tone="danger" label="Roll back" title="Drop the candidate, revision ${revision}?" ...${verb("rollback", name, () => ({ revision, only_candidate: true }))}
+        text="It scores and decides all writes at once, with no automatic rollback. Unless only its rules differ, moving a model alias then no longer affects the binding." />
+      <${Action} grant=${guardedGrant} tone="danger" label="Roll back" title="Drop the candidate, revision ${revision}?" ...${verb("rollback", name, () => ({ revision, only_candidate: true }))}
         text="The stable revision serves all writes, and the comparison so far is lost. Stored rows keep their scores and decisions." />
     </div>`;
 }
@@ -106,5 +112,5 @@ function NoCandidate({ binding, models, grant }) {
 function RollBackStable({ binding: { name, status: { revision } }, previous, grant }) {
   return html`
     <${Action} grant=${grant} tone="danger" label="Roll back" title="Roll back revision ${revision}?" ...${verb("rollback", name, () => ({ revision }))}
-      text="The definition of revision ${previous.revision} (${previous.model ?? "rules only"}) serves all writes again, and follows no alias. This cannot be rolled back. Stored rows keep their scores and decisions." />`;
+      text="The definition of revision ${previous.revision} (${previous.model ?? "rules only"}) serves all writes again. Unless only its rules differ, it follows no alias. This cannot be rolled back. Stored rows keep their scores and decisions." />`;
 }

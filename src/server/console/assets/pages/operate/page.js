@@ -6,6 +6,7 @@ import { useSession } from "../../session.js";
 import { html } from "../../ui/html.js";
 import { Empty, Needs, Page } from "../../ui/layout.js";
 import { Audit } from "./audit.js";
+import { Backups } from "./backups.js";
 import { Connectors } from "./connectors.js";
 import { Jobs } from "./jobs.js";
 import { Nodes } from "./nodes.js";
@@ -15,6 +16,7 @@ const TABS = [
   { name: "connectors", title: "Connectors", view: Connectors, command: () => cli("connector list") },
   { name: "jobs", title: "Jobs", view: Jobs, command: () => cli("job list") },
   { name: "nodes", title: "Nodes", view: Nodes, grant: "monitor", command: () => cli("cluster status") },
+  { name: "backups", title: "Backups", view: Backups, grant: "monitor", command: () => cli("get", ["backup"]) },
   { name: "users", title: "Users", view: Users, grant: "operate", command: () => cli("user list") },
   { name: "audit", title: "Audit log", view: Audit, grant: "operate", command: (hasUsers) => curl("cluster/audit", hasUsers) },
 ];

@@ -10,7 +10,7 @@ import { html } from "../../ui/html.js";
 import { Badge, Card, Command, Loaded } from "../../ui/layout.js";
 import { Table } from "../../ui/table.js";
 
-const GRANTS_HINT = "Separated by spaces: read:MAP, write:MAP, admin:MAP, predict:MODEL, deploy:MODEL, code:PROCESSOR, connect:CONNECTION, operate, monitor or all.";
+const GRANTS_HINT = "Separated by spaces: read:MAP, write:MAP, label:MAP, rules:MAP, admin:MAP, predict:MODEL, deploy:MODEL, code:PROCESSOR, connect:CONNECTION, operate, monitor or all.";
 const OVERLAPS = { "1 hour": 3600, "1 day": 86400, "no time": 0 };
 
 const split = (grants) => grants.split(/[\s,]+/).filter(Boolean);

@@ -7,16 +7,16 @@ import { html } from "../../ui/html.js";
 /** The share of failed operations that is worth a mention. */
 const MAX_ERRORS = 0.05;
 
-export function Health({ poll: { data, error }, connectors, errors }) {
+export function Health({ poll: { data, error }, connectors, backups, errors }) {
   const isLost = Boolean(useSession().lostAt);
   let [tone, text] = ["", "Asking the node…"];
   if (isLost || error) [tone, text] = ["warn", `The health of the cluster is unknown: ${isLost ? "the node does not answer" : error.message}.`];
-  else if (data) [tone, text] = judge(data, connectors, errors);
+  else if (data) [tone, text] = judge(data, connectors, backups, errors);
   return html`<p class="health ${tone}" role="status">${text}</p>`;
 }
 
 /** Returns the tone and the text. The problems are in the order of their severity. */
-function judge({ nodes: all, partitions, leader, voters, voters_up: votersUp, restoring, unavailable_models: models }, { data, error }, errors) {
+function judge({ nodes: all, partitions, leader, voters, voters_up: votersUp, restoring, restoring_map: restoringMap, unavailable_models: models }, { data, error }, backups, errors) {
   const connectors = data?.resources ?? [];
   const nodes = all.filter((node) => node.state !== "left");
   const some = (things, test, state) => {
@@ -45,6 +45,8 @@ function judge({ nodes: all, partitions, leader, voters, voters_up: votersUp, re
     severe.length === 0 && nodes.length > 1 && 2 * (votersUp - 1) <= voters && "it cannot fail over if one more voter fails",
     some(nodes, (node) => node.clock?.wrong, have("a wrong clock")),
     some(connectors, ({ status }) => status.state === "retrying", are("retrying")),
+    some(backups, ({ spec, status }) => status.error && !spec.paused, () => "cannot take a backup"),
+    restoringMap && `the map ${restoringMap} is being restored`,
     error && "the state of the connectors is unknown",
   ].filter(Boolean);
   if (severe.length > 0) return ["bad", `The cluster needs attention: ${list([...severe, ...mild])}.`];

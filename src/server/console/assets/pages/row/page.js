@@ -38,16 +38,25 @@ const NoRow = ({ map, keyText }) => html`
   <${Empty}>The map has no row with the key <code>${keyText}</code>${map.spec.ttl && `. Rows expire after ${map.spec.ttl}`}.
     ${!map.key.type && " Its keys may have any type, but the console finds only those that are text."}<//>`;
 
-/** Finds the rows of a key, whatever their affinities. With an affinity column, that takes a scan. */
+/** The affinities of the rows with a key. With an affinity column, that takes a scan. */
+export async function findAffinities(map, keyText, signal) {
+  const parameters = stringify({ key: parameter(typedKey(map, keyText), map.key.type) });
+  const { rows } = await get(path`maps/${map.name}/rows`, signal, { where: "__key = :key", parameters, limit: MAX_NAMESAKES });
+  return rows.map(({ affinity }) => affinity);
+}
+
+/** A row with its lineage, or null. It is read in a batch, which takes any key, and answers an absent row without an error. */
+export async function fetchRow(map, keyText, affinity, signal) {
+  const body = [{ __key: typedKey(map, keyText), __affinity: affinity ?? undefined }];
+  const { rows: [found] } = await request("POST", path`maps/${map.name}/get`, { body, signal });
+  if (found?.error) throw Object.assign(new Error(found.error), { hint: found.hint, isTransient: true });
+  return found;
+}
+
 function FindAffinity(props) {
   const { map, keyText } = props;
   const [hasNone, setHasNone] = useState(false);
-  async function load(signal) {
-    const parameters = stringify({ key: parameter(typedKey(map, keyText), map.key.type) });
-    const { rows } = await get(path`maps/${map.name}/rows`, signal, { where: "__key = :key", parameters, limit: MAX_NAMESAKES });
-    return rows.map(({ affinity }) => affinity);
-  }
-  const poll = usePoll(load, []);
+  const poll = usePoll((signal) => findAffinities(map, keyText, signal), []);
   const isUnique = poll.data?.length === 1;
   useEffect(() => void (isUnique && poll.data[0] != null && setParams({ affinity: poll.data[0] }, { replace: true })), [poll.data]);
   if (hasNone || (isUnique && poll.data[0] == null)) return html`<${Row} ...${props} />`;
@@ -62,15 +71,8 @@ function FindAffinity(props) {
 }
 
 function Row({ map, keyText, affinity, change }) {
-  // A batch, because it takes any key, and answers an absent row without an error.
-  async function load(signal) {
-    const body = [{ __key: typedKey(map, keyText), __affinity: affinity }];
-    const { rows: [found] } = await request("POST", path`maps/${map.name}/get`, { body, signal });
-    if (found?.error) throw Object.assign(new Error(found.error), { hint: found.hint, isTransient: true });
-    return found;
-  }
   // Reasons, late scores and labels follow the write. But a read would keep a row with `max_idle` from expiring.
-  const poll = usePoll(load, [], map.spec.max_idle ? undefined : 3000);
+  const poll = usePoll((signal) => fetchRow(map, keyText, affinity, signal), [], map.spec.max_idle ? undefined : 3000);
   return html`
     <${Loaded} poll=${poll}>${(stored) => !stored ? html`<${NoRow} map=${map} keyText=${keyText} />` : html`
       <${Context} status=${stored.row.__context} />

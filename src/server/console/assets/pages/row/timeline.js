@@ -20,30 +20,32 @@ export function Timeline({ map, stored: { key, row } }) {
   const newest = (condition, limit) => `SELECT * FROM ${identifier(map.name)} WHERE ${condition} ORDER BY ${at.name} DESC, __key DESC LIMIT ${limit}`;
   const [statement, parameters] = [newest(`${entity.name} = :entity AND ${at.name} <= :at`, EVENTS), { entity: entity.value, at: at.value }];
   const poll = usePoll(async (signal) => records(await select(statement, signal, parameters)), [statement, stringify(parameters)]);
-  const [showsAll, toggle] = useShowAll();
   const isCurrent = (event) => exact(event[map.key.name]) === exact(key);
   const note = poll.data && `${poll.data.length === EVENTS ? "The last " : ""}${plural(poll.data.length, "stored event")} up to the time of this one, in UTC.`;
   const all = href(["maps", map.name], { sql: newest(`${entity.name} = ${literal(row[map.entity.name], map.entity.type)}`, 500) });
   return html`
     <${Card} title="Timeline of ${brief(row[map.entity.name])}" note=${note} tools=${html`<a href=${all}>Query later events too</a>`}>
-      <${Loaded} poll=${poll}>${(events) => html`
-        ${events.length > 1 && html`<${Plot} map=${map} events=${events} isCurrent=${isCurrent} />`}
-        <${Table} label="Events" columns=${columns(map)} rows=${showsAll ? events : events.slice(0, LISTED_EVENTS)} isCurrent=${isCurrent} empty="No events are stored." />
-        ${events.length > LISTED_EVENTS && html`<div>${toggle(events.length)}</div>`}`}
-      <//>
+      <${Loaded} poll=${poll}>${(events) => html`<${Events} map=${map} events=${events} isCurrent=${isCurrent} />`}<//>
     <//>`;
 }
 
-const linkTo = (map, event) => rowHref(map.name, event[map.key.name], event[map.entity.name]);
-
-function columns(map) {
-  return [
+/** Rows as a plot and a table, given the newest first. */
+export function Events({ map, events, isCurrent = () => false, showsEntity }) {
+  const [showsAll, toggle] = useShowAll();
+  const timed = events.filter((event) => map.time && event[map.time.name]);
+  const columns = [
     { title: map.key.name, cell: (event) => html`<a href=${linkTo(map, event)}>${brief(event[map.key.name])}</a>` },
-    valueColumn(map.time),
+    ...[map.time, showsEntity && map.entity].filter(Boolean).map((column) => valueColumn(column)),
     ...resultColumns(map),
-    ...map.notable.slice(0, 5).map((column) => valueColumn(column)),
+    ...[...map.labels.slice(0, 2), ...map.notable.slice(0, 5)].map((column) => valueColumn(column)),
   ];
+  return html`
+    ${timed.length > 1 && html`<${Plot} map=${map} events=${timed} isCurrent=${isCurrent} />`}
+    <${Table} label="Events" columns=${columns} rows=${showsAll ? events : events.slice(0, LISTED_EVENTS)} isCurrent=${isCurrent} empty="No events are stored." />
+    ${events.length > LISTED_EVENTS && html`<div>${toggle(events.length)}</div>`}`;
 }
+
+const linkTo = (map, event) => rowHref(map.name, event[map.key.name], event[map.entity?.name]);
 
 /** Each event is a stem at its time, as high as its score. */
 function Plot({ map, events, isCurrent }) {

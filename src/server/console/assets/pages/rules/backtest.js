@@ -1,0 +1,71 @@
+// A draft compared with the stable revision on stored rows.
+
+import { useState } from "preact/hooks";
+import { get, path, post } from "../../api.js";
+import { count, percent, plural } from "../../format.js";
+import { usePoll } from "../../poll.js";
+import { cli, identifier } from "../../quote.js";
+import { isFloat, isNumeric } from "../../schema.js";
+import { Choice } from "../../ui/form.js";
+import { html } from "../../ui/html.js";
+import { Card, Command, Empty, Loaded, Notice, Problem } from "../../ui/layout.js";
+import { Outcome, Table } from "../../ui/table.js";
+import { Report } from "../models/comparison.js";
+import { useStored } from "./draft.js";
+
+/** `file` is the draft, or null while it has errors. */
+export function Backtest({ map, binding, file }) {
+  const label = map.labels.find(({ type }) => type === "bool");
+  const sums = map.notable.filter(({ type }) => isNumeric(type));
+  const [last, setLast] = useStored(`backtest.${binding}`);
+  const [options, setOptions] = useState(last?.options ?? { where: "", label: label ? `${identifier(label.name)} IS TRUE` : "", sum: sums.find(({ type }) => isFloat(type))?.name ?? "" });
+  const [{ isStarting, error }, setState] = useState({});
+  const given = { baseline: "stable", ...Object.fromEntries(Object.entries(options).filter(([, text]) => text.trim())) };
+  const report = usePoll(last && ((signal) => get(path`jobs/${last.job}/report`, signal)), [last?.job]);
+  const isRunning = isStarting || report.isBusy;
+
+  async function start(event) {
+    event.preventDefault();
+    if (isRunning) return;
+    setState({ isStarting: true });
+    try {
+      const { job } = await post(path`bindings/${binding}/backtest`, { file, ...given });
+      setLast({ job, file, options });
+      setState({});
+    } catch (error) {
+      setState({ error });
+    }
+  }
+  const condition = (title, name, placeholder) => html`
+    <label class="grow">${title}<input class="code" spellcheck=${false} autocomplete="off" placeholder=${placeholder} value=${options[name]} onInput=${(event) => setOptions({ ...options, [name]: event.target.value })} /></label>`;
+  return html`
+    <${Card} title="Backtest" note="The draft and the stable revision decide the stored rows again. No row is changed.">
+      <form class="filters" onSubmit=${start}>
+        ${condition("Rows", "where", "all, or a SQL condition")}
+        ${condition("Positive if", "label", "a SQL condition on a label")}
+        <${Choice} label="Sum of" value=${options.sum} options=${[["", "no column"], ...sums.map(({ name }) => name)]} onChange=${(sum) => setOptions({ ...options, sum })} />
+        <button class="primary" disabled=${!file} aria-disabled=${isRunning}>${isRunning ? "Running…" : "Run backtest"}</button>
+      </form>
+      ${label && html`<small>With <code>${label.name} IS TRUE</code>, a row without a label is negative. With <code>${label.name}</code> alone, it is left out.</small>`}
+      ${error && html`<${Problem} error=${error} />`}
+      ${last && file && last.file !== file && report.data && html`<${Notice} tone="warn">This result is that of an earlier draft.<//>`}
+      ${!last ? html`<${Empty}>No backtest has run yet.<//>` : html`
+        <${Loaded} poll=${report} tone="warn">${(data) => html`<${Report} map=${map.name} noun="row" report=${data}>${data.quality && html`<${Quality} ...${data.quality} />`}<//>`}<//>`}
+      <${Command} text=${cli("binding backtest", [binding], { file: `${binding}.toml`, ...given })} />
+    <//>`;
+}
+
+function Quality({ labelled, positives, unlabelled, outcomes }) {
+  const pairs = [...Map.groupBy(outcomes, ({ column, outcome }) => JSON.stringify([column, outcome])).values()];
+  const both = (title, figure, format) =>
+    [["baseline", "stable"], ["candidate", "draft"]].map(([side, name]) => ({ title: `${title}, ${name}`, kind: "number", cell: (pair) => format(pair.find((one) => one.side === side)?.[figure]) }));
+  const columns = [
+    { title: "Outcome", cell: ([{ outcome }]) => html`<${Outcome} value=${outcome} />` },
+    ...both("Rows", "rows", (rows) => count(rows ?? 0)),
+    ...both("Precision", "precision", percent),
+    ...both("Recall", "recall", percent),
+  ];
+  return html`
+    <h3>Against the label: ${count(positives)} of ${plural(labelled, "row")} are positive${unlabelled > 0 ? `, and ${count(unlabelled)} more are left out` : ""}</h3>
+    <${Table} label="Precision and recall" columns=${columns} rows=${pairs} empty="There are no outcomes." />`;
+}

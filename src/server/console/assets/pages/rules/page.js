@@ -1,0 +1,68 @@
+// Rules: a draft goes from the editor through a backtest and a shadow to a guarded rollout.
+
+import { path, post } from "../../api.js";
+import { useDefinitions } from "../../poll.js";
+import { cli } from "../../quote.js";
+import { href, setParams } from "../../route.js";
+import { findMap } from "../../schema.js";
+import { Action } from "../../ui/action.js";
+import { Choice } from "../../ui/form.js";
+import { html } from "../../ui/html.js";
+import { Badge, Card, Command, Empty, Loaded, Needs, Notice, Page, Problem } from "../../ui/layout.js";
+import { useRevisionLog } from "../models/binding.js";
+import { Comparison } from "../models/comparison.js";
+import { Rollout, Rules } from "../models/rollout.js";
+import { Backtest } from "./backtest.js";
+import { useCheck, useDraft } from "./draft.js";
+import { Editor } from "./editor.js";
+
+export function RulesPage({ params }) {
+  const definitions = useDefinitions();
+  const bindings = definitions.data?.bindings.filter(({ spec }) => spec.decision) ?? [];
+  const binding = bindings.find(({ name }) => name === params.binding) ?? (params.binding ? null : bindings[0]);
+  const choice = bindings.length > 1 && html`<${Choice} label="Binding" value=${binding?.name} options=${bindings.map(({ name }) => name)} onChange=${(name) => setParams({ binding: name })} />`;
+  const content = (data) => {
+    const map = binding && findMap(data, binding.spec.map);
+    if (!map) return html`<${Empty}>Rules are the section <code>[decision]</code> of a binding. You see no such binding${params.binding && html` <code>${params.binding}</code>`}.<//>`;
+    return html`<${Needs} grant="read:${map.name}" to="see the rules"><${Workbench} key=${binding.name} map=${map} binding=${binding} models=${data.models} /><//>`;
+  };
+  return html`<${Page} title=${binding ? `Rules of ${binding.name}` : "Rules"} tools=${choice}><${Loaded} poll=${definitions}>${content}<//><//>`;
+}
+
+function Workbench({ map, binding, models }) {
+  const { name, spec, status: { revision, candidate } } = binding;
+  const { draft, isEdited, isOutdated, edit, discard } = useDraft(binding);
+  const { result, error, file } = useCheck(name, draft, isOutdated);
+  const revisionLog = useRevisionLog(binding);
+  const title = html`Draft <${Badge} tone=${isEdited ? "warn" : ""}>${isEdited ? "changed from" : "the same as"} revision ${draft.revision}<//>`;
+  return html`
+    <${Card} title=${title} note="The first rule that is true decides. A condition is SQL over the row's columns and scores."
+      tools=${isEdited && html`<button class="small" onClick=${discard}>Discard the draft</button>`}>
+      ${isOutdated && html`
+        <${Notice} tone="bad">Conflict: revision ${revision} has become stable since you began. A rollout of your draft would replace its rules, which are:<//>
+        <${Rules} decision=${spec.decision} other=${draft} />
+        <div><button onClick=${() => edit({ revision })}>Continue from revision ${revision}, with my rules</button></div>`}
+      <${Editor} draft=${draft} errors=${result?.errors ?? []} edit=${edit} />
+      ${error && html`<${Problem} error=${error} />`}
+      ${result && html`<details><summary>The resource file, <code>${name}.toml</code></summary><${Command} text=${result.file} /></details>`}
+    <//>
+    <${Backtest} map=${map} binding=${name} file=${file} />
+    <${Card} title="Rollout" tools=${html`<a href=${href(["bindings", name])}>Drift and revisions</a>`}>
+      <${StartShadow} binding=${binding} revision=${draft.revision} file=${isEdited && file} />
+    <//>
+    <${Loaded} poll=${revisionLog}>${({ revisions }) => html`<${Rollout} binding=${binding} revisions=${revisions} models=${models} />`}<//>
+    ${candidate && html`<${Comparison} binding=${binding} />`}`;
+}
+
+/** `file` is the draft, unless it has errors or no changes. */
+function StartShadow({ binding: { name, spec, status: { candidate } }, revision, file }) {
+  if (candidate) return html`<p>Revision ${candidate.revision} is the candidate. Roll it out below, or roll it back to try another draft.</p>`;
+  if (!file) return html`<p class="muted">A changed draft without errors can be compared on live writes, and then rolled out.</p>`;
+  return html`
+    <div>
+      <${Action} grant="rules:${spec.map}" tone="primary" label="Start shadow" title="Try the draft in shadow mode?"
+        text="It becomes the candidate, and is compared with revision ${revision} on live writes. It decides no row until you start its rollout."
+        command=${() => cli("binding shadow", [name], { file: `${name}.toml`, revision })}
+        run=${async () => void (await post(path`bindings/${name}/shadow`, { file, revision }))} />
+    </div>`;
+}
