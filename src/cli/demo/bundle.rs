@@ -22,6 +22,7 @@ const MANIFEST: &str =
 const SCHEMA: &str = include_str!(concat!(env!("CARGO_MANIFEST_DIR"), "/../../cluster/payments.schema.toml"));
 const BINDING: &str =
     include_str!(concat!(env!("CARGO_MANIFEST_DIR"), "/../../cluster/payments.binding.toml"));
+const SHORT_ROLLOUT: &str = "[rollout]\nhold = '10s'\nmin_rows = 500\nexempt = ['decline', 'review']\n";
 const MODEL: (&str, &[u8]) = version_file!("model.ubj");
 const SAMPLES: [(&str, &[u8]); 2] =
     [version_file!("test_data_set_0/input_0.pb"), version_file!("test_data_set_0/output_0.pb")];
@@ -54,8 +55,19 @@ pub(super) fn manifest() -> Result<Manifest> {
     Manifest::parse("models/payments/2/manifest.toml", MANIFEST)
 }
 
-/// Deploys the model, creates the map and binds the two. Payments expire after `ttl`.
-pub(super) async fn deploy(client: &Client, ttl: Option<Duration>) -> Result<Map> {
+/// Deploys the model, creates the map and binds the two.
+pub(super) async fn deploy(client: &Client) -> Result<Map> {
+    deploy_with(client, SCHEMA, BINDING).await
+}
+
+/// As [`deploy`], but payments expire after `ttl`, `is_fraud` is a label, and a guarded rollout is short enough to be watched.
+pub(super) async fn deploy_for_analysts(client: &Client, ttl: Duration) -> Result<Map> {
+    let schema = SCHEMA.replace(r#""is_fraud","#, r#""is_fraud", label = true,"#);
+    deploy_with(client, &format!("ttl = '{}s'\n{schema}", ttl.as_secs()), &[BINDING, SHORT_ROLLOUT].concat())
+        .await
+}
+
+async fn deploy_with(client: &Client, schema: &str, binding: &str) -> Result<Map> {
     let file = |(path, bytes): (&str, &'static [u8])| (path.to_owned(), Bytes::from_static(bytes));
     let deployment = Deployment {
         name: "payments".to_owned(),
@@ -66,17 +78,18 @@ pub(super) async fn deploy(client: &Client, ttl: Option<Duration>) -> Result<Map
         ..Deployment::default()
     };
     client.deploy(deployment).await?;
-    let ttl = ttl.map(|ttl| format!("ttl = \"{}s\"\n", ttl.as_secs())).unwrap_or_default();
-    client.create_map(MAP, Some(&(ttl + SCHEMA))).await?;
-    client.apply_binding(BINDING).await?;
+    client.create_map(MAP, Some(schema)).await?;
+    client.apply_binding(binding).await?;
     client.map(MAP).await
 }
 
-/// Adds a candidate to the binding that declines at a lower score. Its guarded rollout is short enough to be watched.
+/// Adds a candidate to the binding of [`deploy_for_analysts`] that declines at a lower score.
 pub(super) async fn shadow_stricter_rules(client: &Client) -> Result<()> {
-    let file = BINDING.replace("fraud > 0.9", "fraud > 0.7")
-        + "[rollout]\nhold = '10s'\nmin_rows = 500\nexempt = ['decline', 'review']\n";
-    client.call(Shadow { binding: BINDING_NAME.to_owned(), model: None, file: Some(file) }).await.map(drop)
+    let file = BINDING.replace("fraud > 0.9", "fraud > 0.7") + SHORT_ROLLOUT;
+    client
+        .call(Shadow { binding: BINDING_NAME.to_owned(), file: Some(file), ..Shadow::default() })
+        .await
+        .map(drop)
 }
 
 #[cfg(test)]

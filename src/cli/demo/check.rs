@@ -269,9 +269,9 @@ mod tests {
     async fn a_payment_without_an_acknowledgement_may_be_stored_or_not() {
         const SEED: u64 = 1;
         let nodes = Nodes::start(1, 0).await.unwrap();
-        let map = bundle::deploy(&Client::connect(&nodes.addresses()).await.unwrap(), None).await.unwrap();
+        let map = bundle::deploy(&Client::connect(&nodes.addresses()).await.unwrap()).await.unwrap();
         let alerts = Alerts::listen(&map, Live::new(Output::new(true))).await.unwrap();
-        let (stream, description) = (Stream::new(map.clone(), SEED), map.description());
+        let (stream, description) = (Stream::new(map.clone(), Simulator::new(SEED)), map.description());
         let card = Simulator::new(SEED).next().unwrap().card;
         let payments: Vec<_> = Simulator::new(SEED).filter(|payment| payment.card == card).take(3).collect();
         for payment in &payments {

@@ -3,8 +3,11 @@
 
 use std::collections::HashMap;
 
-use super::{bundle, check::Scorer, nodes::Nodes};
-use crate::payments::{Inputs, Ledger, Simulator};
+use super::{bundle, check::Scorer, nodes::Nodes, serve::REFERENCE};
+use crate::payments::{
+    Inputs, Ledger, Simulator,
+    renewals::{PAYMENTS_PER_DAY, with_renewals},
+};
 use embergrid_api::report::drift::{DriftReport, MAJOR_FOLD_CHANGE, MAJOR_PSI};
 use embergrid_client::Client;
 use embergrid_core::{
@@ -117,7 +120,7 @@ fn count(plan: &SharePlan, rows: &[&Served]) -> ShareCounts {
 #[tokio::test(flavor = "multi_thread")]
 async fn an_ordinary_week_raises_no_alert_but_no_or_tenfold_declines_do() {
     let nodes = Nodes::start(1, 0).await.unwrap();
-    bundle::deploy(&Client::connect(&nodes.addresses()).await.unwrap(), None).await.unwrap();
+    bundle::deploy(&Client::connect(&nodes.addresses()).await.unwrap()).await.unwrap();
     let (view, hours) = (nodes.first().view(), two_weeks());
     let (reference, week) = hours.split_at(WEEK);
     assert!(week.iter().flatten().count() > 90_000);
@@ -135,6 +138,32 @@ async fn an_ordinary_week_raises_no_alert_but_no_or_tenfold_declines_do() {
         let alerts = monitor.alerts();
         let times = |name| alerts.iter().filter(|alert| *alert == name).count();
         assert_eq!(["score fraud", "outcome decline", "rule high_risk"].map(times), [1, 2, 2], "{alerts:?}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_payments_of_a_serving_demo_raise_no_alert_at_first_or_weeks_later() {
+    let nodes = Nodes::start(1, 0).await.unwrap();
+    bundle::deploy(&Client::connect(&nodes.addresses()).await.unwrap()).await.unwrap();
+    let days = |first: u64, count: u64| first * PAYMENTS_PER_DAY..(first + count) * PAYMENTS_PER_DAY;
+    let (periods, mut ledgers) = ([REFERENCE, days(24, 4), days(42, 2)], HashMap::<String, Ledger>::new());
+    let mut inputs = vec![Vec::new(); periods.len()];
+    for payment in with_renewals(1).take(periods[2].end as usize) {
+        let ledger = ledgers.entry(payment.card.clone()).or_default();
+        if let Some(at) = periods.iter().position(|period| period.contains(&payment.id.unsigned_abs())) {
+            inputs[at].push(payment.inputs(ledger.features(&payment)));
+        }
+        ledger.add(payment);
+    }
+    let scorer = Scorer::load().unwrap();
+    let mut served = inputs
+        .iter()
+        .map(|inputs| Vec::from_iter(inputs.iter().zip(scorer.score(inputs).unwrap()).map(Served::new)));
+    let (view, reference) = (nodes.first().view(), served.next().unwrap());
+    let mut monitor = Monitor::new(view.maps.values().next().unwrap(), &Vec::from_iter(&reference));
+    for (at, period) in served.enumerate() {
+        monitor.add(&period, 1);
+        assert_eq!(monitor.alerts(), [""; 0], "period {at}");
     }
 }
 

@@ -7,6 +7,7 @@ mod check;
 mod contention;
 #[cfg(test)]
 mod drift_tests;
+mod labels;
 mod live;
 mod marks;
 mod next;
@@ -146,9 +147,9 @@ impl Demo {
                 many => format!("{many} nodes in this process; each payment is on two of them"),
             },
         );
-        let map = bundle::deploy(&Client::connect(&nodes.addresses()).await?, None).await?;
+        let map = bundle::deploy(&Client::connect(&nodes.addresses()).await?).await?;
         let alerts = Alerts::listen(&map, live.clone()).await?;
-        let stream = Stream::new(map, self.seed);
+        let stream = Stream::new(map, Simulator::new(self.seed));
         let length = Duration::from_secs(self.seconds);
         let measured = tokio::select! {
             measured = script::play(length, &mut nodes, &stream, &live, &interrupt) => measured?,

@@ -1,26 +1,37 @@
 //! `embergrid demo --serve`: a cluster with a steady stream of payments, to be looked at in the console.
 
-use std::time::Duration;
+use std::{ops::Range, time::Duration};
 
 use serde_json::json;
 
 use super::{
     bundle,
+    labels::{self, Labels},
     live::Live,
     nodes::Nodes,
-    stream::{Arrivals, MAX_PAYMENTS, Stream},
+    stream::{Arrivals, Stream},
 };
-use crate::{command_env::CommandEnv, failure::Result, figures::count, interrupt::Interrupt};
+use crate::{
+    command_env::CommandEnv,
+    failure::Result,
+    figures::count,
+    interrupt::Interrupt,
+    payments::renewals::{LIFETIME_DAYS, PAYMENTS_PER_DAY, with_renewals},
+};
 use embergrid_api::admin::SetDriftReference;
+use embergrid_base::types::Error;
 use embergrid_client::{Client, Map};
-use embergrid_core::drift;
 
 /// The number of payments that stay in memory at the steady rate. Older ones expire.
 const KEPT_PAYMENTS: u64 = 200_000;
-/// The duration of the first phase, which fills the windows of the cards.
-const WARM_UP: Duration = Duration::from_secs(3);
-/// The most payments of that phase, in a second.
-const WARM_UP_RATE: f64 = 20_000.0;
+/// The number of payments after which the simulation starts again: simulated time runs faster than real time, and the grid refuses
+/// payments from the future. By then the first rows have expired.
+const EPISODE: usize = 5 * KEPT_PAYMENTS as usize;
+/// The ids of the payments that are the reference for drift: the first week with full windows.
+pub(super) const REFERENCE: Range<u64> =
+    LIFETIME_DAYS * PAYMENTS_PER_DAY..(LIFETIME_DAYS + 7) * PAYMENTS_PER_DAY;
+/// The factor by which payments come faster during the warm-up.
+const WARM_UP_SPEED: f64 = 100.0;
 
 /// The settings of a demo that keeps running.
 pub(super) struct Serve {
@@ -47,18 +58,25 @@ impl Serve {
         nodes.replicated().await;
         let client = Client::connect(&nodes.addresses()).await?;
         let ttl = Duration::from_secs(KEPT_PAYMENTS / u64::from(self.rate));
-        let map = bundle::deploy(&client, Some(ttl)).await?;
-        live.say("warm-up", "some days of payments, to fill the windows of the cards");
-        let stream = Stream::new(map.clone(), self.seed);
-        while stream.acknowledged.count() < drift::MIN_ROWS as u64 {
-            let phase = stream.run(Arrivals::PerSecond(WARM_UP_RATE), tokio::time::sleep(WARM_UP)).await?;
-            phase.refusal.map_or(Ok(()), Err)?;
-        }
-        let (binding, condition) = (bundle::BINDING_NAME.to_owned(), "true".to_owned());
-        client.call(SetDriftReference { binding, condition, ..Default::default() }).await?;
+        let map = bundle::deploy_for_analysts(&client, ttl).await?;
         bundle::shadow_stricter_rules(&client).await?;
         self.announce(env, nodes.first_address(), ttl)?;
-        self.pay(&map, stream, &live).await
+        live.say("warm-up", "the first weeks of payments come faster, to fill the windows of the cards");
+        let (mut episode, hurried) = (Episode::new(&map, self.seed), f64::from(self.rate) * WARM_UP_SPEED);
+        episode.hurry_to(REFERENCE.end + labels::DELAY, hurried).await?;
+        let (binding, condition) = (
+            bundle::BINDING_NAME.to_owned(),
+            format!("id >= {} AND id < {}", REFERENCE.start, REFERENCE.end),
+        );
+        if let Err(refusal) =
+            client.call(SetDriftReference { binding, condition, ..Default::default() }).await
+        {
+            live.say("refused", refusal);
+        }
+        // Less than some days would be no fair sample of the hours, or of the cards.
+        episode.hurry_to(episode.sent + 4 * PAYMENTS_PER_DAY, hurried).await?;
+        live.say("steady", "the warm-up is over");
+        self.pay(episode, &live).await
     }
 
     fn announce(&self, env: &CommandEnv, address: &str, ttl: Duration) -> Result {
@@ -73,20 +91,54 @@ impl Serve {
         Ok(env.output.answer(&json!({ "console": console, "addr": address }), text)?)
     }
 
-    /// Writes payments without end. Simulated time runs faster than real time, and the grid refuses payments from the future, so the
-    /// simulation starts again after [`MAX_PAYMENTS`]. By then its first rows have expired.
-    async fn pay(&self, map: &Map, mut stream: Stream, live: &Live) -> Result {
-        const _: () = assert!(MAX_PAYMENTS >= 2 * KEPT_PAYMENTS);
-        const PHASE: Duration = Duration::from_secs(10);
+    /// Writes payments without end.
+    async fn pay(&self, mut episode: Episode, live: &Live) -> Result {
         loop {
-            let phase = stream.run(Arrivals::PerSecond(self.rate.into()), tokio::time::sleep(PHASE)).await?;
-            if let Some(refusal) = phase.refusal {
+            let before = episode.sent;
+            if let Some(refusal) =
+                episode.run(Arrivals::PerSecond(self.rate.into()), Duration::from_secs(10)).await?
+            {
                 live.say("refused", refusal);
             }
-            if phase.sent == 0 {
-                map.forget_idle(Duration::ZERO).await?;
-                stream = Stream::new(map.clone(), self.seed);
+            if episode.sent == before {
+                episode.map.forget_idle(Duration::ZERO).await?;
+                episode = Episode::new(&episode.map, self.seed);
             }
         }
+    }
+}
+
+/// One run of the simulation: payments, and their late labels.
+struct Episode {
+    map: Map,
+    stream: Stream,
+    labels: Labels,
+    sent: u64,
+}
+
+impl Episode {
+    fn new(map: &Map, seed: u64) -> Self {
+        let payments = || with_renewals(seed).take(EPISODE);
+        Episode {
+            map: map.clone(),
+            stream: Stream::new(map.clone(), payments()),
+            labels: Labels::new(payments()),
+            sent: 0,
+        }
+    }
+
+    /// Writes payments for some time, and then the labels that are due. Returns the first refusal.
+    async fn run(&mut self, arrivals: Arrivals, time: Duration) -> Result<Option<Error>> {
+        let phase = self.stream.run(arrivals, tokio::time::sleep(time)).await?;
+        self.sent += phase.sent;
+        Ok(phase.refusal.or(self.labels.report(&self.map, self.sent).await.err()))
+    }
+
+    /// Writes at a rate per second until at least `count` payments are sent.
+    async fn hurry_to(&mut self, count: u64, rate: f64) -> Result {
+        while self.sent < count {
+            self.run(Arrivals::PerSecond(rate), Duration::from_millis(200)).await?;
+        }
+        Ok(())
     }
 }

@@ -21,7 +21,7 @@ use super::{
     marks::Marks,
     phase::{Answer, Outage, Phase},
 };
-use crate::{clock::now, payments::Simulator};
+use crate::{clock::now, payments};
 use embergrid_base::{
     row::Schema,
     types::{Error, Key, Result},
@@ -52,10 +52,13 @@ impl Arrivals {
     }
 }
 
-/// Writes the payments of one seed to a map, across all phases.
+/// Simulated payments, in order of time.
+type Simulation = dyn Iterator<Item = payments::Payment> + Send;
+
+/// Writes simulated payments to a map, across all phases.
 pub(super) struct Stream {
     map: Map,
-    simulator: Arc<Mutex<Simulator>>,
+    simulator: Arc<Mutex<Simulation>>,
     /// The payments that were sent. One that was not acknowledged may still be stored.
     pub(super) sent: Marks,
     /// The payments that were acknowledged.
@@ -73,10 +76,10 @@ struct Payment {
 }
 
 impl Stream {
-    pub(super) fn new(map: Map, seed: u64) -> Self {
+    pub(super) fn new(map: Map, payments: impl Iterator<Item = payments::Payment> + Send + 'static) -> Self {
         Stream {
             map,
-            simulator: Arc::new(Mutex::new(Simulator::new(seed))),
+            simulator: Arc::new(Mutex::new(payments)),
             sent: Marks::below(MAX_PAYMENTS + 1),
             acknowledged: Marks::below(MAX_PAYMENTS + 1),
             outage: OnceLock::new(),
@@ -90,7 +93,7 @@ impl Stream {
         let (sender, payments) = mpsc::channel(IN_FLIGHT);
         let (simulator, told) = (Arc::clone(&self.simulator), Arc::clone(&is_over));
         let simulation = tokio::task::spawn_blocking(move || {
-            simulate(&mut simulator.lock(), &schema, arrivals, start, &told, &sender)
+            simulate(&mut *simulator.lock(), &schema, arrivals, start, &told, &sender)
         });
         let end = async {
             end.await;
@@ -125,7 +128,7 @@ impl Stream {
 /// Emits payments at their scheduled times. Needs its own thread, because the runtime's timer has a
 /// resolution of one millisecond.
 fn simulate(
-    payments: &mut Simulator,
+    payments: &mut Simulation,
     schema: &Schema,
     arrivals: Arrivals,
     start: Instant,

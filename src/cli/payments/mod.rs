@@ -11,6 +11,7 @@ mod draw;
 mod fraud;
 mod inputs;
 mod ledger;
+pub(super) mod renewals;
 #[cfg(test)]
 mod tests;
 mod world;
