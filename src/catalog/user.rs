@@ -21,8 +21,8 @@ pub struct User {
     pub name: String,
     /// The user's grants. A change closes the user's streams, so that open streams need not be checked again.
     pub grants: BTreeSet<Grant>,
-    /// The digest of its access token.
-    pub token: Digest,
+    /// The digest of its access token; none for the user of a [provider](super::Provider).
+    pub token: Option<Digest>,
     /// The token before a rotation, while it is still valid.
     pub previous: Option<PreviousToken>,
 }
@@ -49,6 +49,10 @@ pub enum Action<'a> {
     Write(&'a str),
     /// Writes rows of a map depending on their contents, and so can reveal them.
     Update(&'a str),
+    /// Sets a label of a row.
+    Label(&'a str),
+    /// Rolls out other rules for a binding of a map.
+    ChangeRules(&'a str),
     /// Creates or drops a map, binds a model to it, or runs a job on it.
     Define(&'a str),
     /// Reads a model's inputs and outputs.
@@ -75,6 +79,7 @@ impl User {
     pub fn may(&self, action: Action<'_>) -> bool {
         match action {
             Action::Update(map) => self.may(Action::Read(map)) && self.may(Action::Write(map)),
+            Action::Label(map) if self.may(Action::Update(map)) => true,
             _ => self.grants.iter().any(|grant| allows(grant, action)),
         }
     }
@@ -98,7 +103,7 @@ impl User {
     pub fn tokens(&self, now: Timestamp) -> impl Iterator<Item = (Digest, Option<Timestamp>)> {
         let previous = self.previous.filter(|previous| now < previous.expires_at);
         let previous = previous.map(|previous| (previous.token, Some(previous.expires_at)));
-        std::iter::once((self.token, None)).chain(previous)
+        self.token.map(|token| (token, None)).into_iter().chain(previous)
     }
 }
 
@@ -109,10 +114,17 @@ fn allows(grant: &Grant, action: Action<'_>) -> bool {
         (Grant::All, _) | (_, Action::Connect) => true,
         (Grant::Read(maps), Action::Read(map))
         | (Grant::Write(maps), Action::Write(map))
+        | (Grant::Label(maps), Action::Label(map))
+        | (Grant::Rules(maps) | Grant::Admin(maps), Action::ChangeRules(map))
         | (Grant::Admin(maps), Action::Define(map))
-        | (Grant::Read(maps) | Grant::Write(maps) | Grant::Admin(maps), Action::Describe(map)) => {
-            maps.matches(map)
-        }
+        | (
+            Grant::Read(maps)
+            | Grant::Write(maps)
+            | Grant::Label(maps)
+            | Grant::Rules(maps)
+            | Grant::Admin(maps),
+            Action::Describe(map),
+        ) => maps.matches(map),
         (Grant::Code(processors), Action::DeployProcessor(name)) => processors.matches(name),
         (Grant::Deploy(models), Action::Deploy(model))
         | (
@@ -140,6 +152,8 @@ impl Action<'_> {
             | Action::Read(name)
             | Action::Write(name)
             | Action::Update(name)
+            | Action::Label(name)
+            | Action::ChangeRules(name)
             | Action::Define(name)
             | Action::DescribeModel(name)
             | Action::Predict(name)
@@ -160,6 +174,8 @@ impl Action<'_> {
             Action::Read(_) => format!("`read:{name}`"),
             Action::Write(_) => format!("`write:{name}`"),
             Action::Update(_) => format!("`read:{name}` together with `write:{name}`"),
+            Action::Label(_) => format!("`label:{name}`, or `read:{name}` together with `write:{name}`"),
+            Action::ChangeRules(_) => format!("`admin:{name}`; for rules alone, `rules:{name}`"),
             Action::Define(_) => format!("`admin:{name}`"),
             Action::DescribeModel(_) => format!("`predict:{name}`, `deploy:{name}` or `monitor`"),
             Action::Predict(_) => format!("`predict:{name}`"),
@@ -183,6 +199,8 @@ impl fmt::Display for Action<'_> {
             Action::Read(_) => write!(f, "read the map `{name}`"),
             Action::Write(_) => write!(f, "write to the map `{name}`"),
             Action::Update(_) => write!(f, "both read and write rows of the map `{name}`"),
+            Action::Label(_) => write!(f, "label rows of the map `{name}`"),
+            Action::ChangeRules(_) => write!(f, "change the bindings of the map `{name}`"),
             Action::Define(_) => write!(f, "define the map `{name}`, its bindings or its jobs"),
             Action::DescribeModel(_) => write!(f, "see the model `{name}`"),
             Action::Predict(_) => write!(f, "run the model `{name}`"),
@@ -202,10 +220,16 @@ mod tests {
 
     fn user(grants: &[&str]) -> User {
         let grants = grants.iter().map(|grant| grant.parse().unwrap()).collect();
-        User { id: Default::default(), name: "u".into(), grants, token: Digest::of(b"t"), previous: None }
+        User {
+            id: Default::default(),
+            name: "u".into(),
+            grants,
+            token: Some(Digest::of(b"t")),
+            previous: None,
+        }
     }
 
-    const ACTIONS: [Action<'static>; 14] = [
+    const ACTIONS: [Action<'static>; 16] = [
         Action::Connect,
         Action::Describe("m"),
         Action::Read("m"),
@@ -220,6 +244,8 @@ mod tests {
         Action::DescribeConnection("m"),
         Action::UseConnection("m"),
         Action::DeployProcessor("m"),
+        Action::Label("m"),
+        Action::ChangeRules("m"),
     ];
 
     /// The actions that each grant allows, one digit per action.
@@ -230,20 +256,22 @@ mod tests {
             ACTIONS.iter().map(|action| if user.may(*action) { '1' } else { '0' }).collect()
         };
         for (grants, expected) in [
-            (&[][..], "00000000000000"),
-            (&["read:m"], "11100000000000"),
-            (&["write:m"], "11010000000000"),
-            (&["read:m", "write:*"], "11111000000000"),
-            (&["read:m", "write:n"], "11100000000000"),
-            (&["admin:m"], "11000100000000"),
-            (&["predict:m"], "10000010001000"),
-            (&["deploy:m"], "10000011001000"),
-            (&["read:n", "write:n", "admin:n", "deploy:n"], "10000000000000"),
-            (&["code:m"], "10000000000001"),
-            (&["connect:m"], "10000000000110"),
-            (&["monitor"], "10000010100000"),
-            (&["operate"], "10000010110100"),
-            (&["all"], "11111111111111"),
+            (&[][..], "0000000000000000"),
+            (&["read:m"], "1110000000000000"),
+            (&["write:m"], "1101000000000000"),
+            (&["read:m", "write:*"], "1111100000000010"),
+            (&["read:m", "write:n"], "1110000000000000"),
+            (&["admin:m"], "1100010000000001"),
+            (&["label:m"], "1100000000000010"),
+            (&["rules:m"], "1100000000000001"),
+            (&["predict:m"], "1000001000100000"),
+            (&["deploy:m"], "1000001100100000"),
+            (&["read:n", "write:n", "admin:n", "deploy:n"], "1000000000000000"),
+            (&["code:m"], "1000000000000100"),
+            (&["connect:m"], "1000000000011000"),
+            (&["monitor"], "1000001010000000"),
+            (&["operate"], "1000001011010000"),
+            (&["all"], "1111111111111111"),
         ] {
             assert_eq!(allowed(grants), expected, "{grants:?}");
         }
@@ -269,7 +297,7 @@ mod tests {
         let previous = PreviousToken { token: Digest::of(b"old"), expires_at: Timestamp(10) };
         let user = User { previous: Some(previous), ..user(&["all"]) };
         let tokens = |now| user.tokens(Timestamp(now)).collect::<Vec<_>>();
-        assert_eq!(tokens(9), [(user.token, None), (previous.token, Some(Timestamp(10)))]);
-        assert_eq!(tokens(10), [(user.token, None)]);
+        assert_eq!(tokens(9), [(Digest::of(b"t"), None), (previous.token, Some(Timestamp(10)))]);
+        assert_eq!(tokens(10), [(Digest::of(b"t"), None)]);
     }
 }

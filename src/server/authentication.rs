@@ -2,6 +2,7 @@
 
 use std::{
     collections::BTreeSet,
+    net::IpAddr,
     sync::{Arc, LazyLock},
 };
 
@@ -42,11 +43,7 @@ impl Authenticator {
     /// Identifies the caller of a request, who is charged its memory and time from now on. A refusal is written to the audit log.
     pub(super) async fn caller(&self, request: &Parts) -> Result<Caller> {
         let connection = request.extensions.get::<Connection>();
-        let (call, address) = (call_at(request.uri.path()), connection.and_then(|it| it.address));
-        if self.requires_tls {
-            check_private(connection)
-                .inspect_err(|error| self.service.audit_refusal(call, address, error))?;
-        }
+        let (call, address) = (call_at(request.uri.path()), self.check_transport(request)?);
         let caller = self.service.authenticate(call, address, || bearer_token(&request.headers)).await?;
         if let Some(connection) = connection {
             connection.assign(caller.tenant());
@@ -55,6 +52,18 @@ impl Authenticator {
             memory.assign(caller.tenant());
         }
         Ok(caller)
+    }
+
+    /// Refuses a request without TLS where that is required, and returns the client's address.
+    pub(super) fn check_transport(&self, request: &Parts) -> Result<Option<IpAddr>> {
+        let connection = request.extensions.get::<Connection>();
+        let address = connection.and_then(|it| it.address);
+        if self.requires_tls {
+            check_private(connection).inspect_err(|error| {
+                self.service.audit_refusal(call_at(request.uri.path()), address, error)
+            })?;
+        }
+        Ok(address)
     }
 
     /// The tenant to charge for a request before it is routed.
@@ -111,7 +120,7 @@ fn bearer_token(headers: &HeaderMap) -> Result<AccessToken> {
         let (scheme, token) = text.split_at_checked(SCHEME.len())?;
         scheme.eq_ignore_ascii_case(SCHEME).then_some(token)?.trim().parse().ok()
     });
-    token.ok_or_else(|| refuse("the `authorization` header contains no valid access token"))
+    token.ok_or_else(|| refuse("the `authorization` header contains no valid access token of at most 12 KiB"))
 }
 
 #[cfg(test)]

@@ -253,6 +253,11 @@ impl MapId {
         !self.is_outbox() && self != Self::JOB_POSITIONS && self != Self::REMOVALS
     }
 
+    /// The same table or section of another map.
+    pub fn with_owner(self, owner: MapId) -> MapId {
+        MapId(self.0 - self.owner().0 + owner.0)
+    }
+
     /// The map that this table or section belongs to.
     pub fn owner(self) -> MapId {
         MapId(self.0 % Self::MAX_MAPS)

@@ -31,6 +31,15 @@ impl Key {
         };
         Ok(key)
     }
+
+    /// The text from which [`parse`](Self::parse) reads the key, without its affinity.
+    pub fn text(&self) -> String {
+        match self.payload() {
+            KeyRef::I64(number) => number.to_string(),
+            KeyRef::Str(text) => text.to_owned(),
+            KeyRef::Bytes(bytes) => STANDARD.encode(bytes),
+        }
+    }
 }
 
 /// As it stands in JSON: a number, text, or base64.

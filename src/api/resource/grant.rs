@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 use embergrid_base::types::{Error, check_name, nearest, shown_name};
 
 /// Permits one kind of action. Grants do not include each other, but for [`All`](Grant::All),
+/// [`Admin`](Grant::Admin), which includes [`Rules`](Grant::Rules),
 /// [`Deploy`](Grant::Deploy), which includes [`Predict`](Grant::Predict), and
 /// [`Operate`](Grant::Operate), which includes [`Monitor`](Grant::Monitor).
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -18,6 +19,10 @@ pub enum Grant {
     Read(NamePattern),
     /// `write:MAPS`: writes and removes rows. Without `read` it learns no more of a row than whether it was there to be removed.
     Write(NamePattern),
+    /// `label:MAPS`: sets the labels of stored rows, one at a time, and no other column.
+    Label(NamePattern),
+    /// `rules:MAPS`: with `read`, tries other rules in a shadow, starts their guarded rollout, and rolls them back.
+    Rules(NamePattern),
     /// `admin:MAPS`: creates and drops maps, binds models to them, runs jobs on them.
     Admin(NamePattern),
     /// `predict:MODELS`: runs models on inputs that are not stored.
@@ -35,11 +40,13 @@ pub enum Grant {
 }
 
 /// The syntax of grants, for messages.
-const FORMS: &str = "grants are read:MAP, write:MAP, admin:MAP, predict:MODEL, deploy:MODEL, code:PROCESSOR, connect:CONNECTION, operate, monitor and all; `*` ends a pattern";
+const FORMS: &str = "grants are read:MAP, write:MAP, label:MAP, rules:MAP, admin:MAP, predict:MODEL, deploy:MODEL, code:PROCESSOR, connect:CONNECTION, operate, monitor and all; `*` ends a pattern";
 
 /// The words that grants begin with.
-const VERBS: [&str; 10] =
-    ["all", "read", "write", "admin", "predict", "deploy", "code", "connect", "operate", "monitor"];
+const VERBS: [&str; 12] = [
+    "all", "read", "write", "label", "rules", "admin", "predict", "deploy", "code", "connect", "operate",
+    "monitor",
+];
 
 impl fmt::Display for Grant {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -47,6 +54,8 @@ impl fmt::Display for Grant {
             Grant::All => f.write_str("all"),
             Grant::Read(maps) => write!(f, "read:{maps}"),
             Grant::Write(maps) => write!(f, "write:{maps}"),
+            Grant::Label(maps) => write!(f, "label:{maps}"),
+            Grant::Rules(maps) => write!(f, "rules:{maps}"),
             Grant::Admin(maps) => write!(f, "admin:{maps}"),
             Grant::Predict(models) => write!(f, "predict:{models}"),
             Grant::Deploy(models) => write!(f, "deploy:{models}"),
@@ -79,6 +88,8 @@ impl FromStr for Grant {
             "all" => alone(Grant::All),
             "read" => with_names(Grant::Read),
             "write" => with_names(Grant::Write),
+            "label" => with_names(Grant::Label),
+            "rules" => with_names(Grant::Rules),
             "admin" => with_names(Grant::Admin),
             "predict" => with_names(Grant::Predict),
             "deploy" => with_names(Grant::Deploy),
@@ -155,6 +166,8 @@ mod tests {
             "all",
             "read:*",
             "write:payments",
+            "label:payments",
+            "rules:payments",
             "admin:pay*",
             "predict:*",
             "deploy:fraud-2",

@@ -12,7 +12,7 @@ use super::{Spec, grant::Grant};
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct UserSpec {
-    /// Each is `read:MAP`, `write:MAP`, `admin:MAP`, `predict:MODEL`, `deploy:MODEL`, `code:PROCESSOR`, `connect:CONNECTION`, `operate`, `monitor` or `all`. A name that ends in `*`
+    /// Each is `read:MAP`, `write:MAP`, `label:MAP`, `rules:MAP`, `admin:MAP`, `predict:MODEL`, `deploy:MODEL`, `code:PROCESSOR`, `connect:CONNECTION`, `operate`, `monitor` or `all`. A name that ends in `*`
     /// is a prefix.
     #[schemars(with = "Vec<String>")]
     pub grants: BTreeSet<Grant>,

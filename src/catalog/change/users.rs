@@ -29,15 +29,30 @@ pub(crate) fn apply(
                 id: UserId(take(&mut catalog.next.user, "user")?),
                 name: name.to_owned(),
                 grants,
-                token,
+                token: Some(token),
                 previous: None,
             }
         }
     };
-    let is_denied = |job: &Job| job.owner == Some(user.id) && !job.actions().all(|action| user.may(action));
-    jobs::pause_all(catalog, is_denied, &format!("its user `{name}` has lost a grant that it needs"));
+    pause_denied_jobs(catalog, &user);
     catalog.users.insert(name.to_owned(), Arc::new(user));
     Ok(())
+}
+
+/// Pauses the jobs of a user whose grants no longer allow them.
+pub(super) fn pause_denied_jobs(catalog: &mut Catalog, user: &User) {
+    let is_denied = |job: &Job| job.owner == Some(user.id) && !job.actions().all(|action| user.may(action));
+    jobs::pause_all(catalog, is_denied, &format!("its user `{}` has lost a grant that it needs", user.name));
+}
+
+/// Pauses the jobs of a user who was removed, and takes it off its connectors.
+pub(super) fn disown(catalog: &mut Catalog, user: &User) {
+    catalog.connector_authors.retain(|(author, _)| *author != user.id);
+    jobs::pause_all(
+        catalog,
+        |job| job.owner == Some(user.id),
+        &format!("its user `{}` was removed", user.name),
+    );
 }
 
 /// Checks that one of the users can manage them.
@@ -59,7 +74,7 @@ pub(super) fn rotate(
     overlap_ms: u64,
 ) -> Change {
     let present = user(catalog, name)?;
-    if present.token == token {
+    if present.token == Some(token) {
         return Ok((Response::User { changed: false }, false));
     }
     if overlap_ms > MAX_TOKEN_OVERLAP_MS {
@@ -68,22 +83,21 @@ pub(super) fn rotate(
     }
     // It fits: the limit was checked.
     let expires_at = Timestamp(at.0.saturating_add(overlap_ms as i64));
-    let previous = (overlap_ms > 0).then_some(PreviousToken { token: present.token, expires_at });
-    let rotated = User { token, previous, ..User::clone(present) };
+    let previous = present.token.filter(|_| overlap_ms > 0).map(|token| PreviousToken { token, expires_at });
+    let rotated = User { token: Some(token), previous, ..User::clone(present) };
     catalog.users.insert(name.to_owned(), Arc::new(rotated));
     Ok((Response::User { changed: true }, true))
 }
 
 pub(crate) fn remove(catalog: &mut Catalog, name: &str) -> Result<()> {
-    let id = user(catalog, name)?.id;
+    let removed = user(catalog, name)?.clone();
     let mut others = catalog.users().filter(|user| user.name != name);
     if !others.any(|user| user.is_administrator()) {
         return Err(Error::conflict(format!("the user `{name}` is the last administrator"))
             .hint("add another one first: `embergrid user add NAME --can all`"));
     }
     catalog.users.remove(name);
-    catalog.connector_authors.retain(|(author, _)| *author != id);
-    jobs::pause_all(catalog, |job| job.owner == Some(id), &format!("its user `{name}` was removed"));
+    disown(catalog, &removed);
     Ok(())
 }
 

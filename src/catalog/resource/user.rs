@@ -12,7 +12,7 @@ use embergrid_base::types::{Digest, Result, Timestamp};
 
 impl Kind for UserSpec {
     const INFO: KindInfo = KindInfo {
-        is_backed_up: false,
+        holds_data: false,
         issues_token: true,
         to_list: Action::Operate,
         owns: Some("its access tokens"),
@@ -116,6 +116,6 @@ fn paused(Job { id, .. }: &Job) -> String {
     )
 }
 
-fn listed(grants: &BTreeSet<Grant>) -> String {
+pub(super) fn listed(grants: &BTreeSet<Grant>) -> String {
     grants.iter().map(Grant::to_string).collect::<Vec<_>>().join(", ")
 }

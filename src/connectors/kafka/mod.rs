@@ -43,7 +43,6 @@ mod client;
 mod compaction;
 mod errors;
 mod ffi;
-mod http;
 mod key;
 mod key_check;
 mod message;

@@ -5,10 +5,10 @@ use std::sync::{Arc, mpsc};
 use rdkafka::client::OAuthToken;
 use tokio::runtime::Handle;
 
-use super::http::{Http, escape};
 use crate::Options;
 use embergrid_api::resource::connection::{KafkaConnection, SaslMechanism};
 use embergrid_base::types::{Error, Result};
+use embergrid_net::http_client::{Http, escape};
 use embergrid_node::runtime::Clock;
 
 /// The lifetime of a token whose endpoint states none. It is short, since renewing early does no harm.
@@ -36,7 +36,10 @@ impl TokenSource {
         let scope =
             sasl.scope.as_deref().map(|scope| format!("&scope={}", escape(scope))).unwrap_or_default();
         Ok(Some(TokenSource {
-            http: Http::new(options, connection.ca.as_ref(), Some((&id, &secret)))?,
+            http: Http::new(
+                options.optional_secret(connection.ca.as_ref())?.as_deref(),
+                Some((&id, &secret)),
+            )?,
             url,
             form: format!("grant_type=client_credentials{scope}"),
             client_id: sasl.user.clone(),

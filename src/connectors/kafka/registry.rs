@@ -4,16 +4,14 @@ use std::{collections::HashMap, fmt};
 
 use serde_json::Value;
 
-use super::{
-    avro::Schema,
-    http::{Http, escape},
-};
+use super::avro::Schema;
 use crate::{
     Options,
     decode::{check_size, tree::Datum},
 };
 use embergrid_api::resource::connection::KafkaConnection;
 use embergrid_base::types::{Error, Result};
+use embergrid_net::http_client::{Http, escape};
 use embergrid_service::row_files::logical::uuid_text;
 
 /// The cache is cleared when it has so many schemas.
@@ -89,7 +87,7 @@ impl Registry {
         let Some(registry) = &connection.schema_registry else { return Ok(None) };
         let password = registry.password.as_ref().map(|secret| options.secret(secret)).transpose()?;
         let login = registry.user.as_deref().map(|user| (user, password.as_deref().unwrap_or_default()));
-        let http = Http::new(options, connection.ca.as_ref(), login)?;
+        let http = Http::new(options.optional_secret(connection.ca.as_ref())?.as_deref(), login)?;
         Ok(Some(Registry {
             http,
             url: registry.url.trim_end_matches('/').to_owned(),

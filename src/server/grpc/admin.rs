@@ -51,7 +51,7 @@ impl Adapter {
         self.reply(&caller, result.map(streaming))
     }
 
-    async fn restore(&self, request: Request<Streaming<v1::BackupPiece>>) -> Reply<v1::RestoreReply> {
+    async fn restore(&self, request: Request<Streaming<v1::RestoreRequest>>) -> Reply<v1::RestoreReply> {
         let (caller, pieces) = accept(request)?;
         self.reply(&caller, self.service.restore(&caller, pieces.map_err(from_status).boxed()).await)
     }

@@ -13,7 +13,7 @@ use embergrid_base::types::{CatalogVersion, NodeId, PartitionId, Result};
 use embergrid_core::catalog::{
     Catalog, ClusterHealth, Configuration, Health, Holdup, NodeState, supervisor::Headroom,
 };
-use embergrid_net::telemetry::{ClusterState, RolloutState};
+use embergrid_net::telemetry::{BackupState, ClusterState, RolloutState};
 use embergrid_node::runtime::Grid;
 
 const NOT_LOADED: &str = "the node has not loaded the maps and models of its cluster yet";
@@ -57,7 +57,7 @@ pub(crate) fn why_not_ready(grid: &Grid) -> Option<String> {
     if let Some(reason) = why_not_joined(grid) {
         return Some(reason);
     }
-    if let Err(restoring) = grid.view().check_not_restoring() {
+    if let Err(restoring) = grid.view().check_cluster_not_restoring() {
         return Some(restoring.to_string());
     }
     if health.is_serving() {
@@ -234,6 +234,19 @@ fn measure(grid: &Grid) {
             .is_some_and(|candidate| candidate.is_stalled(grid.time_of_day())),
         rolled_back_at: catalog.last_guard_rollback(&binding.name),
     });
+    let backups = catalog.backup_schedules().values().map(|schedule| {
+        let since = schedule.last.as_ref().map_or(schedule.applied_at, |last| last.at);
+        BackupState {
+            name: &schedule.name,
+            age_s: grid.time_of_day().0.saturating_sub(since.0).max(0).unsigned_abs() / 1_000,
+            interval_s: if schedule.spec.paused {
+                0
+            } else {
+                schedule.cadence.every_ms.unsigned_abs() / 1_000
+            },
+            is_failing: schedule.error.is_some(),
+        }
+    });
     grid.metrics().observe_cluster(&ClusterState {
         partitions: Health::ALL.iter().map(|of| (of.name(), health.count(*of))).collect(),
         nodes: present.map(|node| (node.id, node.name.as_str(), health.node(node.id).is_up())).collect(),
@@ -243,18 +256,8 @@ fn measure(grid: &Grid) {
         clock_skew_ms: clock.skew_ms.map(i64::unsigned_abs),
         partitions_ahead_ms: clock.partitions_ahead_ms.unwrap_or(0),
         rollouts: rollouts.collect(),
+        backups: backups.collect(),
     });
-}
-
-/// The credentials that the cluster asks for.
-#[derive(Serialize, JsonSchema)]
-pub(super) struct Authentication {
-    /// Whether the cluster has users, so that requests need an access token.
-    token_required: bool,
-}
-
-pub(super) fn authentication(service: &Service) -> Response {
-    Json(Authentication { token_required: service.requires_token() }).into_response()
 }
 
 #[cfg(test)]

@@ -15,7 +15,7 @@ mod events;
 mod explain;
 mod health;
 mod inference;
-
+mod login;
 mod models;
 mod openapi;
 mod parameter;
@@ -77,6 +77,7 @@ async fn dispatch(
 ) -> Result<Response> {
     match &route.handler {
         Handler::Open(answer) => Ok(answer(&service)),
+        Handler::Anonymous(answer) => answer(authenticator, request).await,
         Handler::Guarded(need, answer) => {
             let (head, body) = request.into_parts();
             let caller = authenticator.caller(&head).await?;

@@ -1,6 +1,6 @@
 //! A route: method and path, the grant that it needs, its handler and its description.
 
-use axum::{http::Method, response::Response, routing::MethodFilter};
+use axum::{extract::Request, http::Method, response::Response, routing::MethodFilter};
 use futures_util::{FutureExt, future::BoxFuture};
 use schemars::{JsonSchema, Schema, SchemaGenerator};
 
@@ -11,6 +11,7 @@ use super::{
     call::Call,
     parameter::{BIG_INTEGERS_AS_TEXT, Parameter},
 };
+use crate::authentication::Authenticator;
 use embergrid_api::admin::{Access, Effect};
 use embergrid_base::types::Result;
 
@@ -46,6 +47,8 @@ type Answer = Box<dyn Fn(Call) -> BoxFuture<'static, Result<Response>> + Send + 
 pub(super) enum Handler {
     /// Open to all clients, without a token.
     Open(fn(&Service) -> Response),
+    /// The same for a handler that reads the request.
+    Anonymous(fn(&Authenticator, Request) -> BoxFuture<'_, Result<Response>>),
     /// Called after the caller's grant has been checked.
     Guarded(Need, Answer),
 }
@@ -162,7 +165,7 @@ impl Route {
             Need::Connect => "any",
             Need::ByKind => return Some(Access::ByKind.to_string()),
             Need::Admin(route) => return Some(route.endpoint.info.access.to_string()),
-            Need::Describe => "read, write or admin",
+            Need::Describe => "read, write, label, rules or admin",
             Need::Read | Need::Select => "read",
             Need::Write => "write",
             Need::Update => "read and write",

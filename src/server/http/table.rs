@@ -7,7 +7,7 @@ use super::{
     body::Binary,
     decode,
     encode::Rows,
-    events, explain, health, inference, models, openapi,
+    events, explain, health, inference, login, models, openapi,
     parameter::*,
     predict, processors, query, resources,
     route::{BINARY, Need::*, Route},
@@ -33,6 +33,7 @@ pub(crate) fn table() -> &'static [Route] {
             all_resources,
             maps,
             deployed_models,
+            login::routes,
             node,
             inference_server,
             inference_models,
@@ -246,9 +247,6 @@ fn node() -> Vec<Route> {
         Route::open("GET openapi", "/openapi.json", |_| openapi::serve())
             .says("All routes, described in OpenAPI 3.1.")
             .gives::<Json>(200),
-        Route::open("GET authentication", "/v1/authentication", health::authentication)
-            .says("Whether requests need an access token.")
-            .gives::<health::Authentication>(200),
         Route::new("GET /metrics", "/metrics", Monitor, health::metrics)
             .says("[Metrics] in Prometheus's text format.")
             .gives_as::<String>(200, "text/plain"),

@@ -2,6 +2,8 @@
 
 use std::{net::IpAddr, sync::Arc};
 
+use tokio_util::sync::CancellationToken;
+
 use super::logins::Login;
 use crate::audit::{Audit, Record};
 use embergrid_base::types::{Class, Error, Result};
@@ -19,6 +21,11 @@ pub struct Caller {
 impl Caller {
     pub(super) fn new(login: Arc<Login>, address: Option<IpAddr>, audit: Audit) -> Self {
         Caller { login, address, audit }
+    }
+
+    /// A caller without a user, for a request that the node makes once it has authorized this one.
+    pub(crate) fn unrestricted(&self) -> Caller {
+        Caller { login: Login::new(None, &CancellationToken::new()), ..self.clone() }
     }
 
     /// The user; none if the cluster has no users, and every client may do everything.

@@ -23,12 +23,12 @@ pub(super) struct Login {
 }
 
 impl Login {
-    fn new(user: Option<Arc<User>>, shutdown: &CancellationToken) -> Arc<Self> {
+    pub(super) fn new(user: Option<Arc<User>>, shutdown: &CancellationToken) -> Arc<Self> {
         let revoked = OnceLock::new();
         Arc::new(Login { user, revoked, ended: shutdown.child_token(), shutdown: shutdown.clone() })
     }
 
-    fn revoke(&self, reason: Error) {
+    pub(super) fn revoke(&self, reason: Error) {
         self.revoked.get_or_init(|| reason);
         self.ended.cancel();
     }

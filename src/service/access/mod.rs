@@ -1,6 +1,7 @@
 //! Access control: authentication and authorization.
 //!
-//! - [`Service::authenticate`] finds the caller of every request by its access token, once, before anything else looks at it.
+//! - [`Service::authenticate`] finds the caller of every request by its access token, once, before anything else looks at it. The
+//!   token is a local user's, or one of an OpenID Connect provider.
 //! - Each method of the service checks the grant that it needs, with [`Caller::check`].
 //! - Operations on rows are checked one by one, in the [pipeline](super::pipeline).
 //!
@@ -9,16 +10,24 @@
 
 mod caller;
 mod logins;
+mod oidc;
 
 use std::{net::IpAddr, sync::Arc, time::Duration};
 
+use futures_util::FutureExt;
 use tokio::{sync::watch, task::JoinSet};
 use tokio_util::sync::CancellationToken;
 
 pub(super) use self::caller::Act;
-pub use self::caller::Caller;
+pub use self::{
+    caller::Caller,
+    oidc::{CodeGrant, LoginProvider},
+};
 
-use self::logins::{Login, Logins};
+use self::{
+    logins::{Login, Logins},
+    oidc::Providers,
+};
 use super::{Service, audit::Audit};
 use embergrid_base::types::{AccessToken, Error, Result, Timestamp};
 use embergrid_node::{budget::Tenant, runtime::Grid};
@@ -31,6 +40,7 @@ const EXPIRY_CHECK: Duration = Duration::from_secs(60);
 pub(super) struct Access {
     grid: Grid,
     logins: watch::Receiver<Arc<Logins>>,
+    providers: Arc<Providers>,
     audit: Audit,
 }
 
@@ -44,8 +54,10 @@ impl Access {
     ) -> Self {
         let first = Logins::default().renewed(&grid.catalog(), grid.time_of_day(), &shutdown);
         let (sender, logins) = watch::channel(Arc::new(first));
+        let providers = Arc::new(Providers::new(grid.clone(), shutdown.clone()));
+        tasks.spawn(providers.clone().follow());
         tasks.spawn(follow(grid.clone(), sender, shutdown));
-        Access { grid: grid.clone(), logins, audit }
+        Access { grid: grid.clone(), logins, providers, audit }
     }
 
     async fn login(&self, token: impl FnOnce() -> Result<AccessToken>) -> Result<Arc<Login>> {
@@ -56,9 +68,22 @@ impl Access {
             let latest = following.wait_for(|logins| logins.version() >= version).await;
             logins = latest.map_err(|_| Error::shutting_down())?.clone();
         }
-        match logins.anyone() {
-            Some(anyone) => Ok(anyone.clone()),
-            None => logins.of(token()?.digest()).cloned().ok_or_else(logins::invalid_token),
+        if let Some(anyone) = logins.anyone() {
+            return Ok(anyone.clone());
+        }
+        let token = token()?;
+        match (self.known(&logins, &token), token.as_jwt()) {
+            (Some(login), _) => Ok(login),
+            (None, Some(text)) => self.providers.log_in(text, token.digest()).boxed().await,
+            (None, None) => Err(logins::invalid_token()),
+        }
+    }
+
+    /// The login of a local token, or of a provider's token that has been verified.
+    fn known(&self, logins: &Logins, token: &AccessToken) -> Option<Arc<Login>> {
+        match token.as_jwt() {
+            Some(_) => self.providers.cached(token.digest()),
+            None => logins.of(token.digest()).cloned(),
         }
     }
 }
@@ -82,7 +107,7 @@ impl Service {
 
     /// The tenant of the user with this token; the anonymous one if there is none. It grants nothing, and is not audited.
     pub fn tenant_of(&self, token: &AccessToken) -> Tenant {
-        let login = self.access.logins.borrow().of(token.digest()).cloned();
+        let login = self.access.known(&self.access.logins.borrow(), token);
         login.map_or(Tenant::ANONYMOUS, |login| Caller::new(login, None, Audit::default()).tenant())
     }
 

@@ -1,4 +1,4 @@
-//! A small HTTP client, for the schema registry and the OAuth token endpoint.
+//! A small HTTP client, for OpenID Connect providers, and for the schema registry and the token endpoint of Kafka.
 
 use std::{sync::Arc, time::Duration};
 
@@ -11,14 +11,12 @@ use hyper_util::{
     client::legacy::{Client, connect::HttpConnector},
     rt::TokioExecutor,
 };
-use rustls::{
-    ClientConfig, RootCertStore,
+use tokio_rustls::rustls::{
+    self, ClientConfig, RootCertStore,
     pki_types::{CertificateDer, pem::PemObject},
 };
 
-use crate::Options;
-use embergrid_api::resource::connection::Secret;
-use embergrid_base::types::{Error, Result};
+use embergrid_types::{Error, Result};
 
 const TIMEOUT: Duration = Duration::from_secs(4);
 const MAX_BODY_BYTES: usize = 1 << 20;
@@ -26,20 +24,18 @@ const MAX_BODY_BYTES: usize = 1 << 20;
 type AnyError = Box<dyn std::error::Error + Send + Sync>;
 
 /// A client with optional basic authentication. It follows no redirects.
-pub(super) struct Http {
+pub struct Http {
     client: Client<HttpsConnector<HttpConnector>, Full<Bytes>>,
     authorization: Option<String>,
 }
 
 impl Http {
-    /// Trusts the system's certificates and `ca`: a public identity provider often serves brokers with a private CA.
-    pub(super) fn new(options: &Options, ca: Option<&Secret>, login: Option<(&str, &str)>) -> Result<Self> {
+    /// Trusts the system's certificates and those in the PEM text `ca`. It reads files, and so blocks briefly.
+    pub fn new(ca: Option<&str>, login: Option<(&str, &str)>) -> Result<Self> {
         let mut roots = RootCertStore::empty();
         roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
         if let Some(ca) = ca {
-            roots.add_parsable_certificates(
-                CertificateDer::pem_slice_iter(options.secret(ca)?.as_bytes()).flatten(),
-            );
+            roots.add_parsable_certificates(CertificateDer::pem_slice_iter(ca.as_bytes()).flatten());
         }
         let tls = ClientConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()))
             .with_safe_default_protocol_versions()
@@ -56,11 +52,7 @@ impl Http {
     }
 
     /// Sends a GET, or with a form a POST. Returns the status, and the body as JSON: null if it is not.
-    pub(super) async fn request(
-        &self,
-        url: &str,
-        form: Option<String>,
-    ) -> Result<(StatusCode, serde_json::Value)> {
+    pub async fn request(&self, url: &str, form: Option<String>) -> Result<(StatusCode, serde_json::Value)> {
         let answer = tokio::time::timeout(TIMEOUT, self.exchange(url, form)).await;
         answer.unwrap_or_else(|elapsed| Err(elapsed.into())).map_err(|error| {
             let mut cause: &dyn std::error::Error = &*error;
@@ -93,7 +85,7 @@ impl Http {
 }
 
 /// Percent-encodes a path segment or the value of a form.
-pub(super) fn escape(text: &str) -> String {
+pub fn escape(text: &str) -> String {
     let escape = |byte: u8| match byte.is_ascii_alphanumeric() || b"-._~".contains(&byte) {
         true => char::from(byte).to_string(),
         false => format!("%{byte:02X}"),

@@ -1,0 +1,163 @@
+//! The kind `provider`.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    net::IpAddr,
+};
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use super::{
+    Spec,
+    connector_check::{expect, is_text},
+    grant::Grant,
+    map::Checked,
+};
+
+/// The most groups of a provider.
+const MAX_GROUPS: usize = 256;
+/// The most grants of a group, and the most audiences or scopes.
+const MAX_ENTRIES: usize = 64;
+
+/// An OpenID Connect provider. The console logs in there, and every protocol accepts its JSON Web Tokens.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct ProviderSpec {
+    /// The URL in the claim `iss` of its tokens, character for character. It needs `https`, except on the node's own machine.
+    pub issuer: String,
+    /// The id under which the console is registered there: as a public client, with the console's URL as its redirect URI.
+    pub client_id: String,
+    /// The values of the claim `aud` that are accepted beside `client_id`, such as that of the access tokens of applications.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub audiences: Vec<String>,
+    /// The scopes that the console asks for beside `openid`; `email` by default. Some providers send groups only with `groups`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub scopes: Option<Vec<String>>,
+    /// The claim that names a user in the audit log; `email` by default. If a token lacks it, `sub` does.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub name_claim: Option<String>,
+    /// The claim that lists a user's groups; `groups` by default. Dots lead into objects, as in `realm_access.roles`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub groups_claim: Option<String>,
+    /// The PEM certificates to trust beside the system's.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub ca: Option<String>,
+    /// The grants of each group. A user has those of all its groups, and is refused without any.
+    #[schemars(with = "BTreeMap<String, Vec<String>>")]
+    pub groups: BTreeMap<String, BTreeSet<Grant>>,
+}
+
+impl Spec for ProviderSpec {
+    const KIND: &'static str = "provider";
+    type Status = ProviderStatus;
+}
+
+/// The users of a provider, and its keys as the answering node has them.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct ProviderStatus {
+    /// The names of the users who have logged in.
+    pub users: Vec<String>,
+    /// The number of signing keys.
+    pub keys: usize,
+    /// The error of the last attempt to fetch them, if that has failed. The keys from before stay in use.
+    pub error: Option<String>,
+}
+
+impl ProviderSpec {
+    /// Checks the form of all keys.
+    pub fn check(&self) -> Checked<()> {
+        let is_issuer = is_protected_url(&self.issuer) && !self.issuer.contains('?');
+        expect(
+            "issuer",
+            is_issuer,
+            "a URL with `https://` and without a query; `http://` works only for `localhost`",
+        )?;
+        expect("client_id", is_text(&self.client_id), "the id of the console at the provider")?;
+        let are_texts = |all: &[String]| all.len() <= MAX_ENTRIES && all.iter().all(|one| is_text(one));
+        expect("audiences", are_texts(&self.audiences), "at most 64 texts, none of them empty")?;
+        expect(
+            "scopes",
+            self.scopes.as_deref().is_none_or(are_texts),
+            "at most 64 texts, none of them empty",
+        )?;
+        expect("name_claim", is_text(self.name_claim()), "the name of a claim")?;
+        expect("groups_claim", is_text(self.groups_claim()), "the name of a claim")?;
+        let is_pem =
+            |text: &String| text.contains("-----BEGIN CERTIFICATE-----") && !text.contains("PRIVATE KEY");
+        expect("ca", self.ca.iter().all(is_pem), "the text of certificates in PEM, without a private key")?;
+        let is_group = |(name, grants): (&String, &BTreeSet<Grant>)| {
+            is_text(name) && (1..=MAX_ENTRIES).contains(&grants.len())
+        };
+        let are_groups = (1..=MAX_GROUPS).contains(&self.groups.len()) && self.groups.iter().all(is_group);
+        expect("groups", are_groups, "1 to 256 groups, each with 1 to 64 grants")
+    }
+
+    /// The claim that names a user.
+    pub fn name_claim(&self) -> &str {
+        self.name_claim.as_deref().unwrap_or("email")
+    }
+
+    /// The claim that lists a user's groups.
+    pub fn groups_claim(&self) -> &str {
+        self.groups_claim.as_deref().unwrap_or("groups")
+    }
+
+    /// The value of `scope` in the console's authorization request.
+    pub fn scope(&self) -> String {
+        let Some(scopes) = &self.scopes else { return "openid email".to_owned() };
+        scopes
+            .iter()
+            .filter(|scope| *scope != "openid")
+            .fold("openid".to_owned(), |all, scope| all + " " + scope)
+    }
+
+    /// The grants of a user in these groups.
+    pub fn grants<'a>(&self, groups: impl IntoIterator<Item = &'a String>) -> BTreeSet<Grant> {
+        groups.into_iter().filter_map(|group| self.groups.get(group)).flatten().cloned().collect()
+    }
+}
+
+/// Whether nobody on the network can read or change a request to a URL: it has `https`, or leads to the same machine.
+pub fn is_protected_url(url: &str) -> bool {
+    let Some((scheme, rest)) = url.split_once("://") else { return false };
+    let authority = rest.split(['/', '?']).next().unwrap_or_default();
+    let host = match authority.rsplit_once(':') {
+        Some((host, port)) if port.parse::<u16>().is_ok() => host,
+        _ => authority,
+    };
+    let address = host.trim_start_matches('[').trim_end_matches(']').parse::<IpAddr>();
+    let is_local = host == "localhost" || address.is_ok_and(|address| address.is_loopback());
+    is_text(url)
+        && !url.contains([' ', '#', '\\'])
+        && !host.is_empty()
+        && !authority.contains('@')
+        && (scheme == "https" || (scheme == "http" && is_local))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_same_machine_is_reached_without_tls() {
+        for url in [
+            "https://login.example.com/realms/a",
+            "http://localhost:9000",
+            "http://127.0.0.1/a",
+            "http://[::1]:80",
+        ] {
+            assert!(is_protected_url(url), "{url}");
+        }
+        for url in [
+            "http://example.com",
+            "http://localhost.evil.com",
+            "http://localhost:1@evil.com",
+            "https://",
+            "javascript://a",
+            "a",
+        ] {
+            assert!(!is_protected_url(url), "{url}");
+        }
+    }
+}

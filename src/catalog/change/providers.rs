@@ -1,0 +1,91 @@
+//! OpenID Connect providers and their users.
+
+use std::{collections::BTreeMap, sync::Arc};
+
+use super::{Change, check_limit, take, users};
+use crate::{
+    Catalog, MAX_PROVIDER_USERS, MAX_PROVIDERS, Provider, Response, User, UserClaims, UserId, name::unknown,
+    provider::ProviderUser,
+};
+use embergrid_api::resource::provider::ProviderSpec;
+use embergrid_base::types::{Class, Error, Result};
+
+/// Adds or changes a provider. Its users get the grants that their groups have now. Another issuer has other users.
+pub(crate) fn apply(catalog: &mut Catalog, name: &str, spec: ProviderSpec) -> Result<()> {
+    if catalog.providers.get(name).is_some_and(|present| present.spec.issuer != spec.issuer) {
+        remove(catalog, name)?;
+    }
+    let mut known = match catalog.providers.get(name) {
+        Some(present) => present.users.clone(),
+        None => check_limit("providers", catalog.providers.len(), MAX_PROVIDERS).map(|()| BTreeMap::new())?,
+    };
+    for one in known.values_mut() {
+        let grants = spec.grants(&one.groups);
+        if grants != one.user.grants {
+            Arc::make_mut(&mut Arc::make_mut(one).user).grants = grants;
+            users::pause_denied_jobs(catalog, &one.user);
+        }
+    }
+    catalog.providers.insert(name.to_owned(), Arc::new(Provider { spec: Arc::new(spec), users: known }));
+    Ok(())
+}
+
+/// Checks that the cluster stays manageable without a provider, and that each token has one provider.
+pub(crate) fn check(catalog: &Catalog, name: &str) -> Result<()> {
+    users::check_administrator(catalog).map_err(|error| Error {
+        message: "a provider needs a local administrator, who can still log in if the provider fails".into(),
+        ..error
+    })?;
+    let issuer = catalog.providers.get(name).map(|provider| &provider.spec.issuer);
+    match catalog.providers.iter().find(|(other, it)| *other != name && Some(&it.spec.issuer) == issuer) {
+        Some((other, _)) => Err(Error::conflict(format!("the provider `{other}` has the same issuer"))
+            .hint("use one provider, and list further client ids under `audiences`")),
+        None => Ok(()),
+    }
+}
+
+pub(crate) fn remove(catalog: &mut Catalog, name: &str) -> Result<()> {
+    let removed = catalog.providers.remove(name).ok_or_else(|| unknown("provider", name))?;
+    removed.users().for_each(|user| users::disown(catalog, user));
+    Ok(())
+}
+
+/// Records the user of a verified token, if that [is news](Provider::is_news).
+pub(super) fn record_user(catalog: &mut Catalog, claims: &UserClaims) -> Change {
+    let present = catalog.providers.get(&claims.provider).filter(|it| it.spec.issuer == claims.issuer);
+    let changed =
+        || Error::new(Class::Unauthenticated, "the provider of the token was removed during the request");
+    let present = present.ok_or_else(changed)?;
+    if !present.is_news(claims) {
+        return Ok((Response::User { changed: false }, false));
+    }
+    let mut provider = Provider::clone(present);
+    let id = match provider.users.get(&claims.subject) {
+        Some(known) => known.user.id,
+        None => {
+            make_room(catalog, &mut provider)?;
+            UserId(take(&mut catalog.next.user, "user")?)
+        }
+    };
+    let grants = provider.spec.grants(&claims.groups);
+    let user = Arc::new(User { id, name: claims.name.clone(), grants, token: None, previous: None });
+    users::pause_denied_jobs(catalog, &user);
+    let recorded = ProviderUser { user, groups: claims.groups.clone(), issued_at: claims.issued_at };
+    provider.users.insert(claims.subject.clone(), Arc::new(recorded));
+    catalog.providers.insert(claims.provider.clone(), Arc::new(provider));
+    Ok((Response::User { changed: true }, true))
+}
+
+/// At the limit, forgets the user with the oldest record among those who own nothing. Its next request records it again.
+fn make_room(catalog: &Catalog, provider: &mut Provider) -> Result<()> {
+    let owns_nothing = |id: UserId| {
+        catalog.jobs().all(|job| job.owner != Some(id) || job.state.is_over())
+            && catalog.connector_authors.iter().all(|(author, _)| *author != id)
+    };
+    if provider.users.len() >= MAX_PROVIDER_USERS {
+        let idle = provider.users.iter().filter(|(_, known)| owns_nothing(known.user.id));
+        let oldest = idle.min_by_key(|(_, known)| known.issued_at).map(|(subject, _)| subject.clone());
+        provider.users.retain(|subject, _| Some(subject) != oldest.as_ref());
+    }
+    check_limit("users of this provider", provider.users.len(), MAX_PROVIDER_USERS)
+}

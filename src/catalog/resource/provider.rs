@@ -1,0 +1,82 @@
+//! The kind `provider`.
+
+use std::sync::Arc;
+
+use super::{ChangeSet, Definition, KindInfo, Need, kind::Kind, user::listed};
+use crate::{Action, Catalog, Provider, change::providers};
+use embergrid_api::resource::{
+    SpecError,
+    provider::{ProviderSpec, ProviderStatus},
+};
+use embergrid_base::types::{Result, Timestamp, cold_sort_by_key};
+
+impl Kind for ProviderSpec {
+    const INFO: KindInfo = KindInfo {
+        holds_data: false,
+        to_list: Action::Operate,
+        owns: Some("its users"),
+        ..KindInfo::new("Get, apply and delete: `operate`.")
+    };
+
+    type Checked = Self;
+    type Entry = Provider;
+
+    fn validate(_: &str, spec: Self) -> std::result::Result<Self, SpecError> {
+        spec.check().map(|()| spec)
+    }
+
+    fn names(catalog: &Catalog) -> Vec<&str> {
+        catalog.providers.keys().map(String::as_str).collect()
+    }
+
+    fn entry<'a>(catalog: &'a Catalog, name: &str) -> Option<&'a Arc<Provider>> {
+        catalog.providers.get(name)
+    }
+
+    fn spec(provider: &Provider) -> Self {
+        Self::clone(&provider.spec)
+    }
+
+    fn is_unchanged(before: &Provider, after: &Provider) -> bool {
+        before.spec == after.spec
+    }
+
+    fn status(_: &Catalog, provider: &Provider, _: Timestamp) -> ProviderStatus {
+        let mut users = Vec::from_iter(provider.users().map(|user| user.name.clone()));
+        cold_sort_by_key(&mut users, String::clone);
+        ProviderStatus { users, ..ProviderStatus::default() }
+    }
+
+    fn to_see<'a>(_: &'a str, _: Option<&'a Provider>) -> Need<'a> {
+        Need::Direct(Action::Operate)
+    }
+
+    fn to_change<'a>(_: &'a str, _: Option<&'a Provider>) -> Need<'a> {
+        Need::Direct(Action::Operate)
+    }
+
+    fn audit_detail(spec: &Self) -> Option<String> {
+        let groups = spec.groups.iter().map(|(group, grants)| format!("; {group} has {}", listed(grants)));
+        Some(spec.issuer.clone() + &String::from_iter(groups))
+    }
+
+    fn apply(catalog: &mut Catalog, spec: Self, definition: &Definition, _: &ChangeSet) -> Result<()> {
+        providers::apply(catalog, &definition.name, spec)
+    }
+
+    fn finish(catalog: &mut Catalog, name: &str) -> Result<()> {
+        providers::check(catalog, name)
+    }
+
+    fn delete(catalog: &mut Catalog, name: &str) -> Result<()> {
+        providers::remove(catalog, name)
+    }
+
+    fn changes(before: Option<&Provider>, after: &Provider) -> Vec<String> {
+        let change = before.map(|before| match before.spec.issuer == after.spec.issuer {
+            true => "the tokens of its users are checked again, and their open streams end",
+            false => "the users of the former issuer are removed, and their jobs are paused",
+        });
+        Vec::from_iter(change.map(str::to_owned))
+    }
+}

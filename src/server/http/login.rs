@@ -1,0 +1,68 @@
+//! The routes that a client uses before it has a token.
+
+use axum::{
+    Json,
+    body::to_bytes,
+    extract::Request,
+    http::header::CACHE_CONTROL,
+    response::{IntoResponse, Response},
+};
+use futures_util::{FutureExt, future::BoxFuture};
+use schemars::JsonSchema;
+use serde::Serialize;
+
+use super::route::{Handler, Route};
+use crate::authentication::Authenticator;
+use embergrid_base::types::{Error, Result};
+use embergrid_service::{CodeGrant, LoginProvider, Service};
+
+const MAX_BODY_BYTES: usize = 16 << 10;
+
+pub(super) fn routes() -> Vec<Route> {
+    vec![
+        Route::open("GET authentication", "/v1/authentication", authentication)
+            .says("Whether requests need an access token, and the OpenID Connect providers that issue them.")
+            .gives::<Authentication>(200),
+        Route::with("POST login", "/v1/login", Handler::Anonymous(log_in))
+            .says("Redeems the authorization code of a login at a provider, and returns the access token.")
+            .takes::<CodeGrant>()
+            .gives::<LoggedIn>(200),
+    ]
+}
+
+/// The credentials that the cluster asks for.
+#[derive(Serialize, JsonSchema)]
+struct Authentication {
+    /// Whether the cluster has users, so that requests need an access token.
+    token_required: bool,
+    /// The providers at which users can log in.
+    providers: Vec<LoginProvider>,
+}
+
+fn authentication(service: &Service) -> Response {
+    Json(Authentication { token_required: service.requires_token(), providers: service.login_providers() })
+        .into_response()
+}
+
+/// The result of a login.
+#[derive(Serialize, JsonSchema)]
+struct LoggedIn {
+    /// The provider's ID token, to be sent as `authorization: Bearer TOKEN` until it expires.
+    token: String,
+}
+
+fn log_in(authenticator: &Authenticator, request: Request) -> BoxFuture<'_, Result<Response>> {
+    async move {
+        let (head, body) = request.into_parts();
+        let address = authenticator.check_transport(&head)?;
+        let body = to_bytes(body, MAX_BODY_BYTES).await;
+        let body = body.map_err(|_| Error::invalid(format!("the body of a login has at most {MAX_BODY_BYTES} bytes")))?;
+        // The parser's message could quote the code.
+        let grant = serde_json::from_slice(&body).map_err(|_| {
+            Error::invalid("expected JSON with the texts `provider`, `code`, `code_verifier`, `redirect_uri` and `nonce`")
+        })?;
+        let token = authenticator.service.log_in(address, grant).await?.reveal();
+        Ok(([(CACHE_CONTROL, "no-store")], Json(LoggedIn { token })).into_response())
+    }
+    .boxed()
+}

@@ -1,0 +1,165 @@
+//! The endpoints and the signing keys of a provider (OpenID Connect Discovery 1.0).
+//!
+//! One task fetches them: at the start, at intervals, and when a token has an unknown key. While the provider is down, the last keys stay in use.
+
+use std::{
+    sync::{
+        Arc,
+        atomic::{AtomicU64, Ordering::SeqCst},
+    },
+    time::Duration,
+};
+
+use serde_json::Value;
+use tokio::{
+    sync::{Notify, OnceCell, watch},
+    task::JoinSet,
+    time::sleep,
+};
+
+use super::token::Key;
+use embergrid_api::resource::provider::{ProviderSpec, is_protected_url};
+use embergrid_base::types::{Error, Result, shown_name};
+use embergrid_control::try_blocking;
+use embergrid_net::http_client::Http;
+
+/// The least pause between two fetches, so that forged tokens cannot flood the provider.
+const MIN_PAUSE: Duration = Duration::from_secs(1);
+/// The pause after a failure.
+const RETRY_PAUSE: Duration = Duration::from_secs(5);
+/// The pause after a success, and so the time for which a withdrawn key may still be accepted.
+const REFRESH_PAUSE: Duration = Duration::from_secs(60);
+
+/// The URLs for a login.
+#[derive(Clone, Debug)]
+pub(super) struct Endpoints {
+    pub(super) authorization: String,
+    pub(super) token: String,
+}
+
+/// The outcome of the fetches so far.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Fetched {
+    /// The number of fetches that have ended.
+    round: u64,
+    /// None before the first success, and for an issuer at which nobody logs in.
+    pub(super) endpoints: Option<Endpoints>,
+    pub(super) keys: Arc<[Key]>,
+    /// The error of the last fetch.
+    pub(super) error: Option<Error>,
+}
+
+/// The client of one provider. Dropping it stops its task.
+pub(super) struct Issuer {
+    pub(super) client: Arc<Client>,
+    fetched: watch::Receiver<Fetched>,
+    _task: JoinSet<()>,
+}
+
+/// The connection to a provider.
+pub(super) struct Client {
+    issuer: String,
+    ca: Option<String>,
+    http: OnceCell<Http>,
+    /// The number of fetches that have begun.
+    begun: AtomicU64,
+    demand: Notify,
+}
+
+impl Issuer {
+    /// Begins to fetch. `changed` is notified after each fetch.
+    pub(super) fn start(spec: &ProviderSpec, changed: Arc<Notify>) -> Self {
+        let (client, (sender, fetched)) = (Arc::new(Client::new(spec)), watch::channel(Fetched::default()));
+        Issuer { _task: JoinSet::from_iter([client.clone().keep_fetching(sender, changed)]), client, fetched }
+    }
+
+    /// Whether it reaches the provider as this spec says.
+    pub(super) fn serves(&self, spec: &ProviderSpec) -> bool {
+        (&self.client.issuer, &self.client.ca) == (&spec.issuer, &spec.ca)
+    }
+
+    pub(super) fn current(&self) -> Fetched {
+        self.fetched.borrow().clone()
+    }
+
+    /// Waits for a fetch that begins after this call.
+    pub(super) async fn refreshed(&self) -> Result<Fetched> {
+        let (begun, mut fetched) = (self.client.begun.load(SeqCst), self.fetched.clone());
+        self.client.demand.notify_one();
+        Ok(fetched
+            .wait_for(|fetched| fetched.round > begun)
+            .await
+            .map_err(|_| Error::shutting_down())?
+            .clone())
+    }
+}
+
+impl Client {
+    pub(super) fn new(spec: &ProviderSpec) -> Self {
+        let (issuer, ca) = (spec.issuer.clone(), spec.ca.clone());
+        Client { issuer, ca, http: OnceCell::new(), begun: AtomicU64::new(0), demand: Notify::new() }
+    }
+
+    async fn keep_fetching(self: Arc<Self>, sender: watch::Sender<Fetched>, changed: Arc<Notify>) {
+        loop {
+            let round = self.begun.fetch_add(1, SeqCst) + 1;
+            let (outcome, before) = (self.fetch().await, sender.borrow().clone());
+            let pause = if outcome.is_ok() { REFRESH_PAUSE } else { RETRY_PAUSE };
+            if let (Err(error), None) = (&outcome, &before.error) {
+                tracing::warn!(issuer = self.issuer, %error, "failed to fetch the keys of a provider; the known ones stay in use");
+            }
+            sender.send_replace(match outcome {
+                Ok((endpoints, keys)) => Fetched { round, endpoints, keys: keys.into(), error: None },
+                Err(error) => Fetched { round, error: Some(error), ..before },
+            });
+            changed.notify_one();
+            sleep(MIN_PAUSE).await;
+            tokio::select! {
+                () = sleep(pause) => {}
+                () = self.demand.notified() => {}
+            }
+        }
+    }
+
+    /// Reads the discovery document, and the keys that it names.
+    pub(super) async fn fetch(&self) -> Result<(Option<Endpoints>, Vec<Key>)> {
+        let document = self
+            .get(&format!("{}/.well-known/openid-configuration", self.issuer.trim_end_matches('/')))
+            .await?;
+        if document["issuer"] != *self.issuer {
+            let stated = shown_name(document["issuer"].as_str().unwrap_or_default());
+            return Err(Error::unavailable(format!("its discovery document names the issuer `{stated}`"))
+                .hint("`issuer` must be that text, including a final slash"));
+        }
+        let url =
+            |member: &str| document[member].as_str().filter(|url| is_protected_url(url)).map(str::to_owned);
+        let keys_url = url("jwks_uri")
+            .ok_or_else(|| Error::unavailable("its discovery document has no `jwks_uri` with `https`"))?;
+        let set = self.get(&keys_url).await?;
+        if !set["keys"].is_array() {
+            return Err(Error::unavailable(format!("{keys_url} has no list of keys")));
+        }
+        let endpoints = url("authorization_endpoint").zip(url("token_endpoint"));
+        Ok((endpoints.map(|(authorization, token)| Endpoints { authorization, token }), Key::all_in(&set)))
+    }
+
+    async fn get(&self, url: &str) -> Result<Value> {
+        match self.request(url, None).await? {
+            (200, body) if body.is_object() => Ok(body),
+            (status, _) => Err(Error::unavailable(format!(
+                "expected JSON from {url}, got the status {status} without it"
+            ))),
+        }
+    }
+
+    /// Sends a GET, or with a form a POST. Returns the status and the JSON.
+    pub(super) async fn request(&self, url: &str, form: Option<String>) -> Result<(u16, Value)> {
+        let ca = self.ca.clone();
+        let connect = || {
+            try_blocking("failed to load the trusted certificates", move || Http::new(ca.as_deref(), None))
+        };
+        let answer = self.http.get_or_try_init(connect).await?.request(url, form).await;
+        let (status, body) = answer.map_err(|error| error.within(format_args!("failed to reach {url}")))?;
+        Ok((status.as_u16(), body))
+    }
+}

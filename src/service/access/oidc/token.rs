@@ -1,0 +1,222 @@
+//! PURE: the validation of a JSON Web Token against the keys and the definition of its provider (RFC 8725).
+
+use jsonwebtoken::{
+    Algorithm, DecodingKey, Validation, dangerous::insecure_decode_claims, errors::ErrorKind, jwk::Jwk,
+};
+use serde::Deserialize;
+use serde_json::{Map, Value};
+
+use super::signature;
+use embergrid_api::resource::provider::ProviderSpec;
+use embergrid_base::types::{Class, Digest, Error, Result, Timestamp, shown_name};
+use embergrid_core::catalog::UserClaims;
+
+/// The time by which the clock of a provider may be ahead, in milliseconds. An expiry has no such leeway.
+const CLOCK_SKEW_MS: i64 = 60_000;
+/// The most keys of a provider. A token without a key id is tried with each.
+const MAX_KEYS: usize = 32;
+/// The longest subject or name, in bytes, as OpenID Connect Core limits `sub`.
+const MAX_NAME_BYTES: usize = 255;
+
+/// A public signing key of a provider.
+#[derive(Clone, Debug)]
+pub(super) struct Key {
+    /// The digest of its JSON, by which a login notices that its key was withdrawn.
+    pub(super) digest: Digest,
+    id: Option<String>,
+    /// The only algorithm that it is for.
+    algorithm: Option<String>,
+    key: DecodingKey,
+}
+
+impl Key {
+    /// The signing keys in a JWK Set. Keys of other kinds and uses are skipped, as RFC 7517 demands.
+    pub(super) fn all_in(set: &Value) -> Vec<Key> {
+        let is_for_signatures =
+            |jwk: &&Value| jwk["kty"] != "oct" && (jwk["use"].is_null() || jwk["use"] == "sig");
+        let parse = |jwk: &Value| {
+            let text = |member: &str| jwk[member].as_str().map(str::to_owned);
+            let key = DecodingKey::from_jwk(&Jwk::deserialize(jwk).ok()?).ok()?;
+            let material =
+                ["n", "e", "x", "y"].map(|member| jwk[member].as_str().unwrap_or_default()).join(".");
+            Some(Key {
+                digest: Digest::of(material.as_bytes()),
+                id: text("kid"),
+                algorithm: text("alg"),
+                key,
+            })
+        };
+        set["keys"]
+            .as_array()
+            .into_iter()
+            .flatten()
+            .filter(is_for_signatures)
+            .filter_map(parse)
+            .take(MAX_KEYS)
+            .collect()
+    }
+}
+
+/// A token whose signature has not been checked yet. Nothing in it can be trusted.
+pub(super) struct Unverified<'t> {
+    text: &'t str,
+    algorithm: Algorithm,
+    key_id: Option<String>,
+    pub(super) issuer: String,
+}
+
+/// A valid token.
+#[derive(Clone, Debug)]
+pub(super) struct Verified {
+    pub(super) user: UserClaims,
+    pub(super) expires_at: Timestamp,
+    /// The [digest](Key::digest) of the key that has signed it.
+    pub(super) key: Digest,
+    pub(super) nonce: Option<String>,
+}
+
+impl<'t> Unverified<'t> {
+    /// Reads the header and the issuer.
+    pub(super) fn parse(text: &'t str) -> Result<Self> {
+        #[derive(Deserialize)]
+        struct Issued {
+            iss: String,
+        }
+        let header = jsonwebtoken::decode_header(text)
+            .ok()
+            .filter(|header| signature::is_supported(header.alg) && header.crit.is_none());
+        let header = header.ok_or_else(|| {
+            refusal("is not signed with a public key, or its header is malformed")
+                .hint("the algorithms are RS256 to RS512, PS256 to PS512, ES256, ES384 and EdDSA")
+        })?;
+        let Issued { iss: issuer } = insecure_decode_claims(text).map_err(|_| refusal("names no issuer"))?;
+        Ok(Unverified { text, algorithm: header.alg, key_id: header.kid, issuer })
+    }
+
+    /// Checks the signature and the claims. Returns none if none of the keys has signed the token: they may be outdated.
+    pub(super) fn verify(
+        &self,
+        provider: &str,
+        spec: &ProviderSpec,
+        keys: &[Key],
+        now: Timestamp,
+    ) -> Result<Option<Verified>> {
+        signature::install();
+        let mut validation = Validation::new(self.algorithm);
+        validation.set_issuer(&[&spec.issuer]);
+        validation.set_audience(&Vec::from_iter(spec.audiences.iter().chain([&spec.client_id])));
+        validation.set_required_spec_claims(&["iss", "aud", "sub"]);
+        // The library would read the machine's clock, and not cluster time.
+        validation.validate_exp = false;
+        for key in keys.iter().filter(|key| self.may_be_signed_by(key)) {
+            match jsonwebtoken::decode(self.text, &key.key, &validation).map_err(|error| error.into_kind()) {
+                Ok(token) => return Claims(token.claims).check(provider, spec, key.digest, now).map(Some),
+                Err(ErrorKind::InvalidSignature | ErrorKind::InvalidAlgorithm) => {}
+                Err(ErrorKind::InvalidAudience) => {
+                    return Err(refusal("is meant for another audience").hint(
+                        "its claim `aud` must have the provider's `client_id`, or one of its `audiences`",
+                    ));
+                }
+                Err(ErrorKind::MissingRequiredClaim(claim)) => return Err(lacks(&claim)),
+                Err(_) => return Err(refusal("is malformed")),
+            }
+        }
+        Ok(None)
+    }
+
+    /// Whether it names the id of one of these keys.
+    pub(super) fn names_one_of(&self, keys: &[Key]) -> bool {
+        self.key_id.is_some() && keys.iter().any(|key| key.id == self.key_id)
+    }
+
+    fn may_be_signed_by(&self, key: &Key) -> bool {
+        (self.key_id.is_none() || key.id == self.key_id)
+            && key
+                .algorithm
+                .as_ref()
+                .is_none_or(|name| name.parse().is_ok_and(|only: Algorithm| only == self.algorithm))
+    }
+}
+
+/// The payload of a token whose signature, issuer and audience are valid.
+struct Claims(Map<String, Value>);
+
+impl Claims {
+    fn check(&self, provider: &str, spec: &ProviderSpec, key: Digest, now: Timestamp) -> Result<Verified> {
+        let (expires_at, issued_at) = (self.time("exp")?, self.time("iat")?);
+        let valid_from =
+            if self.0.contains_key("nbf") { self.time("nbf")?.max(issued_at) } else { issued_at };
+        if expires_at <= now {
+            return Err(expired());
+        }
+        if valid_from.0 > now.0.saturating_add(CLOCK_SKEW_MS) {
+            return Err(refusal("is not valid yet").hint("compare the clocks of the provider and the nodes"));
+        }
+        let subject = self.name("sub").ok_or_else(|| lacks("sub"))?;
+        // Anybody could claim an unverified address, and so act under another's name in the audit log.
+        let is_unverified = spec.name_claim() == "email"
+            && self.0.get("email_verified").is_some_and(|flag| flag == false || flag == "false");
+        let name = self.name(spec.name_claim()).filter(|_| !is_unverified).unwrap_or(subject);
+        let user = UserClaims {
+            provider: provider.to_owned(),
+            issuer: spec.issuer.clone(),
+            subject: subject.to_owned(),
+            name: format!("{provider}:{name}"),
+            groups: self
+                .groups(spec)?
+                .filter(|group| spec.groups.contains_key(*group))
+                .map(str::to_owned)
+                .collect(),
+            issued_at,
+        };
+        Ok(Verified { user, expires_at, key, nonce: self.name("nonce").map(str::to_owned) })
+    }
+
+    /// A claim by its name, or else by a path with dots.
+    fn get(&self, claim: &str) -> Option<&Value> {
+        let mut path = claim.split('.');
+        self.0.get(claim).or_else(|| {
+            let first = self.0.get(path.next()?)?;
+            path.try_fold(first, |value, member| value.get(member))
+        })
+    }
+
+    fn time(&self, claim: &str) -> Result<Timestamp> {
+        self.get(claim)
+            .and_then(Value::as_f64)
+            .map(|seconds| Timestamp((seconds * 1e3) as i64))
+            .ok_or_else(|| lacks(claim))
+    }
+
+    fn name(&self, claim: &str) -> Option<&str> {
+        self.get(claim)?
+            .as_str()
+            .filter(|text| (1..=MAX_NAME_BYTES).contains(&text.len()) && !text.contains(char::is_control))
+    }
+
+    /// The groups, from a list or a single text. A token without the claim says nothing about them, and must not take them away.
+    fn groups(&self, spec: &ProviderSpec) -> Result<impl Iterator<Item = &str>> {
+        let groups = match self.get(spec.groups_claim()) {
+            Some(Value::Array(all)) => &all[..],
+            Some(one @ Value::String(_)) => std::slice::from_ref(one),
+            _ => {
+                return Err(lacks(spec.groups_claim()).hint(
+                    "put the user into a group, and check `scopes` and `groups_claim` of the provider",
+                ));
+            }
+        };
+        Ok(groups.iter().filter_map(Value::as_str))
+    }
+}
+
+pub(super) fn refusal(what: &str) -> Error {
+    Error::new(Class::Unauthenticated, format!("the access token {what}"))
+}
+
+pub(super) fn expired() -> Error {
+    refusal("has expired").hint("log in again, or get a new token from the provider")
+}
+
+fn lacks(claim: &str) -> Error {
+    refusal(&format!("lacks a valid claim `{}`", shown_name(claim)))
+}
