@@ -55,11 +55,12 @@ class AsyncBinding:
         parameters: Parameters = None,
         score: str | None = None,
         threshold: float | None = None,
+        sum: str | None = None,
     ) -> Comparison:
         """See `Binding.backtest`."""
         options = {"baseline": baseline, "where": where, "label": label, "score": score, "threshold": threshold}
         started = await self._call(
-            "Backtest", model=model, file=self._text(file), parameters=to_field(parameters), **options
+            "Backtest", model=model, file=self._text(file), parameters=to_field(parameters), sum=sum, **options
         )
         job = started["job"]
         await self._session.run((await self._session.client()).wait_for_job(job))
@@ -164,6 +165,7 @@ class Binding:
         parameters: Parameters = None,
         score: str | None = None,
         threshold: float | None = None,
+        sum: str | None = None,
     ) -> Comparison:
         """Runs a candidate on stored rows, and changes none. It has no timeout.
 
@@ -178,6 +180,7 @@ class Binding:
             parameters: The values of the placeholders `:name` in `where` and `label`, as for `Grid.sql`.
             score: The score column that the label judges, if the binding has several.
             threshold: A score of at least this value predicts the positive class; 0.5 by default.
+            sum: A numeric column, such as an amount, that is summed for each pair of outcomes.
 
         Raises:
             InvalidError: No row is left to compare, or the label is null in every row.
@@ -192,6 +195,7 @@ class Binding:
                 parameters=parameters,
                 score=score,
                 threshold=threshold,
+                sum=sum,
             )
         )
 

@@ -53,8 +53,12 @@ class Comparison:
     sides: pd.DataFrame
     #: The values of `baseline` and `candidate` for each score `column` and `quantile`, within 0.4 %.
     scores: pd.DataFrame
-    #: The `rows` for each decision `column` and pair of outcomes: `baseline` and `candidate`.
+    #: The `rows` for each decision `column` and pair of outcomes: `baseline` and `candidate`; and their `sum`, if a backtest names a column.
     decisions: pd.DataFrame
+    #: The column behind those sums.
+    sum: str | None
+    #: The rows with another outcome, or a hash sample of 100: `key` as text, `affinity`, `column`, `baseline` and `candidate`.
+    changed_rows: pd.DataFrame
     #: The hits under `baseline` and `candidate` for each decision `column` and `rule`.
     rules: pd.DataFrame
     #: None without a label.
@@ -70,7 +74,8 @@ def to_comparison(report: dict[str, Any]) -> Comparison:
     frames = {
         "sides": pd.DataFrame([report[side] for side in SIDES], SIDES).astype({"revision": "Int64"}),
         "scores": _frame(report["scores"], ["column"], ["quantile", *SIDES]),
-        "decisions": _frame(report["decisions"], ["column", *SIDES, "rows"], []),
+        "decisions": _frame(report["decisions"], ["column", *SIDES, "rows"], ["sum"] if report["sum"] else []),
+        "changed_rows": _frame(report["changed_rows"], ["key", "affinity", "column", *SIDES], []),
         "rules": _frame(report["rules"], ["column", "rule", *SIDES], []),
         "quality": report["quality"] and _to_quality(report["quality"]),
     }

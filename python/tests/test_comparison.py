@@ -108,6 +108,7 @@ def assert_describes(report, rows):
     pairs = pd.DataFrame({side: outcomes(rows[column]) for side, column in SIDES.items()})
     assert report.decisions.set_index([*SIDES]).rows.to_dict() == pairs.value_counts().to_dict()
     assert report.changed == (pairs.baseline != pairs.candidate).sum()
+    assert len(report.changed_rows) == min(report.changed, 100)
     for side, column in SIDES.items():
         assert report.rules.set_index("rule")[side]["high"] == (pairs[side] == "decline").sum()
         exact = np.quantile(rows[column], report.scores["quantile"], method="inverted_cdf")

@@ -21,7 +21,8 @@ pub struct BindingRevisions {
 
 /// Adds a candidate revision that serves no row, and is compared on live writes.
 ///
-/// It takes either `model` or `file`, and the grant `predict` for a model that the binding does not name.
+/// It takes either `model` or `file`, and the grant `predict` for a model that the binding does not name. With the grant `rules` in
+/// place of `admin`, the file may differ only in `rules`, `otherwise` and `fallback`.
 #[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Shadow {
@@ -31,6 +32,8 @@ pub struct Shadow {
     pub model: Option<String>,
     /// The text of a binding file.
     pub file: Option<String>,
+    /// Acts only if this is the stable revision, so that the candidate cannot undo a change that came between.
+    pub revision: Option<u32>,
 }
 
 /// Lets the candidate serve a share of the traffic.
@@ -53,6 +56,8 @@ pub struct Canary {
 }
 
 /// Makes the candidate the stable revision, at once or by a guarded rollout.
+///
+/// The grant `rules` allows only the guarded rollout, of a candidate that differs only in its rules.
 #[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Promote {
@@ -69,6 +74,8 @@ pub struct Promote {
 }
 
 /// Drops the candidate, or else returns to the revision before.
+///
+/// The grant `rules` allows it if both revisions differ only in their rules.
 #[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Rollback {
@@ -126,6 +133,8 @@ pub struct Backtest {
     /// A score of at least this value predicts the positive class; 0.5 by default.
     #[serde(serialize_with = "keep_non_finite")]
     pub threshold: Option<f64>,
+    /// A numeric column, such as an amount, that is summed for each pair of outcomes.
+    pub sum: Option<String>,
 }
 
 /// The report of a backtest. It waits while the job is running.

@@ -10,6 +10,7 @@ mod connectors;
 mod jobs;
 mod queries;
 mod resources;
+mod review;
 mod security;
 mod table;
 
@@ -19,7 +20,8 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
 pub use self::{
-    bindings::*, cluster::*, connectors::*, jobs::*, queries::*, resources::*, security::*, table::CALLS,
+    bindings::*, cluster::*, connectors::*, jobs::*, queries::*, resources::*, review::*, security::*,
+    table::CALLS,
 };
 use embergrid_base::types::{Error, Result, nearest, shown_name};
 
@@ -121,6 +123,10 @@ pub enum MapGrant {
     Read,
     /// `read` and `write`.
     Update,
+    /// `label`, or `read` and `write`.
+    Label,
+    /// `admin`; or `rules`, for which the handler checks that only rules change.
+    Rules,
 }
 
 /// The grants as the reference names them.
@@ -130,6 +136,8 @@ impl fmt::Display for Access {
             MapGrant::Admin => "admin",
             MapGrant::Read => "read",
             MapGrant::Update => "read and write",
+            MapGrant::Label => "label, or read and write",
+            MapGrant::Rules => "admin (for rules alone, rules)",
         };
         match self {
             Access::Any => f.write_str("any"),

@@ -55,15 +55,18 @@ calls! {
     RemoveProcessor(processor) -> Done,               Once,       Code,                       204 DELETE "/v1/processors/{processor}/versions/{version}";
 
     BindingRevisions(binding)  -> RevisionLog,        Read,       ByHandler("read or admin"), 200 GET "/v1/bindings/{binding}/revisions";
-    Shadow(binding)            -> Applied,            Once,       Binding(&[Admin, Read]),    200 POST "/v1/bindings/{binding}/shadow";
+    Shadow(binding)            -> Applied,            Once,       Binding(&[Rules, Read]),    200 POST "/v1/bindings/{binding}/shadow";
     Canary(binding)            -> Applied,            Once,       Binding(&[Admin]),          200 POST "/v1/bindings/{binding}/canary";
-    Promote(binding)           -> Applied,            Once,       Binding(&[Admin]),          200 POST "/v1/bindings/{binding}/promote";
-    Rollback(binding)          -> Applied,            Once,       Binding(&[Admin]),          200 POST "/v1/bindings/{binding}/rollback";
+    Promote(binding)           -> Applied,            Once,       Binding(&[Rules]),          200 POST "/v1/bindings/{binding}/promote";
+    Rollback(binding)          -> Applied,            Once,       Binding(&[Rules]),          200 POST "/v1/bindings/{binding}/rollback";
     Compare(binding)           -> Comparison,         Read,       Binding(&[Read]),           200 GET "/v1/bindings/{binding}/compare";
     Backtest(binding)          -> Job,                Once,       Binding(&[Read]),           202 POST "/v1/bindings/{binding}/backtest";
     BacktestReport(job)        -> Comparison,         Read,       Job(&[Read]),               200 GET "/v1/jobs/{job}/report";
     Drift(binding)             -> DriftReport,        Read,       Binding(&[Read]),           200 GET "/v1/bindings/{binding}/drift";
     SetDriftReference(binding) -> DriftReference,     Idempotent, Binding(&[Admin, Read]),    200 PUT "/v1/bindings/{binding}/reference";
+
+    SetLabel(map)              -> Labelled,           Idempotent, Map(&[Label]),              200 POST "/v1/maps/{map}/label";
+    DraftRules(binding)        -> RulesDraft,         Read,       Binding(&[Read]),           200 POST "/v1/bindings/{binding}/draft";
 
     ListConnectors()           -> Resources,          Read,       Any,                        200 GET "/v1/connectors";
     GetConnector(connector)    -> Resource,           Read,       ByKind,                     200 GET "/v1/connectors/{connector}";

@@ -51,6 +51,10 @@ pub struct Comparison {
     pub scores: Vec<ScoreQuantile>,
     /// The contingency table of outcomes.
     pub decisions: Vec<DecisionPair>,
+    /// The column behind each `sum` in `decisions`.
+    pub sum: Option<String>,
+    /// The rows with another outcome: all of them, or a hash sample of 100. An erasure in the map empties it.
+    pub changed_rows: Vec<ChangedRow>,
     /// The hits of each rule that has any.
     pub rules: Vec<RuleHits>,
     /// The quality against a label; null without one.
@@ -99,7 +103,7 @@ pub struct ScoreQuantile {
 }
 
 /// A cell of the contingency table of outcomes.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct DecisionPair {
     /// The decision column: the binding's own, or that of another whose rules read its scores.
     pub column: String,
@@ -109,6 +113,23 @@ pub struct DecisionPair {
     pub candidate: String,
     /// The number of rows.
     pub rows: u64,
+    /// Their sum of the column that a backtest names, with each value rounded to six decimals. Nulls, NaN and infinities count as 0.
+    pub sum: Option<f64>,
+}
+
+/// A row on which the candidate gives another outcome.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct ChangedRow {
+    /// Its key as text: the digits of an integer, or bytes in base64.
+    pub key: String,
+    /// Its affinity.
+    pub affinity: Option<String>,
+    /// The first decision column that differs.
+    pub column: String,
+    /// The baseline's outcome.
+    pub baseline: String,
+    /// The candidate's outcome.
+    pub candidate: String,
 }
 
 /// The number of rows that a rule has decided.

@@ -186,11 +186,21 @@ impl Rollout<'_> {
         self.install(restored, format!("returned to revision {previous}"))
     }
 
-    /// Makes a revision with a pinned version the stable one.
-    fn install(&mut self, binding: Binding, event: String) -> Result<()> {
+    /// Makes a revision with a pinned version the stable one. If it only has other rules, it follows the alias that the stable one does.
+    fn install(&mut self, mut binding: Binding, event: String) -> Result<()> {
+        let stable = self.stable;
+        if stable.alias().is_some()
+            && binding.differs_only_in_rules(stable)
+            && binding.spec.decision != stable.spec.decision
+        {
+            (binding.spec.model, binding.is_pinned, binding.left_alias) =
+                (stable.spec.model.clone(), false, None);
+        } else {
+            (binding.is_pinned, binding.left_alias) =
+                (true, stable.alias().or(stable.left_alias.as_ref()).cloned());
+        }
         revision_log::record(&mut self.catalog, &binding, Event::new(self.at, event));
-        let left_alias = self.stable.alias().or(self.stable.left_alias.as_ref()).cloned();
-        bindings::install(&mut self.catalog, Binding { is_pinned: true, left_alias, ..binding });
+        bindings::install(&mut self.catalog, binding);
         bindings::claim_columns(&mut self.catalog, &self.stable.name)
     }
 }

@@ -116,6 +116,17 @@ impl Binding {
         decision.rules.iter().map(|rule| &rule.then).chain([&decision.otherwise]).cloned().collect()
     }
 
+    /// Whether another revision has the same model version, and the same spec but for `rules`, `otherwise` and `fallback`.
+    pub fn differs_only_in_rules(&self, other: &Binding) -> bool {
+        let without_rules = |binding: &Binding| {
+            let mut spec = binding.pinned_spec();
+            let decision = spec.decision.as_mut()?;
+            (decision.rules, decision.otherwise, decision.fallback) = Default::default();
+            Some(spec)
+        };
+        without_rules(self).is_some_and(|own| Some(own) == without_rules(other))
+    }
+
     /// The command for a user's request, which fails if another revision has come or gone meanwhile.
     pub fn command(&self, action: RolloutAction, at: Timestamp) -> Command {
         self.command_with(action, at, false)

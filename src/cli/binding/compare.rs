@@ -63,6 +63,9 @@ pub(super) struct Backtest {
     /// A score of at least this value predicts the positive class; 0.5 by default.
     #[arg(long, requires = "label", allow_negative_numbers = true)]
     threshold: Option<f64>,
+    /// A numeric column, such as an amount, to sum for each pair of outcomes.
+    #[arg(long, value_name = "COLUMN")]
+    sum: Option<String>,
     /// Start the job and return without waiting for it.
     #[arg(long)]
     detach: bool,
@@ -79,7 +82,7 @@ impl Compare {
 
 impl Backtest {
     pub(super) async fn run(self, env: &CommandEnv) -> Result {
-        let Backtest { name, model, file, baseline, condition, label, params, score, threshold, detach } =
+        let Backtest { name, model, file, baseline, condition, label, params, score, threshold, sum, detach } =
             self;
         let parameters = params.parameters()?;
         let file = file.as_deref().map(read_text).transpose()?;
@@ -93,6 +96,7 @@ impl Backtest {
             parameters,
             score,
             threshold,
+            sum,
         };
         let (interrupt, client) = (Interrupt::listen()?, env.connect().await?);
         let job = client.call(request).await?;

@@ -4,7 +4,7 @@ use crate::{
     figures::{count, significant},
     table::Table,
 };
-use embergrid_api::report::comparison::{CanaryTraffic, Comparison, Quality};
+use embergrid_api::report::comparison::{CanaryTraffic, Comparison, DecisionPair, Quality};
 
 pub(super) fn text(report: &Comparison) -> String {
     let quality = report.quality.iter().flat_map(quality);
@@ -47,13 +47,24 @@ fn tables(report: &Comparison) -> [Option<String>; 4] {
         table(["SCORE", "QUANTILE", "BASELINE", "CANDIDATE"], &report.scores, |row| {
             [row.column.clone(), row.quantile.to_string(), score(row.baseline), score(row.candidate)]
         }),
-        table(["DECISION", "BASELINE", "CANDIDATE", "ROWS"], &report.decisions, |row| {
-            [row.column.clone(), row.baseline.clone(), row.candidate.clone(), count(row.rows)]
-        }),
+        decisions(report),
         table(["DECISION", "RULE", "BASELINE", "CANDIDATE"], &report.rules, |row| {
             [row.column.clone(), row.rule.clone(), count(row.baseline), count(row.candidate)]
         }),
     ]
+}
+
+fn decisions(report: &Comparison) -> Option<String> {
+    let cells = |row: &DecisionPair| {
+        [row.column.clone(), row.baseline.clone(), row.candidate.clone(), count(row.rows)]
+    };
+    if report.sum.is_none() {
+        return table(["DECISION", "BASELINE", "CANDIDATE", "ROWS"], &report.decisions, cells);
+    }
+    table(["DECISION", "BASELINE", "CANDIDATE", "ROWS", "SUM"], &report.decisions, |row| {
+        let [column, baseline, candidate, rows] = cells(row);
+        [column, baseline, candidate, rows, cell(row.sum)]
+    })
 }
 
 fn quality(quality: &Quality) -> [Option<String>; 4] {

@@ -26,6 +26,9 @@ pub(super) struct Shadow {
     /// A binding file with the same name, map, mode and columns. Maps and other bindings in it are ignored.
     #[arg(long, group = "candidate")]
     file: Option<PathBuf>,
+    /// Act only if this is the stable revision, so that the candidate cannot undo a change that came between.
+    #[arg(long, value_name = "N")]
+    revision: Option<u32>,
 }
 
 /// Use the candidate for a percentage of entities, such as cards. This stops a `promote --guarded` rollout.
@@ -79,7 +82,8 @@ struct Target {
 impl Shadow {
     pub(super) async fn run(self, env: &CommandEnv) -> Result {
         let file = self.file.as_deref().map(read_text).transpose()?;
-        send(env, admin::Shadow { binding: self.name, model: self.model, file }).await
+        send(env, admin::Shadow { binding: self.name, model: self.model, file, revision: self.revision })
+            .await
     }
 }
 

@@ -16,6 +16,7 @@ mod forget;
 mod get;
 mod history;
 mod input;
+mod label;
 mod list;
 mod load;
 mod put;
@@ -48,6 +49,7 @@ enum Command {
     Erase(erase::Erase),
     Load(load::Load),
     Update(update::Update),
+    Label(label::Label),
     Export(export::Export),
     Query(query::Query),
 }
@@ -68,6 +70,7 @@ impl Map {
             Command::Erase(command) => command.run(env).await,
             Command::Load(command) => command.run(env).await,
             Command::Update(command) => command.run(env).await,
+            Command::Label(command) => command.run(env).await,
             Command::Export(command) => command.run(env).await,
             Command::Query(command) => command.run(env).await,
         }

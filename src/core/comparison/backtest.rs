@@ -17,7 +17,7 @@ use embergrid_api::{
     resource::{Json, rollout::CandidateSource},
 };
 use embergrid_base::{
-    row::RowRef,
+    row::{Kind, RowRef, Schema},
     types::{Error, KeyRef, Result, Timestamp, shown_name},
 };
 
@@ -58,8 +58,11 @@ impl Backtest {
         let view = Arc::new(MapView::compile(catalog, map)?);
         let stable = Contender::new(&view, name);
         let (candidate, is_canary) = candidate(catalog, &view, name, options)?;
+        let schema = map.schema().ok_or_else(|| Error::internal("a plain map has a binding"))?;
+        let sum = options.sum.as_deref().map(|name| summed_column(schema, &candidate, name)).transpose();
         let pairing = Pairing {
-            schema: map.schema().ok_or_else(|| Error::internal("a plain map has a binding"))?.clone(),
+            schema: schema.clone(),
+            sum: sum.map_err(|error| error.within("sum"))?,
             baseline: (options.baseline == Baseline::Stable).then(|| stable.clone()),
             candidate,
             name: name.to_owned(),
@@ -249,6 +252,18 @@ impl Label {
         let threshold = options.threshold.unwrap_or(DEFAULT_THRESHOLD);
 
         Ok(Some(Label { is_positive, score: judged_score(pairing, options.score.as_deref())?, threshold }))
+    }
+}
+
+fn summed_column(schema: &Schema, candidate: &Contender, name: &str) -> Result<usize> {
+    let column = schema.require(name)?;
+    match schema.columns()[column].kind {
+        _ if candidate.deciders.is_empty() => {
+            Err(Error::invalid("the binding has no rules, and so no outcomes to sum by"))
+        }
+        Kind::I32 | Kind::I64 | Kind::F32 | Kind::F64 => Ok(column),
+        kind => Err(Error::invalid(format!("the column `{name}` is {kind}"))
+            .hint("name a numeric column, such as an amount")),
     }
 }
 

@@ -5,6 +5,7 @@
 //! keeps them in a [`Timeline`]. A [`Backtest`] selects stored rows, and also keeps their scores and labels in a [`Sample`].
 
 mod backtest;
+mod changed_rows;
 mod evidence;
 mod histogram;
 mod metrics;

@@ -16,6 +16,8 @@ use embergrid_base::{
 
 /// The most score columns whose distributions are kept. A classifier may have thousands.
 const MAX_SCORES: usize = 16;
+/// The scale of sums.
+pub(super) const MILLIONTHS: f64 = 1e6;
 /// Stands for the rule of a served decision whose binding has no rule column.
 const NOT_STORED: &str = "(not stored)";
 
@@ -90,6 +92,8 @@ pub struct Pairing {
     pub(super) name: String,
     /// Whether the rows are live writes, and not stored rows.
     pub(super) is_live: bool,
+    /// The numeric column that is summed for each pair of outcomes.
+    pub(super) sum: Option<usize>,
 }
 
 impl Pairing {
@@ -102,6 +106,7 @@ impl Pairing {
             candidate: Contender::new(&candidate.view, &candidate.name),
             name: candidate.name.to_string(),
             is_live: true,
+            sum: None,
         })
     }
 
@@ -181,6 +186,26 @@ impl Pairing {
             Scalar::Vector(_) => format!("the score `{}` has NaN or an infinity", self.column_name(at)),
             value => format!("the score `{}` is {value}", self.column_name(at)),
         }))
+    }
+
+    /// The value of the summed column in a row, in millionths; 0 if it has no finite one. Integers add up in any order.
+    pub(super) fn summand(&self, case: &Case) -> i128 {
+        let value =
+            self.sum.and_then(|at| Some(RowRef::trusted(&self.schema, case.record.value()).ok()?.value(at)));
+        match value {
+            Some(Scalar::I32(number)) => i128::from(number) * MILLIONTHS as i128,
+            Some(Scalar::I64(number)) => i128::from(number) * MILLIONTHS as i128,
+            Some(Scalar::F32(number)) if number.is_finite() => {
+                (f64::from(number) * MILLIONTHS).round() as i128
+            }
+            Some(Scalar::F64(number)) if number.is_finite() => (number * MILLIONTHS).round() as i128,
+            _ => 0,
+        }
+    }
+
+    /// The erasures that the map has had.
+    pub(super) fn erasures(&self) -> u32 {
+        self.candidate.view.map.erasures
     }
 
     /// The score columns whose distributions are kept.

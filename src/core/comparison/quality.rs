@@ -17,7 +17,7 @@ pub(super) fn quality(
     score: Option<&Column>,
     threshold: f64,
 ) -> Quality {
-    let LabelCounts { rows, labelled, positives } = summary.paired;
+    let LabelCounts { rows, labelled, positives, .. } = summary.paired;
     let metrics = match score {
         // Rounded as in a rule: a score of 0.9 is below 0.9 in 64 bits.
         Some(column) if column.kind == Kind::F32 => metrics(&mut points, f64::from(threshold as f32)),

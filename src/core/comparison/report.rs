@@ -4,6 +4,7 @@ use super::{
     Contender, Pairing, Summary,
     histogram::Histogram,
     mean,
+    pairing::MILLIONTHS,
     summary::{DecisionCounts, Exclusion, SideCounts},
 };
 use embergrid_api::report::comparison::{ComparedSide, Comparison, DecisionPair, RuleHits, ScoreQuantile};
@@ -33,7 +34,13 @@ impl Pairing {
             candidate: side(Some(&self.candidate), &summary.sides[1]),
             canary: Some(summary.traffic.canary),
             scores: summary.scores.iter().flat_map(|(column, both)| quantiles(column, both)).collect(),
-            decisions: summary.decisions.iter().flat_map(|(column, counts)| pairs(column, counts)).collect(),
+            decisions: summary
+                .decisions
+                .iter()
+                .flat_map(|(column, counts)| pairs(column, counts, self.sum.is_some()))
+                .collect(),
+            sum: self.sum.map(|column| self.column_name(column).to_owned()),
+            changed_rows: summary.changed_rows.rows(self.erasures()),
             rules: summary.decisions.iter().flat_map(|(column, counts)| hits(column, counts)).collect(),
             quality: None,
             warnings: summary.excluded.iter().map(|(cause, rows)| cause.describe(*rows)).collect(),
@@ -48,10 +55,11 @@ fn quantiles(column: &str, [baseline, candidate]: &[Histogram; 2]) -> impl Itera
     })
 }
 
-fn pairs(column: &str, counts: &DecisionCounts) -> impl Iterator<Item = DecisionPair> {
+fn pairs(column: &str, counts: &DecisionCounts, has_sum: bool) -> impl Iterator<Item = DecisionPair> {
     counts.cells().map(move |(outcomes, cell)| {
         let [baseline, candidate] = outcomes.map(str::to_owned);
-        DecisionPair { column: column.to_owned(), baseline, candidate, rows: cell.rows }
+        let sum = has_sum.then_some(cell.sum as f64 / MILLIONTHS);
+        DecisionPair { column: column.to_owned(), baseline, candidate, rows: cell.rows, sum }
     })
 }
 

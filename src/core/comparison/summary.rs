@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, ops::AddAssign, time::Duration};
 use serde::{Deserialize, Serialize};
 use smallvec::SmallVec;
 
-use super::{Case, Evaluated, Pairing, histogram::Histogram};
+use super::{Case, Evaluated, Pairing, changed_rows::ChangedRows, histogram::Histogram};
 use crate::{catalog::GuardCounts, partition::ServedBy};
 use embergrid_api::report::comparison::CanaryTraffic;
 use embergrid_base::types::{Error, Result};
@@ -21,6 +21,7 @@ pub struct Summary {
     /// The rows on which both sides work. The fields below describe these.
     pub(super) paired: LabelCounts,
     pub(super) changed: u64,
+    pub(super) changed_rows: ChangedRows,
     /// The served rows that lack a decision.
     pub(super) undecided: u64,
     /// By outcome, the rows for which only the candidate gives it.
@@ -68,6 +69,8 @@ pub(super) struct LabelCounts {
     pub(super) rows: u64,
     pub(super) labelled: u64,
     pub(super) positives: u64,
+    /// The sum of their [summands](Pairing::summand).
+    pub(super) sum: i128,
 }
 
 /// The counts of one decision column.
@@ -87,14 +90,14 @@ impl Summary {
                 1;
             return false;
         }
-        let label = case.label;
         match results {
             [Err(error), _] => self.sides[0].fail(error),
             [_, Err(error)] => self.sides[1].fail(error),
             [Ok(baseline), Ok(candidate)] => {
-                self.paired += LabelCounts::of(label);
+                let counts = LabelCounts::of(case.label, pairing.summand(case));
+                self.paired += counts;
                 self.add_scores(pairing, [baseline, candidate]);
-                self.add_decisions(pairing, [baseline, candidate], LabelCounts::of(label));
+                self.add_decisions(pairing, case, [baseline, candidate], counts);
             }
         }
         true
@@ -115,7 +118,7 @@ impl Summary {
         }
     }
 
-    fn add_decisions(&mut self, pairing: &Pairing, rows: [&Evaluated<'_>; 2], row: LabelCounts) {
+    fn add_decisions(&mut self, pairing: &Pairing, case: &Case, rows: [&Evaluated<'_>; 2], row: LabelCounts) {
         let (mut added, mut is_undecided) = (SmallVec::<[&str; 2]>::new(), false);
         for decider in &pairing.candidate.deciders {
             let [Some((before, old_rule)), Some((after, new_rule))] =
@@ -129,6 +132,10 @@ impl Summary {
                 counts.add_hits(old_rule, [1, 0]);
                 counts.add_hits(new_rule, [0, 1]);
             });
+            if before != after && added.is_empty() {
+                let column = pairing.column_name(decider.column);
+                self.changed_rows.offer(pairing.erasures(), case.record.key(), column, [before, after]);
+            }
             if before != after && !added.contains(&after) {
                 added.push(after);
             }
@@ -143,6 +150,7 @@ impl Summary {
         self.traffic += other.traffic;
         self.paired += other.paired;
         self.changed += other.changed;
+        self.changed_rows.merge(&other.changed_rows);
         self.undecided += other.undecided;
         self.sides.iter_mut().zip(&other.sides).for_each(|(side, other)| side.merge(other));
         for (cause, rows) in &other.excluded {
@@ -229,8 +237,13 @@ impl SideCounts {
 }
 
 impl LabelCounts {
-    fn of(label: Option<bool>) -> Self {
-        LabelCounts { rows: 1, labelled: label.is_some().into(), positives: (label == Some(true)).into() }
+    fn of(label: Option<bool>, sum: i128) -> Self {
+        LabelCounts {
+            rows: 1,
+            labelled: label.is_some().into(),
+            positives: (label == Some(true)).into(),
+            sum,
+        }
     }
 
     pub(super) fn has_both_classes(self) -> bool {
@@ -243,6 +256,7 @@ impl AddAssign for LabelCounts {
         self.rows += other.rows;
         self.labelled += other.labelled;
         self.positives += other.positives;
+        self.sum = self.sum.saturating_add(other.sum);
     }
 }
 

@@ -100,6 +100,8 @@ fn action(grant: MapGrant, map: &str) -> Action<'_> {
         MapGrant::Admin => Action::Define(map),
         MapGrant::Read => Action::Read(map),
         MapGrant::Update => Action::Update(map),
+        MapGrant::Label => Action::Label(map),
+        MapGrant::Rules => Action::ChangeRules(map),
     }
 }
 

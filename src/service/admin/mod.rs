@@ -9,6 +9,7 @@ mod models;
 mod processors;
 mod rebuild;
 mod resources;
+mod review;
 mod rollouts;
 mod security;
 mod status;

@@ -9,7 +9,7 @@ use embergrid_api::{
     admin::{AdminCall, AllApplied, Apply, Delete, Get, Leftovers, List, Resources},
     resource::{
         Applied, Json, Outcome, Resource, Spec, binding::BindingSpec, map::MapSpec, model::ModelSpec,
-        source::SourceSpec,
+        provider::ProviderSpec, source::SourceSpec,
     },
 };
 use embergrid_base::types::{AccessToken, Error, Result, shown_name};
@@ -156,6 +156,7 @@ impl Service {
             act.add_details(set.force.then(|| "forced".to_owned()));
         }
         self.check_connectors(caller, &set, &before, &after, dry_run, &mut report).boxed().await?;
+        self.check_providers(&after, &mut report).boxed().await;
         self.warn_of_slow_models(&after, &mut report);
         set.expected = Some(set.resource_versions(&before)?);
         self.prepare_backfills(caller, &mut set, &before, &after).await?;
@@ -200,6 +201,7 @@ impl Service {
         let resource = kind.get(catalog, name, self.grid.time_of_day())?;
         let status = match kind.name() {
             ModelSpec::KIND => Json::of(&self.observe_model(catalog, name, resource.status.parse()?)?),
+            ProviderSpec::KIND => Json::of(&self.observe_provider(name, resource.status.parse()?)),
             _ => resource.status,
         };
         let spec = kind.disclose(name, &resource.spec, &|action| caller.may(action))?;

@@ -12,14 +12,16 @@ use embergrid_api::{
         rollout::{CandidateSource, RolloutAction},
     },
 };
-use embergrid_base::types::{Error, Result};
+use embergrid_base::types::{Class, Error, Result};
 use embergrid_core::{
     binding::{admit, mixed_vectors},
-    catalog::{Action, Binding, GuardVerdict, Need, RULE_ORDER, Response, kind_named},
+    catalog::{Action, Binding, Catalog, GuardVerdict, Need, RULE_ORDER, Response, kind_named},
 };
 
 impl Handle<Shadow> for Service {
-    async fn handle(&self, cx: &mut Context, Shadow { binding, model, file }: Shadow) -> Result<Applied> {
+    async fn handle(&self, cx: &mut Context, request: Shadow) -> Result<Applied> {
+        let Shadow { binding, model, file, revision } = request;
+        check_stable(cx.catalog.binding(&binding)?, revision)?;
         self.control_rollout(cx, &binding, RolloutAction::shadow(model.as_deref(), file)?, None, false).await
     }
 }
@@ -114,6 +116,7 @@ impl Service {
                 caller.check_candidate(&binding, source)?;
             }
             let adds_candidate = matches!(action, RolloutAction::Shadow(_));
+            caller.check_rollout(&catalog, &binding, &action)?;
             let command = binding.command_with(action, now, force);
             let after = admit(&catalog, &command)?;
             if adds_candidate {
@@ -145,6 +148,35 @@ impl Caller {
         kind_named(BindingSpec::KIND)?.disclose(name, spec, &|action| self.may(action))
     }
 
+    /// Checks the grant `admin`, unless the grant `rules` allows the action: a shadow, a guarded rollout or a rollback between
+    /// revisions that differ only in their rules.
+    fn check_rollout(&self, catalog: &Catalog, stable: &Binding, action: &RolloutAction) -> Result<()> {
+        let Err(denied) = self.require(Need::Indirect(Action::Define(&stable.spec.map))) else {
+            return Ok(());
+        };
+        let other = match (action, &stable.candidate) {
+            (RolloutAction::Shadow(source), _) => Some(catalog.clone().define_candidate(stable, source)?),
+            (RolloutAction::Promote { guarded: true } | RolloutAction::Rollback { .. }, Some(candidate)) => {
+                Some(Binding::clone(&candidate.binding))
+            }
+            (RolloutAction::Rollback { only_candidate: false }, None)
+                if let Some(previous) = stable.previous =>
+            {
+                Some(catalog.binding_at(&stable.name, previous)?)
+            }
+            // The catalog refuses these with the better message: there is nothing to act on.
+            (RolloutAction::Promote { guarded: true } | RolloutAction::Rollback { .. }, None) => {
+                return Ok(());
+            }
+            (RolloutAction::Promote { guarded: false } | RolloutAction::Canary { .. }, _) => None,
+        };
+        if denied.class == Class::Denied && other.is_some_and(|other| stable.differs_only_in_rules(&other)) {
+            return Ok(());
+        }
+        Err(denied
+            .within("the grant `rules` covers only the shadow, guarded rollout and rollback of other rules"))
+    }
+
     /// Checks the grant `predict` for a candidate whose model the binding does not run yet, and returns that model.
     pub(crate) fn check_candidate(
         &self,
@@ -156,6 +188,17 @@ impl Caller {
         other
             .map(|model| self.require(Need::Direct(Action::Predict(model))).map(|()| model.to_owned()))
             .transpose()
+    }
+}
+
+/// Refuses a change that began with another stable revision.
+pub(super) fn check_stable(binding: &Binding, expected: Option<u32>) -> Result<()> {
+    match expected {
+        Some(other) if other != binding.revision => Err(outdated(
+            &binding.name,
+            &format!("has changed from revision {other} to {}", binding.revision),
+        )),
+        _ => Ok(()),
     }
 }
 

@@ -58,7 +58,11 @@ fn status(
         nodes: catalog.members().map(|member| node(catalog, health, member)).collect(),
         partitions: summary(catalog, health, if partitions { each.collect() } else { Vec::new() }),
         format: catalog.format.0.into(),
-        restoring: catalog.restoring.is_some(),
+        restoring: catalog.is_restoring_cluster(),
+        restoring_map: catalog
+            .restoring
+            .as_ref()
+            .and_then(|open| Some(open.map.as_ref()?.target.name.clone())),
         ..ClusterStatus::default()
     }
 }

@@ -76,6 +76,7 @@ impl Handle<BacktestReport> for Service {
             Error::conflict(format!("job {id} is {}", job.state))
                 .hint(format!("run `embergrid job {verb} {id}`"))
         };
-        self.grid.backtest_report(id, job.result.as_deref().ok_or_else(missing)?).await
+        let report = self.grid.backtest_report(id, job.result.as_deref().ok_or_else(missing)?).await?;
+        Ok(Comparison { changed_rows: job.changed_rows.clone(), ..report })
     }
 }

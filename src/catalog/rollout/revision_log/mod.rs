@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 
 pub use self::retention::{RevisionRef, SurplusRevision};
 pub(crate) use self::retention::{evict, forget, trim};
-use crate::{Binding, BindingFile, BindingSpec, Catalog, Map, Quantity, RECENT_REVISION_BYTES};
+use crate::{Binding, BindingFile, BindingSpec, Catalog, Map, Quantity, RECENT_REVISION_BYTES, RestoredMap};
 use embergrid_api::{
     report::revisions::{RevisionLog, RevisionReport, RevisionState},
     resource::Json,
@@ -57,9 +57,14 @@ impl RevisionBatch {
         batches.into_values().collect()
     }
 
-    pub(crate) fn add_to(&self, logs: &mut RevisionLogs) {
+    /// Adds the revisions to the logs, under new ids if one map is `restored`.
+    pub(crate) fn add_to(&self, logs: &mut RevisionLogs, restored: Option<&RestoredMap>) {
         for (name, number, revision) in &self.0 {
-            logs.entry(name.clone()).or_default().insert(*number, revision.clone());
+            let mut revision = Revision::clone(revision);
+            if let Some(restored) = restored {
+                (revision.id, revision.map) = (restored.binding(revision.id), restored.map(revision.map));
+            }
+            logs.entry(name.clone()).or_default().insert(*number, Arc::new(revision));
         }
     }
 }
@@ -88,6 +93,24 @@ impl Event {
 }
 
 impl Revision {
+    pub(crate) fn id(&self) -> BindingId {
+        self.id
+    }
+
+    pub(crate) fn map(&self) -> MapId {
+        self.map
+    }
+
+    /// The same revision for a map of another name.
+    pub(crate) fn with_map_name(&self, map: &str) -> Revision {
+        Revision { spec: BindingSpec { map: map.to_owned(), ..self.spec.clone() }, ..self.clone() }
+    }
+
+    /// Its model version, unless the model was deleted.
+    pub(crate) fn live_model(&self) -> Option<(&str, u32)> {
+        self.model().filter(|_| !self.is_orphaned)
+    }
+
     fn model(&self) -> Option<(&str, u32)> {
         self.spec.model_name().zip(self.model_version)
     }
@@ -176,13 +199,10 @@ impl Catalog {
     /// user who removes a model may not see its bindings.
     pub fn model_removal_warning(&self, model: &str, version: u32) -> Option<String> {
         let all = self.stored.revision_logs.values().flat_map(BTreeMap::values);
-        all.filter(|revision| !revision.is_orphaned)
-            .filter_map(|revision| revision.model())
-            .any(|scorer| scorer == (model, version))
-            .then(|| {
-                "rows that it has scored keep their scores and stored reasons, but can no longer be explained"
-                    .to_owned()
-            })
+        all.filter_map(|revision| revision.live_model()).any(|scorer| scorer == (model, version)).then(|| {
+            "rows that it has scored keep their scores and stored reasons, but can no longer be explained"
+                .to_owned()
+        })
     }
 
     /// Whether a logged revision has stored its outcomes in this column of a map.

@@ -1,0 +1,77 @@
+//! The calls of an analyst: labels and drafts of rules.
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use crate::resource::decision::RuleSpec;
+use embergrid_base::row::Parameter;
+
+/// Sets a label of one stored row, unless somebody else has changed it meanwhile.
+///
+/// It is a compare-and-set: a label that is neither `previous` nor `value` is a `conflict`. Scores and decisions stay as they are.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct SetLabel {
+    /// The map's name.
+    pub map: String,
+    /// The row's key as text: the digits of an integer, or bytes in base64.
+    pub key: String,
+    /// The row's affinity, if the map has one.
+    pub affinity: Option<String>,
+    /// The label's column.
+    pub label: String,
+    /// Its new value. Null takes it back.
+    #[serde(deserialize_with = "Parameter::deserialize")]
+    pub value: Parameter,
+    /// The value that it has now; by default null, so that only a row without this label gets one.
+    pub previous: Option<Parameter>,
+}
+
+/// A row that has the label.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct Labelled {
+    /// False if it had that value already.
+    pub changed: bool,
+    /// The row's name in the audit log, which has no keys: the first 16 hexadecimal digits of the BLAKE3 hash of `key`.
+    pub row_hash: String,
+}
+
+/// Checks other rules for a binding, and writes the file that has them. It changes nothing.
+///
+/// `Backtest` and `Shadow` take that file.
+#[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct DraftRules {
+    /// The binding's name.
+    pub binding: String,
+    /// The stable revision that the draft began with. If another has replaced it, the call is a `conflict`.
+    pub revision: Option<u32>,
+    /// The rules, in their order.
+    pub rules: Vec<RuleSpec>,
+    /// The outcome if no rule is true; by default that of the stable revision.
+    pub otherwise: Option<String>,
+    /// The outcome if a rule fails; by default that of the stable revision.
+    pub fallback: Option<String>,
+}
+
+/// A binding with other rules.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct RulesDraft {
+    /// The resource file, in TOML.
+    pub file: String,
+    /// Whether it differs from the stable revision.
+    pub changed: bool,
+    /// The reasons why it would be refused.
+    pub errors: Vec<DraftError>,
+}
+
+/// An error in a draft.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct DraftError {
+    /// The index of the rule, from 0; null if the error is not in one rule.
+    pub rule: Option<usize>,
+    /// The message.
+    pub error: String,
+    /// The remedy.
+    pub hint: Option<String>,
+}

@@ -1,0 +1,94 @@
+//! A bottom-k sample of the rows whose outcome changes. It does not depend on the order of arrival, so samples can be merged.
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+use xxhash_rust::xxh3::xxh3_64;
+
+use embergrid_api::report::comparison::ChangedRow;
+use embergrid_base::types::Key;
+
+/// The size of the sample.
+const MAX_ROWS: usize = 100;
+
+/// The changed rows whose keys have the lowest hashes.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct ChangedRows {
+    /// The [erasures](crate::catalog::Map::erasures) of the map when they were compared. A later one may have erased their keys.
+    erasures: u32,
+    by_hash: BTreeMap<u64, ChangedRow>,
+}
+
+impl ChangedRows {
+    /// Offers the row with a packed key, and its outcomes in a column under the baseline and the candidate.
+    pub(super) fn offer(&mut self, erasures: u32, key: &[u8], column: &str, outcomes: [&str; 2]) {
+        let hash = xxh3_64(key);
+        if self.admits(erasures, hash)
+            && let Ok(key) = Key::from_packed(key)
+        {
+            let affinity = key.affinity().map(|affinity| String::from_utf8_lossy(affinity).into_owned());
+            let [baseline, candidate] = outcomes.map(str::to_owned);
+            self.insert(
+                hash,
+                ChangedRow { key: key.text(), affinity, column: column.to_owned(), baseline, candidate },
+            );
+        }
+    }
+
+    pub(super) fn merge(&mut self, other: &ChangedRows) {
+        for (hash, row) in &other.by_hash {
+            if self.admits(other.erasures, *hash) {
+                self.insert(*hash, row.clone());
+            }
+        }
+    }
+
+    /// The rows, unless the map has had more erasures since.
+    pub(super) fn rows(&self, erasures: u32) -> Vec<ChangedRow> {
+        self.by_hash.values().filter(|_| self.erasures >= erasures).cloned().collect()
+    }
+
+    /// Drops the rows from before an erasure, and returns whether a row belongs in the sample.
+    fn admits(&mut self, erasures: u32, hash: u64) -> bool {
+        if erasures > self.erasures {
+            *self = ChangedRows { erasures, by_hash: BTreeMap::new() };
+        }
+        let is_low = || self.by_hash.last_key_value().is_some_and(|(highest, _)| hash < *highest);
+        erasures == self.erasures && (self.by_hash.len() < MAX_ROWS || is_low())
+    }
+
+    fn insert(&mut self, hash: u64, row: ChangedRow) {
+        self.by_hash.insert(hash, row);
+        if self.by_hash.len() > MAX_ROWS {
+            self.by_hash.pop_last();
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn sample(erasures: u32, keys: impl Iterator<Item = i64>) -> ChangedRows {
+        let mut rows = ChangedRows::default();
+        keys.for_each(|key| rows.offer(erasures, Key::from(key).packed(), "decision", ["approve", "review"]));
+        rows
+    }
+
+    #[test]
+    fn merged_samples_equal_the_sample_of_all_rows() {
+        let mut merged = sample(0, (300..1_000).rev());
+        merged.merge(&sample(0, 0..300));
+        assert_eq!(merged, sample(0, 0..1_000));
+        assert_eq!(merged.rows(0).len(), MAX_ROWS);
+    }
+
+    #[test]
+    fn no_key_from_before_an_erasure_is_shown() {
+        let mut rows = sample(0, 0..5);
+        assert_eq!((rows.rows(0).len(), rows.rows(1).len()), (5, 0));
+        rows.merge(&sample(1, 7..8));
+        rows.merge(&sample(0, 0..5));
+        assert_eq!(rows, sample(1, 7..8));
+    }
+}

@@ -1,0 +1,141 @@
+//! The calls of an analyst: labels, and drafts of rules.
+
+use futures_util::FutureExt;
+
+use super::rollouts::check_stable;
+use crate::{Caller, Context, Handle, Service, WriteOptions, offload::always_offload};
+use embergrid_api::admin::{DraftRules, Labelled, RulesDraft, SetLabel};
+use embergrid_base::{
+    row::{Parameter, Parameters, RowRef},
+    types::{Class, Digest, Error, Key, Result, shown_name},
+};
+use embergrid_core::{
+    binding::draft_rules,
+    catalog::{Action, Map},
+    expr::{StepBudget, bind},
+    filter::RowFilter,
+    store::Record,
+};
+
+impl Handle<SetLabel> for Service {
+    async fn handle(&self, cx: &mut Context, request: SetLabel) -> Result<Labelled> {
+        let SetLabel { map, key, affinity, label, value, previous } = request;
+        let map = self.map(&map)?;
+        let key = Key::parse(&key, map.map.key_kind, affinity.as_deref())?;
+        let row_hash = Digest::of(key.text().as_bytes()).to_string()[..16].to_owned();
+        let change = LabelChange::new(&map.map, label, value, previous.unwrap_or(Parameter::Null))?;
+        cx.act.add_details([format!("row {row_hash}: {}", change.describe())]);
+        // The grant `label` allows no operation on rows, so the node acts for the user.
+        let (node, update) = (cx.caller.unrestricted(), change.sql(&change.update())?);
+        map.map.parse_update(&update, self.grid.time_of_day()).map_err(|_| change.misfit(&map.map))?;
+        let mut row = self.get(&node, &map, &key).boxed().await?;
+        let is_done = |row: &Record| change.has(&self.latest(&map).map, row, "value");
+        let is_due = |row: &Record| {
+            Ok::<_, Error>(change.has(&self.latest(&map).map, row, "previous")? && !is_done(row)?)
+        };
+        // The update compares again. The read only spares the row a write that would fail, or change nothing.
+        if is_due(&row)? {
+            match self.execute(&node, &map, &key, update, WriteOptions::default()).boxed().await {
+                Ok(outcome) if outcome.record.is_some() => return Ok(Labelled { changed: true, row_hash }),
+                Ok(_) => return Err(crate::no_row(&map, &key)),
+                Err(error) => {
+                    row = self.get(&node, &map, &key).boxed().await?;
+                    if error.class != Class::Invalid || is_due(&row)? {
+                        return Err(error);
+                    }
+                }
+            }
+        }
+        match is_done(&row)? {
+            true => Ok(Labelled { changed: false, row_hash }),
+            false => Err(change.conflict(&cx.caller, &self.latest(&map).map, &row)),
+        }
+    }
+}
+
+/// A compare-and-set of one label, as SQL.
+struct LabelChange {
+    label: String,
+    /// The label as an identifier.
+    column: String,
+    /// `value` and `previous`.
+    parameters: Parameters,
+    /// The value in the audit log, which has no literals but these.
+    shown: &'static str,
+}
+
+impl LabelChange {
+    fn new(map: &Map, label: String, value: Parameter, previous: Parameter) -> Result<Self> {
+        if !map.enrichment.labels.contains(&label) {
+            let hint = match &map.enrichment.labels[..] {
+                [] => "it has none: add a column with `label = true`".to_owned(),
+                labels => format!("its labels are `{}`", labels.join("`, `")),
+            };
+            return Err(Error::invalid(format!(
+                "the map `{}` has no label `{}`",
+                map.name,
+                shown_name(&label)
+            ))
+            .hint(hint));
+        }
+        let shown = match value {
+            Parameter::Null => "null",
+            Parameter::Bool(true) => "true",
+            Parameter::Bool(false) => "false",
+            _ => "?",
+        };
+        let (column, parameters) =
+            (format!("\"{}\"", label.replace('"', "\"\"")), [("value", value), ("previous", previous)]);
+        Ok(LabelChange { label, column, parameters: Parameters::from_iter(parameters), shown })
+    }
+
+    fn describe(&self) -> String {
+        format!("{} = {}", self.label, self.shown)
+    }
+
+    /// An update has no condition, so this one divides by zero if the label is not `previous`. Of several racing calls, one succeeds.
+    fn update(&self) -> String {
+        let compared = format!("CASE WHEN {} IS NOT DISTINCT FROM :previous THEN 1 ELSE 0 END", self.column);
+        format!("SET {0} = CASE WHEN 1 / {compared} = 1 THEN :value ELSE {0} END", self.column)
+    }
+
+    /// The refusal of values of another type.
+    fn misfit(&self, map: &Map) -> Error {
+        let kind = map
+            .schema()
+            .and_then(|schema| schema.named(&self.label))
+            .map_or(String::new(), |column| column.kind.to_string());
+        Error::invalid(format!("the label `{}` has the type {kind}", self.label))
+            .hint("give `value` and `previous` that type, or null")
+    }
+
+    fn sql(&self, text: &str) -> Result<String> {
+        Ok(bind(text, &self.parameters)?.into_owned())
+    }
+
+    /// Whether a row's label equals the parameter of this name.
+    fn has(&self, map: &Map, row: &Record, parameter: &str) -> Result<bool> {
+        let condition = self.sql(&format!("{} IS NOT DISTINCT FROM :{parameter}", self.column))?;
+        RowFilter::compile(map, Some(&condition))?.matches(row, &StepBudget::for_row())
+    }
+
+    /// The refusal for a row with another value, which only a reader is told.
+    fn conflict(&self, caller: &Caller, map: &Map, row: &Record) -> Error {
+        let schema = map.schema().filter(|_| caller.may(Action::Read(&map.name)));
+        let present = schema.and_then(|schema| {
+            Some(RowRef::trusted(schema, row.value()).ok()?.value(schema.column(&self.label)?).to_string())
+        });
+        let present =
+            present.map_or("another value".to_owned(), |value| format!("the value {}", shown_name(&value)));
+        Error::new(Class::Conflict, format!("the label `{}` of this row has {present} by now", self.label))
+            .hint("nothing was changed; to correct it, give that value as `previous`")
+    }
+}
+
+impl Handle<DraftRules> for Service {
+    async fn handle(&self, cx: &mut Context, request: DraftRules) -> Result<RulesDraft> {
+        let (catalog, stable) = (cx.catalog.clone(), cx.catalog.binding(&request.binding)?.clone());
+        check_stable(&stable, request.revision)?;
+        always_offload(move || draft_rules(&catalog, &stable, request)).await
+    }
+}
