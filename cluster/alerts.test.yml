@@ -455,3 +455,29 @@ tests:
             exp_annotations:
               summary: a lacks TCP connections to its peers
               description: Replication falls back to QUIC, and takes more CPU time. Open the peer port for TCP as well as UDP.
+
+  - name: an hourly backup fails from its second run on, and a paused one is not missed
+    interval: 1m
+    input_series:
+      - { series: 'embergrid_backup_age_seconds{job="grid", instance="a", backup="hourly"}', values: 0+60x200 }
+      - { series: 'embergrid_backup_interval_seconds{job="grid", instance="a", backup="hourly"}', values: 3600x200 }
+      - { series: 'embergrid_backup_failing{job="grid", instance="a", backup="hourly"}', values: 0x60 1x140 }
+      - { series: 'embergrid_backup_age_seconds{job="grid", instance="a", backup="paused"}', values: 0+60x200 }
+      - { series: 'embergrid_backup_interval_seconds{job="grid", instance="a", backup="paused"}', values: 0x200 }
+    alert_rule_test:
+      - { eval_time: 70m, alertname: EmbergridBackupFailing, exp_alerts: [] }
+      - eval_time: 80m
+        alertname: EmbergridBackupFailing
+        exp_alerts:
+          - exp_labels: { job: grid, backup: hourly, severity: warning }
+            exp_annotations:
+              summary: the backup hourly keeps failing
+              description: The earlier backups stay, and it is tried again. `embergrid get backup` has the error.
+      - { eval_time: 120m, alertname: EmbergridBackupOverdue, exp_alerts: [] }
+      - eval_time: 130m
+        alertname: EmbergridBackupOverdue
+        exp_alerts:
+          - exp_labels: { job: grid, backup: hourly, severity: critical }
+            exp_annotations:
+              summary: the last backup of hourly is older than two intervals
+              description: A restore would lose all writes since then. `embergrid get backup` has the node and its error.

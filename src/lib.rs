@@ -23,7 +23,7 @@
 //! | | `enrich` | PURE: labels, context from other partitions, computed columns | types, row, topology, mutant, expr, rolling |
 //! | | `erasure` | PURE: the rows, window states and copies that belong to an entity | types, row, rolling, enrich |
 //! | `catalog` | `catalog` | PURE: the cluster's metadata as a state machine | types, row, resource, report, admin, topology, mutant, expr, rolling, enrich, erasure |
-//! | `core` | `binding` | PURE: a binding's model inputs and rules, compiled for one catalog version | types, row, resource, report, mutant, expr, catalog |
+//! | `core` | `binding` | PURE: a binding's model inputs and rules, compiled for one catalog version | types, row, resource, report, admin, mutant, expr, catalog |
 //! | | `drift` | PURE: reference histograms, summaries of rows, and their distances | base, api, expr, catalog, binding |
 //! | | `store` | a partition's rows: one writer, many readers | types, row, mutant |
 //! | | `filter` | PURE: the rows of a map that satisfy a SQL condition | types, row, expr, store, catalog |
@@ -39,7 +39,7 @@
 //! | `client` | `wire` | generated protobuf; the one codec | types, row, resource, report |
 //! | | `client` | the SDK | base, api, wire |
 //! | `net` | `telemetry` | metrics | types |
-//! | | `net` | QUIC and TCP between nodes | types, telemetry |
+//! | | `net` | QUIC and TCP between nodes; a client of HTTP | types, telemetry |
 //! | `control` | `control` | consensus around catalog, its durable log | base, api, catalog, net, telemetry |
 //! | `node` | `scoring` | batches, pools and deadlines over models; explanations | base, api, catalog, binding, drift, engine |
 //! | | `budget` | the node's memory by owner: shares and reservations | base, api, catalog, partition |

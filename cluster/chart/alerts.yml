@@ -254,6 +254,22 @@ groups:
           summary: "the connector {{ $labels.connector }} has missed changes"
           description: It fell behind the retained log, and writes a snapshot instead. Raise `storage.retain` and `storage.retain_bytes`.
 
+      - alert: EmbergridBackupOverdue
+        expr: min by (job, backup) (embergrid_backup_age_seconds) > 2 * max by (job, backup) (embergrid_backup_interval_seconds > 0)
+        for: 5m
+        labels: { severity: critical }
+        annotations:
+          summary: "the last backup of {{ $labels.backup }} is older than two intervals"
+          description: A restore would lose all writes since then. `embergrid get backup` has the node and its error.
+
+      - alert: EmbergridBackupFailing
+        expr: max by (job, backup) (embergrid_backup_failing) > 0
+        for: 15m
+        labels: { severity: warning }
+        annotations:
+          summary: "the backup {{ $labels.backup }} keeps failing"
+          description: The earlier backups stay, and it is tried again. `embergrid get backup` has the error.
+
       - alert: EmbergridAbsent
         expr: absent(embergrid_partitions)
         for: 1m

@@ -84,7 +84,7 @@ impl ClusterHealth {
         let nodes = catalog.members().map(|member| (member.node.id, observed.state(catalog, member)));
         let configurations = (0..).map(PartitionId).zip(catalog.configurations());
         let is_served =
-            |(partition, held)| catalog.restoring.is_none() && observed.is_served(partition, held);
+            |(partition, held)| !catalog.is_restoring_cluster() && observed.is_served(partition, held);
         let served: Vec<bool> = configurations.map(is_served).collect();
         let health = |(held, is_served): (&Configuration, &bool)| match catalog.health(held) {
             Health::Healthy | Health::UnderReplicated if !is_served || observed.refuses_writes(held) => {

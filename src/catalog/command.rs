@@ -5,9 +5,9 @@ use std::collections::BTreeSet;
 use serde::{Deserialize, Serialize};
 
 use super::{
-    Authority, Blob, ChangeSet, ConfigurationChange, ConnectorCommand, Format, Founding, Inventory,
-    JobChange, JobState, Keep, ModelVersion, NewJob, Node, Restart, RestoreStep, RolloutCommand, ShareCounts,
-    UserId, VersionReference,
+    Authority, Blob, ChangeSet, CompleteBackup, ConfigurationChange, ConnectorCommand, Format, Founding,
+    Inventory, JobChange, JobState, Keep, ModelVersion, NewJob, Node, Restart, RestoreStep, RolloutCommand,
+    ShareCounts, UserClaims, UserId, VersionReference,
 };
 use embergrid_api::resource::Outcome;
 use embergrid_base::types::{
@@ -191,6 +191,15 @@ pub enum Command {
         /// The time for which the current token stays valid, in milliseconds.
         overlap_ms: u64,
     },
+    /// Records the user of a provider's token, which a node has verified.
+    RecordUser(UserClaims),
+    /// Records the outcome of a scheduled backup.
+    EndBackup {
+        /// The name of the schedule.
+        schedule: String,
+        /// The backup, or the reason why it has failed.
+        outcome: std::result::Result<CompleteBackup, String>,
+    },
     /// Adds a CA for client connections. The first is active immediately; a later one is announced.
     AddAuthority {
         /// The authority.
@@ -267,7 +276,7 @@ pub enum Response {
         /// Its present state.
         state: JobState,
     },
-    /// The user has the new token.
+    /// The user has the new token, or is recorded.
     User {
         /// Whether anything changed.
         changed: bool,

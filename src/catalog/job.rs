@@ -5,6 +5,7 @@ use std::{collections::BTreeSet, sync::Arc};
 use serde::{Deserialize, Serialize};
 
 use super::{Action, Invocation, UserId};
+use embergrid_api::report::comparison::ChangedRow;
 use embergrid_api::report::erasure::ErasureCounts;
 pub use embergrid_api::report::job::JobState;
 use embergrid_base::types::{
@@ -103,6 +104,8 @@ pub struct Job {
     pub is_redacted: bool,
     /// The [result](JobPart::result) of a backtest that has ended.
     pub result: Option<String>,
+    /// Its [changed rows](JobPart::changed_rows).
+    pub changed_rows: Vec<ChangedRow>,
     /// Rises when its partitions start over: for its next stage, to replay rows that were loaded meanwhile, or to repeat work
     /// that a partition has lost.
     pub round: u32,
@@ -281,6 +284,8 @@ pub struct JobPart {
     pub failure: Option<String>,
     /// The result of the whole job, as JSON. An erasure keeps it, so it must not quote rows.
     pub result: Option<String>,
+    /// The part of a backtest's result that names rows. An erasure removes it.
+    pub changed_rows: Vec<ChangedRow>,
 }
 
 impl JobPart {
@@ -289,7 +294,14 @@ impl JobPart {
 
     /// A partition with no rows counted yet.
     pub fn new(partition: PartitionId) -> Self {
-        JobPart { partition, tally: JobTally::default(), refusal: None, failure: None, result: None }
+        JobPart {
+            partition,
+            tally: JobTally::default(),
+            refusal: None,
+            failure: None,
+            result: None,
+            changed_rows: Vec::new(),
+        }
     }
 
     /// Counts the row of a packed key as done, or as refused with this error.

@@ -33,6 +33,7 @@ mod name;
 mod output;
 mod processing;
 mod processor;
+mod provider;
 mod purge;
 mod quantity;
 mod rebuild_scope;
@@ -42,6 +43,7 @@ mod reference;
 mod resource;
 mod restart;
 mod rollout;
+mod schedule;
 mod shares;
 mod startup;
 mod state;
@@ -53,7 +55,7 @@ pub mod voters;
 pub use adaptive_timeout::AdaptiveTimeout;
 pub use authority::Authority;
 pub use backend::BackendKind;
-pub use backup::{Metadata, RESTORING, RestoreStep, WHILE_RESTORING};
+pub use backup::{Accounts, MapMetadata, MapTarget, Metadata, RestoreStep, RestoredMap, Restoring};
 pub use binding::{Binding, FormerBinding};
 pub use blob::{Blob, VersionReference};
 #[cfg(test)]
@@ -81,6 +83,7 @@ pub use processing::{
     Activation, CropRounding, Extent, ImageFile, Interpolation, Pooling, Rewrite, TextFile,
 };
 pub use processor::{Invocation, ProcessorVersion, Processors};
+pub use provider::{Provider, UserClaims};
 pub use purge::Purge;
 pub use quantity::{Location, Quantity};
 pub use rebuild_scope::RebuildScope;
@@ -94,6 +97,7 @@ pub use rollout::{
     Candidate, GuardCounts, GuardVerdict, OutcomeCounts, RolloutChange, RolloutCommand,
     revision_log::{RevisionBatch, RevisionRef, SurplusRevision},
 };
+pub use schedule::{BackupSchedule, CompleteBackup};
 pub use shares::{Frequency, ShareCounts};
 pub use startup::Holdup;
 pub use state::Catalog;
@@ -155,6 +159,12 @@ pub const MAX_CONDITION_BYTES: usize = 16 << 10;
 pub const RULE_ORDER: &str = "decides new writes by the rules";
 /// The most users of a cluster.
 pub const MAX_USERS: usize = 1024;
+/// The most OpenID Connect providers of a cluster.
+pub const MAX_PROVIDERS: usize = 8;
+/// The most users of a provider that the cluster remembers.
+pub const MAX_PROVIDER_USERS: usize = 4096;
+/// The most backup schedules of a cluster.
+pub const MAX_BACKUP_SCHEDULES: usize = 16;
 /// The most grants of a user.
 pub const MAX_GRANTS: usize = 64;
 /// The longest time for which a token stays valid after it was replaced, in milliseconds: 30 days.

@@ -168,6 +168,11 @@ impl Map {
         }
     }
 
+    /// All its schemas, oldest first; none for a plain map.
+    pub fn schemas(&self) -> &[Arc<Schema>] {
+        if let MapKind::Feature { schemas } = &self.kind { schemas } else { &[] }
+    }
+
     /// The column of the event time: that of the rolling features, or else the only written timestamp apart from labels.
     pub fn time_column(&self) -> Option<usize> {
         let schema = self.schema()?;

@@ -113,6 +113,7 @@ impl Job {
     /// Removes all values from the record of an ended job. An erasure knows only hashes, so it cannot pick those of its entities.
     fn redact(&mut self) {
         self.is_redacted = true;
+        self.changed_rows.clear();
         self.condition = self.condition.as_deref().map(mask_literals);
         self.refusal = self.refusal.as_ref().map(|_| PURGED.to_owned());
         match &mut self.task {

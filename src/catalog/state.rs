@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{
     Authority, Binding, ClusterKey, Command, Configuration, Format, Job, Map, Member, Model, ModelReference,
-    ModelVersion, Purge, Response, Restart, Target, User, UserId,
+    ModelVersion, Provider, Purge, Response, Restart, Restoring, Target, User, UserId,
     name::{missing, unknown},
     resource::{ResourceVersions, Stored},
 };
@@ -27,7 +27,7 @@ pub struct Catalog {
     pub placement: PlacementVersion,
     /// Increases by one with every change of jobs.
     pub jobs_version: JobsVersion,
-    /// Increases by one whenever a sink reports its position, which leaves `version` as it is.
+    /// Increases by one whenever a sink reports its position or a scheduled backup ends, which leaves `version` as it is.
     pub connectors_version: ConnectorsVersion,
     /// The cluster's random id; zero before the cluster is founded.
     pub cluster: u64,
@@ -44,10 +44,8 @@ pub struct Catalog {
     pub term: SupervisorTerm,
     /// The active format.
     pub format: Format,
-    /// The id of the backup that is being restored.
-    pub restoring: Option<u64>,
-    /// For each map of that backup whose features await a backfill, the number of series that do not.
-    pub restored_series: BTreeMap<MapId, usize>,
+    /// The restore that is open.
+    pub restoring: Option<Arc<Restoring>>,
     /// The next map id when a restore was aborted. No client has opened a map with a lower one.
     pub(super) aborted_below: Option<MapId>,
     /// The cluster was forced from one node's log, and that node has not started since.
@@ -65,7 +63,8 @@ pub struct Catalog {
     pub(super) resource_versions: ResourceVersions,
     pub(super) jobs: BTreeMap<JobId, Arc<Job>>,
     pub(super) users: BTreeMap<String, Arc<User>>,
-    /// The users who have created or changed each connector. Like the users, it is not backed up.
+    pub(super) providers: BTreeMap<String, Arc<Provider>>,
+    /// The users who have created or changed each connector. It is not backed up.
     pub(super) connector_authors: BTreeSet<(UserId, ConnectorId)>,
     /// The active CA, and the announced one.
     pub(super) authorities: Vec<Arc<Authority>>,
@@ -225,14 +224,16 @@ impl Catalog {
         })
     }
 
-    /// The users, by name. While there are none, clients need no access token.
+    /// The local users, by name. While there are none, clients need no access token.
     pub fn users(&self) -> Values<'_, String, Arc<User>> {
         self.users.values()
     }
 
-    /// The user with this id; none if it was removed.
+    /// The local user or the user of a provider with this id; none if it was removed.
     pub fn user_by_id(&self, id: UserId) -> Option<&Arc<User>> {
-        self.users().find(|user| user.id == id)
+        self.users()
+            .chain(self.providers.values().flat_map(|provider| provider.users()))
+            .find(|user| user.id == id)
     }
 
     /// Whether clients need an access token. Once there are users, there always is one who can manage them.

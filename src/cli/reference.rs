@@ -29,12 +29,16 @@ fn reference_of_commands() {
     expect_file!["../docs/reference/commands.md"].assert_eq(&page);
 }
 
-/// Writes a section for each leaf command. Command groups get none.
+/// Writes a section for a command and each of its subcommands. A mere group, which has no operands, gets none.
 fn describe(page: &mut String, command: &Command) -> fmt::Result {
-    if command.has_subcommands() {
-        let commands = command.get_subcommands().filter(|command| command.get_name() != "help");
-        return commands.into_iter().try_for_each(|command| describe(page, command));
+    if !command.has_subcommands() || command.get_positionals().next().is_some() {
+        section(page, command)?;
     }
+    let mut commands = command.get_subcommands().filter(|command| command.get_name() != "help");
+    commands.try_for_each(|command| describe(page, command))
+}
+
+fn section(page: &mut String, command: &Command) -> fmt::Result {
     let about = command.get_long_about().or(command.get_about()).map(ToString::to_string).unwrap_or_default();
     let usage = command.clone().render_usage().to_string();
     let example = command.get_after_help().map(ToString::to_string).unwrap_or_default();

@@ -1,44 +1,69 @@
 //! `embergrid restore`
 
-use std::path::PathBuf;
-
 use clap::Args;
 use serde_json::json;
 
-use super::{backup::answer, command_env::CommandEnv, failure::Result, figures::count};
-use embergrid_client::Restored;
+use super::{
+    backup::{Location, answer},
+    command_env::CommandEnv,
+    failure::Result,
+    figures::count,
+};
+use embergrid_client::{RestoreScope, Restored};
 
-/// Restore a backup into a new cluster of any size.
+/// Restore a backup into a new cluster of any size, or one of its maps into a running cluster.
 ///
-/// Rows keep their versions, scores and expiry times. The cluster refuses reads and writes until the restore
+/// Rows keep their scores, decisions and expiry times. What is being restored refuses reads and writes until the restore
 /// is done. If it is interrupted, run it again, or cancel it with `--abort`.
 #[derive(Debug, Args)]
-#[command(after_help = "Example:\n  embergrid restore ./backups/monday")]
+#[command(after_help = "Example:\n  embergrid restore ./backups/monday --map payments --as payments-monday")]
 pub(super) struct Restore {
-    /// A directory written by `embergrid backup`.
+    /// The directory of a backup, or s3://BUCKET/PREFIX, with the credentials in the environment variables of AWS.
     #[arg(required_unless_present = "abort")]
-    directory: Option<PathBuf>,
-    /// Abort an unfinished restore. This drops everything restored so far and leaves the cluster empty.
-    #[arg(long, conflicts_with = "directory")]
+    location: Option<String>,
+    /// Restore only this map, with its windows, bindings and models. Other maps are served meanwhile, and no user changes.
+    #[arg(long, conflicts_with = "abort")]
+    map: Option<String>,
+    /// Another name for that map. Its bindings and its latest map get this name as a prefix.
+    #[arg(long = "as", value_name = "NAME", requires = "map")]
+    name: Option<String>,
+    /// Abort an unfinished restore. This drops everything that it has restored so far.
+    #[arg(long, conflicts_with = "location")]
     abort: bool,
 }
 
 impl Restore {
     pub(super) async fn run(self, env: &CommandEnv) -> Result {
         let client = env.connect().await?;
-        let Some(directory) = self.directory else {
+        let Some(location) = self.location else {
             client.call(embergrid_api::admin::AbortRestore {}).await?;
-            let text = "the restore was aborted; the cluster is empty";
+            let text = "the restore was aborted, and its maps were dropped";
             return Ok(env.output.answer(&json!({ "aborted": self.abort }), text)?);
         };
-        let bar = env.output.progress(None, "bytes");
-        let restored = client.restore(&directory, |bytes| bar.inc(bytes)).await;
+        let scope = match &self.map {
+            Some(map) => RestoreScope::Map { map, name: self.name.as_ref().unwrap_or(map) },
+            None => RestoreScope::Cluster,
+        };
+        let (backup, bar) = (Location::open(&location).await?, env.output.progress(None, "bytes"));
+        let restored = client.restore_from(&backup, scope, |bytes| bar.inc(bytes)).await;
         bar.finish_and_clear();
-        let Restored { rows, expired } = restored?;
+        let Restored { rows, expired, users } = restored?;
         let mut text = format!("{} rows restored", count(rows));
         if expired > 0 {
             text += &format!(", of which {} had expired and are removed at once", count(expired));
         }
-        answer(env, &directory, json!({ "rows": rows, "expired": expired }), text).await
+        if !users.is_empty() {
+            text += &format!(
+                "\nthese users were restored, with the tokens that they had then: {}",
+                users.join(", ")
+            );
+        }
+        let mut summary = backup.summary().clone();
+        for maps in [&mut summary.awaiting_backfill, &mut summary.partly_erased] {
+            if let RestoreScope::Map { map, name } = scope {
+                *maps = maps.iter().filter(|listed| *listed == map).map(|_| name.to_owned()).collect();
+            }
+        }
+        answer(env, &summary, json!({ "rows": rows, "expired": expired, "users": users }), text)
     }
 }

@@ -83,7 +83,9 @@ pub mod wire;
 mod write;
 
 pub use authorization::TokenSource;
-pub use backup::{BackupSummary, Restored};
+pub use backup::{
+    BackupDirectory, BackupReader, BackupStore, BackupSummary, BackupWriter, RestoreScope, Restored,
+};
 pub use cluster::Client;
 pub use description::Description;
 pub use shorthands::Deployment;

@@ -12,8 +12,8 @@ use parking_lot::Mutex;
 use tokio::task::JoinSet;
 
 use crate::{
-    Connectors, Options, adapter, dead_letters::retry, definition::Definition, preview, supervisor::Shared,
-    symptoms,
+    Connectors, Options, adapter, backups, dead_letters::retry, definition::Definition, preview,
+    supervisor::Shared, symptoms,
 };
 use embergrid_api::admin::{Retried, RetryConnector};
 use embergrid_api::resource::connector::ConnectorLag;
@@ -153,6 +153,10 @@ async fn run(options: Arc<Options>, catalog: Arc<Catalog>, probe: Probe) -> Resu
             let sink = catalog.sinks().get(&name).ok_or_else(missing)?;
             let sink = Definition::of_sink(sink, compile(&sink.spec.map)?, &catalog, &options)?;
             return Ok(Vec::from_iter(adapter::check_sink(&sink).await?.map(warning_line)));
+        }
+        Probe::Backup(name) => {
+            backups::check(&options, &catalog, catalog.backup_schedules().get(&name).ok_or_else(missing)?)
+                .await?
         }
         Probe::CleanUp(source) => {
             let source = Definition::of_source(&source, compile(&source.spec.map)?, &catalog, &options)?;

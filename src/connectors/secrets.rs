@@ -29,6 +29,12 @@ impl Options {
         Ok(value.trim_end_matches(['\r', '\n']).to_owned())
     }
 
+    /// The value of a secret that a connection may leave out.
+    #[cfg(feature = "kafka")]
+    pub(crate) fn optional_secret(&self, secret: Option<&Secret>) -> Result<Option<String>> {
+        secret.map(|secret| self.secret(secret)).transpose()
+    }
+
     fn secret_file(&self, name: &str) -> Result<Option<String>> {
         let Some(path) = self.secrets_dir.as_ref().map(|directory| directory.join(name)) else {
             return Ok(None);

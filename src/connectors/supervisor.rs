@@ -15,7 +15,7 @@ use tokio::{
 };
 
 use crate::{
-    Options, adapter, dead_letters,
+    Options, adapter, backups, dead_letters,
     definition::{Definition, SourceDefinition},
     fault::{Fallible, Fault},
     sink, source,
@@ -75,6 +75,7 @@ impl Connectors {
             tasks: Mutex::default(),
         });
         runtime.spawn(supervise(grid.clone(), shared.clone()));
+        runtime.spawn(backups::supervise(grid.clone(), shared.options.clone()));
         Ok(Connectors { runtime: Some(runtime), shared })
     }
 
@@ -165,8 +166,11 @@ async fn supervise(grid: Grid, shared: Arc<Shared>) {
             .filter_map(|source| Assignment::of_source(&grid, &catalog, &view, source));
         let sinks =
             catalog.sinks().values().filter_map(|sink| Assignment::of_sink(&grid, &catalog, &view, sink));
-        let wanted: BTreeMap<_, _> =
-            sources.chain(sinks).filter(|_| !view.is_restoring).map(|one| (one.task.id, one)).collect();
+        let wanted: BTreeMap<_, _> = sources
+            .chain(sinks)
+            .filter(|_| !catalog.is_restoring_cluster())
+            .map(|one| (one.task.id, one))
+            .collect();
         let outdated: Vec<_> =
             running.extract_if(.., |id, (assignment, _)| wanted.get(id) != Some(assignment)).collect();
         for (_, (_, task)) in outdated {

@@ -305,10 +305,10 @@ fn in_doubt(error: Error) -> Error {
     }
 }
 
-/// Whether the command changes resources of a kind that is backed up.
+/// Whether the command changes resources of a kind that concerns data.
 fn is_metadata(command: &Command) -> bool {
     match command {
-        Command::Apply(_) | Command::Delete { .. } => command.changes_backed_up_resources(),
+        Command::Apply(_) | Command::Delete { .. } => command.changes_data_resources(),
         Command::AddModel { .. }
         | Command::RemoveModel { .. }
         | Command::AddProcessor { .. }
@@ -320,6 +320,8 @@ fn is_metadata(command: &Command) -> bool {
         #[cfg(feature = "next-release")]
         Command::Canary => false,
         Command::Found(_)
+        | Command::RecordUser(_)
+        | Command::EndBackup { .. }
         | Command::StartNode { .. }
         | Command::FailNode { .. }
         | Command::ReturnNode { .. }

@@ -1,4 +1,4 @@
-//! QUIC and TCP between nodes, and a node's metrics ([`telemetry`]).
+//! QUIC and TCP between nodes, a node's metrics ([`telemetry`]), and its requests to other servers ([`http_client`]).
 //!
 //! # Connections
 //! Two nodes share one connection per [`Lane`], for both directions, so that QUIC's acknowledgements travel with the
@@ -43,6 +43,7 @@ mod duplicate;
 mod framing;
 mod handlers;
 mod hello;
+pub mod http_client;
 mod identity;
 mod lane;
 mod log_throttle;

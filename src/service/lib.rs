@@ -27,7 +27,7 @@ mod access;
 mod admin;
 mod audit;
 mod backfill;
-mod backup;
+pub mod backup;
 mod batch;
 mod batch_results;
 pub mod bounded_json;
@@ -74,7 +74,7 @@ mod trial;
 mod turn;
 
 pub use self::{
-    access::Caller,
+    access::{Caller, CodeGrant, LoginProvider},
     admin::{Context, Handle},
     batch::{Batch, BatchBuilder, Element, ElementResult},
     idempotency::IdempotencyKey,

@@ -81,7 +81,7 @@ impl Service {
     pub fn map(&self, name: &str) -> Result<Arc<MapView>> {
         let id = self.grid.catalog().map(name)?.id;
         let view = self.grid.view();
-        view.check_not_restoring()?;
+        view.check_not_restoring(id)?;
         view.maps.get(&id).cloned().ok_or_else(|| {
             Error::unavailable(format!("the map `{name}` is being created")).hint("retry in a moment")
         })

@@ -14,6 +14,8 @@ pub struct ClusterStatus {
     pub format: u32,
     /// Whether a restore is in progress. Rows cannot be read or written until it ends.
     pub restoring: bool,
+    /// The map that is being restored while the others are served.
+    pub restoring_map: Option<String>,
     /// Model versions that the answering node cannot load, as `name@1`.
     pub unavailable_models: Vec<String>,
     /// The name of the control leader; null if the answering node knows none.

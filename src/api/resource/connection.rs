@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{Declaration, Spec};
 
-/// An external system that sources read from and sinks write to. Only a connection names hosts, directories and secrets.
+/// An external system that sources read from, and that sinks or backups write to. Only a connection names hosts, directories and secrets.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(tag = "type", rename_all = "snake_case")]
 pub enum ConnectionSpec {
@@ -56,7 +56,7 @@ impl Spec for ConnectionSpec {
 /// The users of a connection.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct ConnectionStatus {
-    /// The names of the sources and sinks that use it.
+    /// The names of the sources, sinks and backups that use it.
     pub used_by: Vec<String>,
 }
 
@@ -71,6 +71,8 @@ pub enum Serves {
     /// Sources and sinks.
     #[default]
     Both,
+    /// Only scheduled backups, which have the rows of all maps. It needs the type `files` or `s3`.
+    Backups,
 }
 
 /// A reference to a secret, whose value each node reads whenever it connects.

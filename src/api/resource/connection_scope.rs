@@ -22,6 +22,16 @@ impl ConnectionSpec {
         }
     }
 
+    /// Whether it is reserved for scheduled backups.
+    pub fn serves_backups(&self) -> bool {
+        self.scope().0 == Serves::Backups
+    }
+
+    /// Its `paths`, `topics` or `tables`; none if it allows all.
+    pub fn allow_list(&self) -> Option<&[String]> {
+        self.scope().1
+    }
+
     /// Checks the form of the allow-list.
     pub(super) fn check_allow_list(&self) -> Checked<()> {
         let (Some(entries), key) = (self.scope().1, format!("{}s", self.location_key())) else {
@@ -44,9 +54,18 @@ impl ConnectionSpec {
     /// Checks that a connector of the given kind may use a topic, a table or a path.
     pub(super) fn check_scope(&self, kind: Serves, location: &str) -> Result<()> {
         let ((serves, entries), key) = (self.scope(), self.location_key());
-        if serves != Serves::Both && serves != kind {
-            let served = if serves == Serves::Sources { "sources" } else { "sinks" };
-            return Err(Error::invalid(format!("its connection serves only {served}")).hint(WIDEN));
+        let refusal = match (serves, kind) {
+            _ if serves == kind => None,
+            (_, Serves::Backups) => {
+                Some("does not have `serves = \"backups\"`, so sources could read the backups")
+            }
+            (Serves::Both, _) => None,
+            (Serves::Sources, _) => Some("serves only sources"),
+            (Serves::Sinks, _) => Some("serves only sinks"),
+            (Serves::Backups, _) => Some("serves only backups"),
+        };
+        if let Some(refusal) = refusal {
+            return Err(Error::invalid(format!("its connection {refusal}")).hint(WIDEN));
         }
         if entries.is_some_and(|entries| !entries.iter().any(|entry| self.covers(entry, location))) {
             let message = format!("`{}` is not among the `{key}s` of its connection", shown_name(location));

@@ -22,6 +22,12 @@ impl ConnectionSpec {
     /// Checks ranges and combinations of keys. Kafka's `options` are checked when a node connects.
     pub fn check(&self) -> Checked<()> {
         self.check_allow_list()?;
+        let holds_files = matches!(self, ConnectionSpec::Files(_) | ConnectionSpec::S3(_));
+        expect(
+            "serves",
+            holds_files || !self.serves_backups(),
+            "`sources`, `sinks` or `both`: only `files` and `s3` hold backups",
+        )?;
         match self {
             ConnectionSpec::Files(files) => check_files(files),
             ConnectionSpec::Kafka(kafka) => check_kafka(kafka),
@@ -333,7 +339,7 @@ fn is_checkpoint_topic(topic: &str) -> bool {
     matches!(Vec::from_iter(topic.split(['_', '.']))[..], ["embergrid", cluster, _] if is_cluster(cluster))
 }
 
-fn is_text(text: &str) -> bool {
+pub(super) fn is_text(text: &str) -> bool {
     (1..=MAX_LOCATION_BYTES).contains(&text.len()) && !text.contains(char::is_control)
 }
 
@@ -350,7 +356,7 @@ fn has_parent_step(path: &str) -> bool {
 }
 
 /// Blames the value at `key` unless it fits.
-fn expect(key: &str, fits: bool, expected: &str) -> Checked<()> {
+pub(super) fn expect(key: &str, fits: bool, expected: &str) -> Checked<()> {
     if fits {
         return Ok(());
     }

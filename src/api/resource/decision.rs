@@ -60,7 +60,7 @@ impl DecisionSpec {
     }
 
     /// Checks everything that does not depend on the catalog.
-    pub(super) fn check(&self) -> Result<(), SpecError> {
+    pub fn check(&self) -> Result<(), SpecError> {
         if !(1..=MAX_RULES).contains(&self.rules.len()) {
             let error = Error::invalid(format!("the decision has {} rules", self.rules.len()));
             return Err(SpecError::at("decision.rules")(error.hint(format!("it needs 1 to {MAX_RULES}"))));

@@ -5,6 +5,7 @@
 //! from those structs, so their doc comments are written for users.
 
 mod applied;
+pub mod backup;
 pub mod binding;
 pub mod connection;
 mod connection_scope;
@@ -23,6 +24,7 @@ pub mod map;
 pub mod model;
 mod print;
 pub mod processor;
+pub mod provider;
 pub mod reasons;
 pub mod rolling;
 pub mod rollout;

@@ -99,6 +99,7 @@ fn add(catalog: &mut Catalog, new: NewJob, stages: &[JobStage], binding: Option<
         refusal: None,
         is_redacted: false,
         result: None,
+        changed_rows: Vec::new(),
         round: 0,
         generations: jobs::sum_of_generations(catalog),
         finished: BTreeSet::new(),

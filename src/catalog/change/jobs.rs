@@ -154,6 +154,7 @@ fn progress(catalog: &mut Catalog, id: JobId, round: u32, parts: &[JobPart], at:
         if job.finished.insert(part.partition) {
             job.tally += part.tally;
             job.result = job.result.take().or_else(|| part.result.clone());
+            job.changed_rows.extend_from_slice(&part.changed_rows);
             // A row error that made a partition fail replaces any earlier one, so that the job shows its cause.
             job.refusal.take_if(|_| part.failure.is_some() && part.refusal.is_some());
             job.refusal = job.refusal.take().or_else(|| part.refusal.as_deref().map(JobPart::truncated));

@@ -18,11 +18,13 @@ pub(super) mod maps;
 pub(super) mod models;
 mod nodes;
 pub(super) mod processors;
+pub(super) mod providers;
 mod recovery;
 mod regroup;
 mod reset;
 mod restarts;
 mod restore;
+mod restore_map;
 mod rollouts;
 mod sessions;
 #[cfg(test)]
@@ -113,6 +115,10 @@ pub(super) fn apply(catalog: &mut Catalog, command: &Command) -> Result<Response
         Command::Connector(command) => connectors::apply(catalog, command),
         Command::RotateToken { name, token, at, overlap_ms } => {
             users::rotate(catalog, name, *token, *at, *overlap_ms)
+        }
+        Command::RecordUser(claims) => providers::record_user(catalog, claims),
+        Command::EndBackup { schedule, outcome } => {
+            catalog.end_backup(schedule, outcome).map(|()| (Response::Done, false))
         }
         Command::AddAuthority { authority, is_first } => authorities::add(catalog, authority, *is_first),
         Command::SwitchAuthority => authorities::switch(catalog),

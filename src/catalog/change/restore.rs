@@ -2,15 +2,16 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use embergrid_base::types::{Error, MapId, Result, Seq};
+use embergrid_base::types::{Class, Error, MapId, Result, Seq};
 
 use super::{
     Change, bump_placement,
     connectors::remember_files,
     reset::{fresh_replica, renewed},
+    restore_map,
 };
 use crate::{
-    Catalog, Command, GenerationStart, Metadata, RESTORING, Response, RestoreStep, Source, WHILE_RESTORING,
+    Accounts, Catalog, Command, GenerationStart, Metadata, Response, RestoreStep, Restoring, Source,
     connector::Connectors, resource::Stored,
 };
 
@@ -20,20 +21,30 @@ pub(super) fn take(catalog: &mut Catalog, step: &RestoreStep) -> Change {
         RestoreStep::Begin { backup, metadata, ready_series } => {
             begin(catalog, *backup, metadata, ready_series)?
         }
-        RestoreStep::FinishedFiles { backup, source, files } => add_files(catalog, *backup, source, files)?,
-        RestoreStep::Revisions { backup, revisions } if catalog.restoring == Some(*backup) => {
-            revisions.add_to(Arc::make_mut(&mut catalog.stored.revision_logs))
+        RestoreStep::BeginMap { backup, map, ready_series } => {
+            check_closed(catalog)?;
+            restore_map::begin(catalog, *backup, map, ready_series)?
         }
-        RestoreStep::Revisions { .. } => return Err(not_being_restored()),
-        RestoreStep::End => close(catalog)?,
+        RestoreStep::FinishedFiles { backup, source, files } => add_files(catalog, *backup, source, files)?,
+        RestoreStep::Revisions { backup, revisions } => {
+            let restoring = catalog.restoring.as_ref().filter(|open| open.backup == *backup);
+            let restored = restoring.ok_or_else(not_being_restored)?.map.as_ref();
+            revisions.add_to(Arc::make_mut(&mut catalog.stored.revision_logs), restored)
+        }
+        RestoreStep::End { restoring, accounts } if catalog.restoring.as_ref() == Some(restoring) => {
+            end(catalog, accounts)?
+        }
+        RestoreStep::End { .. } => return Err(not_being_restored()),
         RestoreStep::Abort => abort(catalog)?,
     }
     Ok((Response::Done, true))
 }
 
 /// Refuses definitions, jobs and the commands of connectors while a restore is open: the rows that are yet to come need the backup's definitions.
+/// The restore of one map refuses only those that concern it.
 pub(super) fn check_allowed(catalog: &Catalog, command: &Command) -> Result<()> {
-    let is_refused = command.changes_backed_up_resources()
+    let Some(restoring) = &catalog.restoring else { return Ok(()) };
+    let is_refused = command.changes_data_resources()
         || matches!(
             command,
             Command::AddModel { .. }
@@ -43,16 +54,17 @@ pub(super) fn check_allowed(catalog: &Catalog, command: &Command) -> Result<()> 
                 | Command::Rollout(_)
                 | Command::StartJob(_)
                 | Command::SetReference { .. }
-                | Command::Connector(_)
-        );
-    if is_refused { check_closed(catalog) } else { Ok(()) }
+        )
+        || (matches!(command, Command::Connector(_)) && restoring.fills_cluster());
+    let spares = |restored| {
+        let mut after = Catalog { restoring: None, ..catalog.clone() };
+        super::apply(&mut after, command).is_err() || restore_map::is_untouched(restored, catalog, &after)
+    };
+    if is_refused && !restoring.map.as_ref().is_some_and(spares) { check_closed(catalog) } else { Ok(()) }
 }
 
 fn check_closed(catalog: &Catalog) -> Result<()> {
-    match catalog.restoring {
-        Some(_) => Err(Error::conflict(RESTORING).hint(WHILE_RESTORING)),
-        None => Ok(()),
-    }
+    catalog.restoring.as_ref().map_or(Ok(()), |open| Err(Error { class: Class::Conflict, ..open.refusal() }))
 }
 
 /// A map's id never changes its meaning for a client, so none may have seen those of the backup.
@@ -64,7 +76,7 @@ fn check_empty(catalog: &Catalog) -> Result<()> {
         return Err(Error::conflict(
             "the cluster is not empty: it has resources other than users, or has had maps",
         )
-        .hint("restore into a new cluster, whose nodes start with empty data directories"));
+        .hint("restore into a new cluster, whose nodes start with empty data directories; or restore one map with `--map`"));
     }
     Ok(())
 }
@@ -116,14 +128,16 @@ fn begin(
     catalog.next.schema = metadata.next_schema;
     catalog.next.binding = metadata.next_binding;
     catalog.next.job = metadata.next_job;
-    catalog.restoring = Some(backup);
-    catalog.restored_series = ready_series.clone();
+    for schedule in catalog.stored.schedules.values_mut().map(Arc::make_mut) {
+        (schedule.spec.paused, schedule.last, schedule.error) = (true, None, None);
+    }
+    catalog.restoring = Some(Arc::new(Restoring { backup, map: None, ready_series: ready_series.clone() }));
     catalog.aborted_below = None;
     Ok(())
 }
 
 fn add_files(catalog: &mut Catalog, backup: u64, source: &str, files: &[(u64, Arc<str>)]) -> Result<()> {
-    let is_open = catalog.restoring == Some(backup);
+    let is_open = catalog.is_restoring(backup);
     let source = catalog.stored.connectors.sources.get_mut(source).filter(|_| is_open);
     let source = source.ok_or_else(not_being_restored)?;
     let mut extended = Source::clone(source);
@@ -136,16 +150,26 @@ fn not_being_restored() -> Error {
     Error::conflict("this backup is not being restored")
 }
 
-fn close(catalog: &mut Catalog) -> Result<()> {
-    catalog.restoring.take().ok_or_else(|| Error::conflict("no backup is being restored"))?;
-    catalog.restored_series.clear();
+fn close(catalog: &mut Catalog) -> Result<Arc<Restoring>> {
+    catalog.restoring.take().ok_or_else(|| Error::conflict("no backup is being restored"))
+}
+
+/// The accounts come in the step that begins to serve the rows. Earlier, they would lock out the client that restores.
+fn end(catalog: &mut Catalog, accounts: &Accounts) -> Result<()> {
+    let mut next = catalog.clone();
+    if close(&mut next)?.fills_cluster() {
+        accounts.add_to(&mut next)?;
+    }
+    *catalog = next;
     Ok(())
 }
 
 /// Drops all definitions, which are those of the backup. New maps get new ids, because a partition that is behind may still
 /// have rows under the old ones. Only another restore uses them again: it begins with empty partitions.
 fn abort(catalog: &mut Catalog) -> Result<()> {
-    close(catalog)?;
+    if let Some(restored) = &close(catalog)?.map {
+        return restore_map::abort(catalog, restored);
+    }
     catalog.stored = emptied(&catalog.stored);
     catalog.aborted_below = Some(MapId(catalog.next.map));
     Ok(())

@@ -39,14 +39,17 @@ impl Source {
 impl Catalog {
     /// The node of a source's home task, which finds its splits and, but for Kafka, reads them. None if no node can run it.
     pub fn source_node(&self, source: &Source) -> Option<NodeId> {
-        self.task_node(&source.connector, &source.spec.connection, 0)
+        self.task_node(source.connector.id.0, &source.spec.connection)
     }
 
     /// The node that reads a split.
     pub fn split_node(&self, source: &Source, split: SplitId) -> Option<NodeId> {
         let is_spread = self.connection(&source.spec.connection).ok()?.spreads_splits()
             && !source.merges(self.map_by_id(source.connector.map)?);
-        self.task_node(&source.connector, &source.spec.connection, if is_spread { split.0 } else { 0 })
+        self.task_node(
+            source.connector.id.0.wrapping_add(if is_spread { split.0 } else { 0 }),
+            &source.spec.connection,
+        )
     }
 
     /// The node of the source's home task, or of the sink's task, of this name.
@@ -59,7 +62,7 @@ impl Catalog {
 
     /// The node of a sink's task.
     pub fn sink_node(&self, sink: &Sink) -> Option<NodeId> {
-        self.task_node(&sink.connector, &sink.spec.connection, 0)
+        self.task_node(sink.connector.id.0, &sink.spec.connection)
     }
 
     /// A sink that a new or reset source has to wait for, because it would miss the first rows: it has not found its first position yet.
@@ -71,8 +74,8 @@ impl Catalog {
         })
     }
 
-    /// The primary of the home partition, or of the next partition whose primary can run the connector.
-    fn task_node(&self, connector: &Connector, connection: &str, shift: u64) -> Option<NodeId> {
+    /// The primary of the home partition, or of the next partition whose primary can use the connection. `home` counts modulo the partitions.
+    pub(crate) fn task_node(&self, home: u64, connection: &str) -> Option<NodeId> {
         let connection = self.connection(connection).ok()?;
         let is_able = |member: &&Member| {
             let support = &member.node.connectors;
@@ -83,7 +86,7 @@ impl Catalog {
             return named.map(|member| member.node.id);
         }
         let all = self.configurations();
-        let home = connector.id.0.wrapping_add(shift).checked_rem(all.len() as u64)? as usize;
+        let home = home.checked_rem(all.len() as u64)? as usize;
         let mut primaries =
             all[home..].iter().chain(&all[..home]).filter_map(|held| self.member(held.primary_node()?));
         primaries.find(is_able).map(|member| member.node.id)

@@ -22,7 +22,7 @@ impl Kind for BindingSpec {
     const INFO: KindInfo = KindInfo {
         depends_on: &[MapSpec::KIND, ModelSpec::KIND],
         ..KindInfo::new(
-            "Get: `read`, `write` or `admin` on its map; features, rules and reasons need `read`. Delete: `admin` on its map. Apply: that, `read` on its map, and `predict` on the model.",
+            "Get: any grant on its map; features, rules and reasons need `read`. Delete: `admin` on its map. Apply: that, `read` on its map, and `predict` on the model.",
         )
     };
 

@@ -200,12 +200,12 @@ impl Command {
         Command::Apply(ChangeSet::new(vec![Definition::new::<K>(name, checked)]))
     }
 
-    /// Whether it applies or deletes a resource of a kind that is [backed up](super::KindInfo::is_backed_up).
-    pub fn changes_backed_up_resources(&self) -> bool {
-        let is_backed_up = |kind: &str| kind_named(kind).is_ok_and(|kind| kind.info().is_backed_up);
+    /// Whether it applies or deletes a resource of a kind that [concerns data](super::KindInfo::holds_data).
+    pub fn changes_data_resources(&self) -> bool {
+        let holds_data = |kind: &str| kind_named(kind).is_ok_and(|kind| kind.info().holds_data);
         match self {
-            Command::Apply(set) => set.definitions.iter().any(|definition| is_backed_up(&definition.kind)),
-            Command::Delete { kind, .. } => is_backed_up(kind),
+            Command::Apply(set) => set.definitions.iter().any(|definition| holds_data(&definition.kind)),
+            Command::Delete { kind, .. } => holds_data(kind),
             _ => false,
         }
     }

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use super::{ChangeSet, Definition, KindInfo, Need, connector, kind::Kind};
+use super::{ChangeSet, Definition, KindInfo, Need, backup, connector, kind::Kind};
 use crate::{
     Action, Catalog, MAX_CONNECTIONS,
     change::{check_limit, listing},
@@ -42,7 +42,9 @@ impl Kind for ConnectionSpec {
             |name: &str| catalog.connection(name).is_ok_and(|used| std::ptr::eq(&**used, connection));
         let sources = catalog.sources().iter().map(|(name, source)| (name, &source.spec.connection));
         let sinks = catalog.sinks().iter().map(|(name, sink)| (name, &sink.spec.connection));
-        let users = sources.chain(sinks).filter(|(_, used)| is_this(used));
+        let backups =
+            catalog.backup_schedules().iter().map(|(name, schedule)| (name, &schedule.spec.connection));
+        let users = sources.chain(sinks).chain(backups).filter(|(_, used)| is_this(used));
         ConnectionStatus { used_by: users.map(|(name, _)| name.clone()).collect() }
     }
 
@@ -69,7 +71,7 @@ impl Kind for ConnectionSpec {
         catalog: &mut Catalog,
         spec: Self,
         Definition { name, .. }: &Definition,
-        _: &ChangeSet,
+        set: &ChangeSet,
     ) -> Result<()> {
         match Self::entry(catalog, name) {
             Some(before) if **before == spec => return Ok(()),
@@ -83,6 +85,7 @@ impl Kind for ConnectionSpec {
             None => check_limit("connections", catalog.stored.connectors.connections.len(), MAX_CONNECTIONS)?,
         }
         check_members(catalog, &spec)?;
+        super::backup::follow_connection(catalog, name, &spec, set.at);
         let all = &mut catalog.stored.connectors;
         all.connections.insert(name.clone(), Arc::new(spec));
         for source in all.sources.values_mut().filter(|source| source.spec.connection == *name) {
@@ -97,7 +100,8 @@ impl Kind for ConnectionSpec {
     }
 
     fn finish(catalog: &mut Catalog, name: &str) -> Result<()> {
-        connector::check_all(catalog, &|_, connection| connection == name)
+        connector::check_all(catalog, &|_, connection| connection == name)?;
+        backup::check_all(catalog)
     }
 
     fn delete(catalog: &mut Catalog, name: &str) -> Result<()> {
@@ -108,7 +112,9 @@ impl Kind for ConnectionSpec {
 
     fn changes(before: Option<&Self>, _: &Self) -> Vec<String> {
         Vec::from_iter(
-            before.map(|_| "its sources and sinks connect again, and keep their positions".to_owned()),
+            before
+                .filter(|before| !before.serves_backups())
+                .map(|_| "its sources and sinks connect again, and keep their positions".to_owned()),
         )
     }
 }

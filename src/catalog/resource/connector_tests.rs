@@ -43,7 +43,7 @@ fn node() -> Node {
     Node { id: NodeId(1), name, address, connectors, durability, ..Node::default() }
 }
 
-fn founded(partitions: u16) -> Catalog {
+pub(super) fn founded(partitions: u16) -> Catalog {
     let mut catalog = Catalog::default();
     let founding = Founding::alone(5, partitions, node());
     catalog.apply(&Command::Found(founding)).unwrap();
@@ -171,7 +171,7 @@ fn a_sink_needs_connect_admin_and_read() {
             id: Default::default(),
             name: "u".into(),
             grants,
-            token: Digest::of(b"t"),
+            token: Some(Digest::of(b"t")),
             previous: None,
         };
         set.authorize(&defined(), &|need: Need<'_>| user.check(need.action())).is_ok()
@@ -265,10 +265,11 @@ fn finished_files_are_restored_in_small_steps_that_may_repeat() {
     let (mut catalog, mut metadata) = (founded(1), Box::new(original.metadata()));
     let files = metadata.split_off_finished_files(1);
     let begin = RestoreStep::Begin { backup: 1, metadata, ready_series: BTreeMap::new() };
-    for step in [&begin].into_iter().chain(&files).chain(&files).chain([&RestoreStep::End]) {
+    for step in [&begin].into_iter().chain(&files).chain(&files) {
         assert!(serde_json::to_vec(step).unwrap().len() < 500_000);
         catalog.apply(&Command::Restore(step.clone())).unwrap();
     }
+    catalog.apply(&Command::Restore(catalog.end_of_restore())).unwrap();
     assert_eq!(catalog.sources()["in"].finished, original.sources()["in"].finished);
     assert_eq!(catalog.apply(&Command::Restore(files[0].clone())).unwrap_err().class, Class::Conflict);
 }
@@ -280,11 +281,14 @@ fn restored_connectors_are_paused_and_resume_only_with_a_valid_position() {
     run(&mut original, ConnectorCommand::Splits(source, opening(1))).unwrap();
     for partitions in [1, 2] {
         let (mut catalog, metadata) = (founded(partitions), Box::new(original.metadata()));
-        for step in
-            [RestoreStep::Begin { backup: 1, metadata, ready_series: BTreeMap::new() }, RestoreStep::End]
-        {
-            catalog.apply(&Command::Restore(step)).unwrap();
-        }
+        catalog
+            .apply(&Command::Restore(RestoreStep::Begin {
+                backup: 1,
+                metadata,
+                ready_series: BTreeMap::new(),
+            }))
+            .unwrap();
+        catalog.apply(&Command::Restore(catalog.end_of_restore())).unwrap();
         assert_eq!(catalog.connector("in").unwrap().state, RunState::Paused);
         let resume = |id| ConnectorCommand::Resume { id, skip: false, adopter: None };
         assert_eq!(run(&mut catalog, resume(source.id)).is_ok(), partitions == 1);

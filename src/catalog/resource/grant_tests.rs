@@ -39,6 +39,8 @@ const PLAIN: &[(&str, &str)] = &[
     ("source", "encoding pattern header descriptor message write set start where columns"),
     ("source", "key_encoding envelope tombstones order idle_wait max_rate live publication"),
     ("sink", "key snapshot updates removals delivery on_overrun max_age"),
+    ("backup", "path every at keep paused"),
+    ("provider", "issuer client_id audiences scopes name_claim groups_claim ca"),
 ];
 
 /// The constant in the expression of each sample.
@@ -104,6 +106,8 @@ const REFERENCES: &[Sample] = &[
     ("model.aliases", "[model.cancer]\n", "aliases.live = 1", "deploy:cancer"),
     ("processor.aliases", "[processor.p]\n", "aliases.live = 1", "code:p"),
     ("user.grants", "[user.u]\n", "grants = ['all']", "operate"),
+    ("provider.groups", "[provider.p]\n", "issuer = 'https://i'\nclient_id = 'c'\ngroups.g = ['all']", "operate"),
+    ("backup.connection", "[backup.b]\n", "connection = 'lake'\nevery = '1d'\nkeep = 1", "operate"),
     ("connection.type connection.directory", "[connection.c]\n", "type = 'files'\ndirectory = '/d'\nshared = true", "operate"),
 ];
 

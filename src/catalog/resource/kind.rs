@@ -127,9 +127,8 @@ pub(super) trait Kind: Spec + 'static {
 pub struct KindInfo {
     /// The kinds that its specs refer to. They are applied first.
     pub depends_on: &'static [&'static str],
-    /// Whether backups have it. If not, it belongs to the cluster, and can also be changed during a restore and on a disk that is
-    /// nearly full.
-    pub is_backed_up: bool,
+    /// Whether it concerns data. If not, it concerns access, and can also be changed during a restore and on a disk that is nearly full.
+    pub holds_data: bool,
     /// Whether a new resource gets an access token.
     pub issues_token: bool,
     /// The grant to list the kind at all.
@@ -144,7 +143,7 @@ impl KindInfo {
     pub(super) const fn new(grants: &'static str) -> Self {
         KindInfo {
             depends_on: &[],
-            is_backed_up: true,
+            holds_data: true,
             issues_token: false,
             to_list: Action::Connect,
             grants,

@@ -20,7 +20,7 @@ impl Kind for MapSpec {
     const INFO: KindInfo = KindInfo {
         owns: Some("all its rows"),
         ..KindInfo::new(
-            "Get: `read`, `write` or `admin` on the map; its expressions need `read`. Delete: `admin`. Apply: that, and `read` if it has or gets expressions, or gains features. To declare or extend a lookup: also `read` on the map that is looked up. To declare or change `rolling.latest`: also `read`, and `admin` on the map that it names.",
+            "Get: any grant on the map; its expressions need `read`. Delete: `admin`. Apply: that, and `read` if it has or gets expressions, or gains features. To declare or extend a lookup: also `read` on the map that is looked up. To declare or change `rolling.latest`: also `read`, and `admin` on the map that it names.",
         )
     };
 

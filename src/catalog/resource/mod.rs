@@ -3,6 +3,9 @@
 //! A kind implements [`Kind`](kind::Kind) for its spec. Everything else (the catalog's commands, access checks, the audit log,
 //! the protocols, the reference) reaches it as a [`ResourceKind`] from [`kinds`], and has no code for any one kind.
 
+mod backup;
+#[cfg(test)]
+mod backup_tests;
 mod binding;
 mod change_set;
 mod conflicts;
@@ -23,6 +26,7 @@ mod neighbours;
 #[cfg(test)]
 mod owner_tests;
 mod processor;
+mod provider;
 #[cfg(test)]
 mod reference;
 mod resource_versions;
@@ -50,7 +54,8 @@ pub use self::{
     kind::{KindInfo, Need, ResourceKind},
 };
 use super::{
-    Binding, Map, Model, Processors, ShareCounts, connector::Connectors, rollout::revision_log::RevisionLogs,
+    BackupSchedule, Binding, Map, Model, Processors, ShareCounts, connector::Connectors,
+    rollout::revision_log::RevisionLogs,
 };
 use embergrid_api::resource::{self, unknown_kind};
 use embergrid_base::types::{Class, Error, MapId, Result};
@@ -67,12 +72,14 @@ pub fn kinds() -> &'static [&'static dyn ResourceKind] {
             erase::<resource::source::SourceSpec>(),
             erase::<resource::sink::SinkSpec>(),
             erase::<resource::processor::ProcessorSpec>(),
+            erase::<resource::provider::ProviderSpec>(),
+            erase::<resource::backup::BackupSpec>(),
         ])
     });
     &KINDS
 }
 
-/// The stored resources of all kinds that are backed up. A backup has this struct whole.
+/// The stored resources of all kinds that concern data. A backup has this struct whole.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub(super) struct Stored {
     pub(super) maps: BTreeMap<MapId, Arc<Map>>,
@@ -84,6 +91,7 @@ pub(super) struct Stored {
     pub(super) reference_shares: BTreeMap<String, Arc<ShareCounts>>,
     pub(super) connectors: Connectors,
     pub(super) processors: Processors,
+    pub(super) schedules: BTreeMap<String, Arc<BackupSchedule>>,
 }
 
 /// The kind of this name.

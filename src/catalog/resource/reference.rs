@@ -109,8 +109,7 @@ fn reference_of_resources() {
     let mut page = Page { text: HEAD.to_owned(), definitions: generator.definitions() };
     for (kind, (spec, status)) in &schemas {
         let (about, info) = (description(page.resolve(spec.as_value())), kind.info());
-        let backup = if info.is_backed_up { "" } else { " Backups leave it out." };
-        write!(page.text, "\n## {}\n\n{about}\n\n{}{backup}\n", kind.name(), info.grants).unwrap();
+        write!(page.text, "\n## {}\n\n{about}\n\n{}\n", kind.name(), info.grants).unwrap();
         page.spec(spec.as_value());
         page.table("status", status.as_value());
     }

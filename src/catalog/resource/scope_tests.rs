@@ -23,7 +23,7 @@ pub(super) fn founded() -> Catalog {
 
 pub(super) fn user(grants: &str) -> User {
     let grants = grants.split_whitespace().map(|grant| grant.parse().unwrap()).collect();
-    User { id: Default::default(), name: "u".into(), grants, token: Digest::of(b"t"), previous: None }
+    User { id: Default::default(), name: "u".into(), grants, token: Some(Digest::of(b"t")), previous: None }
 }
 
 pub(super) fn may_apply(catalog: &Catalog, grants: &str, text: &str) -> bool {

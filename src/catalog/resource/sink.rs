@@ -24,7 +24,7 @@ impl Kind for SinkSpec {
         depends_on: &[MapSpec::KIND, ConnectionSpec::KIND],
         owns: Some("its position, its dead letters and the changes that it has not committed"),
         ..KindInfo::new(
-            "Get: `read`, `write` or `admin` on its map; `where` needs `read`. Delete: `admin` on its map. Apply: that, `read` on its map, and `connect` on the connection; if the map `NAME-dead` exists before the sink, also `admin` on it. To create it or change `removals` or `key`, if a source reads its target or another sink writes there: also `admin` on the map of that one.",
+            "Get: any grant on its map; `where` needs `read`. Delete: `admin` on its map. Apply: that, `read` on its map, and `connect` on the connection; if the map `NAME-dead` exists before the sink, also `admin` on it. To create it or change `removals` or `key`, if a source reads its target or another sink writes there: also `admin` on the map of that one.",
         )
     };
 

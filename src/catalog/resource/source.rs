@@ -27,7 +27,7 @@ impl Kind for SourceSpec {
         depends_on: &[MapSpec::KIND, ConnectionSpec::KIND],
         owns: Some("its position and its dead letters"),
         ..KindInfo::new(
-            "Get: `read`, `write` or `admin` on its map. Delete: `admin` on its map. Apply: that, and `connect` on the connection; if the map `NAME-dead` exists before the source, also `admin` on it. To create it or change which fields it reads, if it reads the target of a sink: also `read` on that sink's map.",
+            "Get: any grant on its map. Delete: `admin` on its map. Apply: that, and `connect` on the connection; if the map `NAME-dead` exists before the source, also `admin` on it. To create it or change which fields it reads, if it reads the target of a sink: also `read` on that sink's map.",
         )
     };
 

@@ -78,6 +78,12 @@ fn health(status: &ClusterStatus) -> String {
             "\nthe model {model} cannot be loaded by the contacted node, and cannot score rows: `embergrid model show` says why"
         ));
     }
+    if let Some(map) = &status.restoring_map {
+        text.push_str(&format!(
+            "\nthe map {map} is being restored, and no backup can be taken; if `embergrid restore` was interrupted, run it again, \
+             or abort it with `embergrid restore --abort`"
+        ));
+    }
     if status.restoring {
         text.push_str(
             "\na backup is being restored, and no row can be read or written; if `embergrid restore` was interrupted, run it \

@@ -52,7 +52,7 @@ const DIAGNOSES: [(&str, &str, &str); 11] = [
     (
         "403 Forbidden",
         "access is denied",
-        "check the key, and allow it to list, get and, for a sink, put objects",
+        "check the key, and allow it to list, get and, for a sink, put objects; a backup also deletes them",
     ),
     ("401 Unauthorized", "the login is refused", CHECK_KEY),
 ];
@@ -239,6 +239,18 @@ impl Bucket {
         }
     }
 
+    pub(super) async fn names(&self, directory: &str) -> Result<Vec<String>> {
+        let listed = self.client.list_with_delimiter(Some(&key(directory)?)).await;
+        let listed = listed.map_err(|error| self.failed("list", directory, &error))?;
+        let paths = listed.common_prefixes.iter().chain(listed.objects.iter().map(|object| &object.location));
+        Ok(paths.filter_map(Path::filename).map(str::to_owned).collect())
+    }
+
+    pub(super) async fn remove(&self, path: &str) -> Result<()> {
+        optional(self.client.delete(&key(path)?).await.map_err(|error| self.failed("delete", path, &error)))
+            .map(drop)
+    }
+
     /// Creates a hidden object twice, for a store that ignores `If-None-Match` would not fence a stale sink.
     pub(super) async fn check_writable(&self, directory: &str) -> Result<()> {
         let path = format!("{}/.embergrid-{:016x}.tmp", directory.trim_end_matches('/'), fastrand::u64(..));
@@ -254,7 +266,7 @@ impl Bucket {
         }
         if is_replaced? {
             return Err(Error::invalid("the object store ignores conditional writes (`If-None-Match`)")
-                .hint("a sink needs them; upgrade the store"));
+                .hint("sinks and backups need them; upgrade the store"));
         }
         Ok(())
     }

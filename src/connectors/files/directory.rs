@@ -27,7 +27,7 @@ use super::{
     tables::Table,
 };
 use crate::Options;
-use embergrid_api::resource::connection::FilesConnection;
+use embergrid_api::resource::connection::{FilesConnection, Serves};
 use embergrid_base::types::{Class, Error, Result};
 use embergrid_core::catalog::Pattern;
 
@@ -38,6 +38,8 @@ pub(super) struct Directory {
     path: Arc<Path>,
     /// The relative directories that the connection allows; the empty path stands for all.
     allowed: Arc<[PathBuf]>,
+    /// The permissions of new subdirectories. Those of backups are private.
+    mode: Mode,
 }
 
 impl Directory {
@@ -46,7 +48,8 @@ impl Directory {
             Some(paths) => paths.iter().map(PathBuf::from).collect(),
             None => Arc::from([PathBuf::new()]),
         };
-        Directory { options: options.clone(), path: Path::new(&connection.directory).into(), allowed }
+        let mode = Mode::from_raw_mode(if connection.serves == Serves::Backups { 0o700 } else { 0o777 });
+        Directory { options: options.clone(), path: Path::new(&connection.directory).into(), allowed, mode }
     }
 
     pub(super) fn for_reading(&self) -> Result<Confinement> {
@@ -137,12 +140,34 @@ impl Directory {
         linked.map_err(|error| failed("create", &full, error))
     }
 
+    pub(super) fn names(&self, path: &str) -> Result<Vec<String>> {
+        let full = self.join(path)?;
+        let Some(resolved) = optional(self.for_writing()?.resolve(&full))? else { return Ok(Vec::new()) };
+        let name = |entry: io::Result<fs::DirEntry>| Ok(entry?.file_name().to_string_lossy().into_owned());
+        fs::read_dir(resolved)
+            .and_then(|entries| entries.map(name).collect())
+            .map_err(|error| failed("list", &full, error))
+    }
+
+    /// Removes a file or an empty directory, if it exists.
+    pub(super) fn unlink(&self, path: &str, is_directory: bool) -> Result<()> {
+        let (full, (parent, name)) = (self.join(path)?, path.rsplit_once('/').unwrap_or(("", path)));
+        let flags = if is_directory { AtFlags::REMOVEDIR } else { AtFlags::empty() };
+        let parent = self.for_writing()?.open(&self.path.join(parent));
+        optional(
+            parent.and_then(|parent| {
+                unlinkat(parent, name, flags).map_err(|error| failed("delete", &full, error))
+            }),
+        )
+        .map(drop)
+    }
+
     fn create_directories(&self, path: &str) -> Result<OwnedFd> {
         let (confinement, mut full) = (self.for_writing()?, self.path.to_path_buf());
         let mut directory = confinement.open(&full)?;
         for name in path.split('/').filter(|name| !name.is_empty()) {
             full.push(name);
-            match mkdirat(&directory, name, Mode::from_raw_mode(0o777)) {
+            match mkdirat(&directory, name, self.mode) {
                 Err(Errno::EXIST) => {}
                 made => {
                     made.and_then(|()| fsync(&directory)).map_err(|error| failed("create", &full, error))?

@@ -125,6 +125,36 @@ impl Store {
         }
     }
 
+    /// The names of the files and subdirectories in a directory, sorted; none if it does not exist.
+    pub(crate) async fn names(&self, directory: &str) -> Result<Vec<String>> {
+        let path = directory.to_owned();
+        let mut names = match &self.0 {
+            Backend::Directory(directory) => directory.run(move |directory| directory.names(&path)).await,
+            #[cfg(feature = "s3")]
+            Backend::Bucket(bucket) => bucket.names(&path).await,
+        }?;
+        names.sort_unstable();
+        Ok(names)
+    }
+
+    /// Removes a file, if it exists.
+    pub(crate) async fn remove(&self, path: &str) -> Result<()> {
+        let path = path.to_owned();
+        match &self.0 {
+            Backend::Directory(directory) => {
+                directory.run(move |directory| directory.unlink(&path, false)).await
+            }
+            #[cfg(feature = "s3")]
+            Backend::Bucket(bucket) => bucket.remove(&path).await,
+        }
+    }
+
+    /// Removes an empty directory, if it exists. A bucket has none.
+    pub(crate) async fn remove_directory(&self, path: &str) -> Result<()> {
+        let (Some(directory), path) = (self.directory(), path.to_owned()) else { return Ok(()) };
+        directory.run(move |directory| directory.unlink(&path, true)).await
+    }
+
     /// Checks that files can be created in a directory. It leaves nothing behind.
     pub(crate) async fn check_writable(&self, directory: &str) -> Result<()> {
         let path = directory.to_owned();

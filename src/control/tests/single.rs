@@ -238,8 +238,9 @@ fn a_founder_leaves_the_administrators_token_in_its_directory() {
         let options = Options { administrator: FirstAdministrator::Generated, ..options() };
         Control::start(opened, options, None).await
     };
-    let users =
-        |control: &Control| -> Vec<Digest> { control.catalog().users().map(|user| user.token).collect() };
+    let users = |control: &Control| -> Vec<Digest> {
+        control.catalog().users().filter_map(|user| user.token).collect()
+    };
     let founded = tokio::runtime::Runtime::new().unwrap().block_on(async {
         let refusal = found(None).await.err().unwrap();
         assert!(refusal.hint.unwrap().contains("--data-dir"));

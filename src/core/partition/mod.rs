@@ -54,6 +54,7 @@ pub use jobs::{
     batch::{JobBatch, JobWork},
     erase::EraseStep,
     journal::Rebuild,
+    renumber::Renumbering,
     restore::{is_saved, restored_partitions},
     swap::RebuiltState,
 };

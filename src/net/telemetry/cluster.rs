@@ -3,6 +3,7 @@
 use std::fmt;
 
 use super::{
+    backups::{BackupState, Backups},
     family::Family,
     rollouts::{RolloutState, Rollouts},
     series::Gauge,
@@ -28,6 +29,8 @@ pub struct ClusterState<'a> {
     pub partitions_ahead_ms: u64,
     /// The rollouts of each binding.
     pub rollouts: Vec<RolloutState<'a>>,
+    /// The backup schedules.
+    pub backups: Vec<BackupState<'a>>,
 }
 
 /// The metric families of the cluster's state.
@@ -42,6 +45,7 @@ pub(super) struct Cluster {
     clock_skew: Family<Gauge>,
     partitions_ahead: Family<Gauge>,
     rollouts: Rollouts,
+    backups: Backups,
 }
 
 impl Cluster {
@@ -49,6 +53,7 @@ impl Cluster {
     pub(super) fn new() -> Self {
         Cluster {
             rollouts: Rollouts::new(),
+            backups: Backups::new(),
             partitions: Family::new(
                 "embergrid_partitions",
                 "Partitions by health, as this node finds them now: `healthy`, `under_replicated`, `unavailable`, `lost`.",
@@ -119,6 +124,7 @@ impl Cluster {
         self.voters.with(&["up"]).set(up as u64);
         self.voters.with(&["down"]).set((voters - up) as u64);
         self.rollouts.observe(&state.rollouts);
+        self.backups.observe(&state.backups);
     }
 
     pub(super) fn write(&self, out: &mut String) -> fmt::Result {
@@ -130,6 +136,7 @@ impl Cluster {
         self.partitions_ahead.write(out)?;
         self.leader.write(out)?;
         self.voters.write(out)?;
+        self.backups.write(out)?;
         self.rollouts.write(out)
     }
 }

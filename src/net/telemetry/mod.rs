@@ -4,6 +4,7 @@
 //! is updated per operation: workers count in plain integers ([`Tally`]) and flush them once per tick.
 
 mod available;
+mod backups;
 mod bindings;
 mod capacity;
 mod clients;
@@ -26,6 +27,7 @@ mod traffic;
 mod usage;
 
 pub use available::available_bytes;
+pub use backups::BackupState;
 pub use bindings::BindingMetrics;
 pub use cluster::ClusterState;
 pub use connectors::{ConnectorMetrics, ConnectorSample};

@@ -9,7 +9,7 @@ use std::{
 use bytes::Bytes;
 use embergrid_base::{
     row::RowRef,
-    types::{Digest, Error, MapId, PartitionId, Result, Seq},
+    types::{Digest, Error, MapId, PartitionId, Result, Seq, cold_sort_by_key},
 };
 use embergrid_core::{
     catalog::{Catalog, Command},
@@ -89,6 +89,8 @@ impl OpenSnapshots {
                 _ => {}
             }
         }
+        // A latest map has a higher id than its parent, and the restore of one map needs its rows first.
+        cold_sort_by_key(&mut open.blocks, |block| u32::MAX - block.table.0);
         let cursor = BackupCursor { snapshot: fastrand::u64(..), page: 0 };
         self.0.lock().insert(cursor.snapshot, open);
         cursor
@@ -145,13 +147,15 @@ impl Grid {
         self.inner.control.blobs().put(bytes).await.map(drop)
     }
 
-    /// A dry run of the command that restores a backup's metadata. Checks that the cluster is empty, the
-    /// bindings compile, and the models load, except those that the backup has skipped.
-    pub async fn try_restore(&self, begin: &Command, skipped: &[String]) -> Result<()> {
-        let mut catalog = Catalog::clone(&self.catalog());
-        catalog.apply(begin)?;
+    /// A dry run of the commands that restore a backup's metadata. Checks that the cluster can take it, the bindings compile, and
+    /// the new models load, except those that the backup has skipped.
+    pub async fn try_restore(&self, commands: &[Command], skipped: &[String]) -> Result<()> {
+        let (before, mut catalog) = (self.catalog(), Catalog::clone(&self.catalog()));
+        commands.iter().try_for_each(|command| catalog.apply(command).map(drop))?;
         View::compile(&catalog)?;
-        for version in catalog.model_versions() {
+        for version in
+            catalog.model_versions().filter(|it| before.model_version(&it.name, it.version).is_err())
+        {
             let name = format!("{}@{}", version.name, version.version);
             if !skipped.contains(&name) {
                 let loaded = models::load(&self.inner.control, &self.inner.options.engine, version).await;

@@ -121,7 +121,10 @@ mod tests {
             .apply(&Command::FailNode { node: NodeId(5), incarnation: Incarnation(1) })
             .expect("it was heard");
         told.send_replace(Arc::new(catalog));
-        assert_eq!(waiting.await.expect("no panic"), Err(Error::unavailable("node 5 is down")));
+        assert_eq!(
+            waiting.await.expect("no panic"),
+            Err(Error::unavailable("node 0000000000000005 is down"))
+        );
         assert_eq!(unless_down(watching.clone(), NodeId(5), async { Ok(1) }).await, Ok(1), "a response wins");
         down(watching, NodeId(7)).await;
     }

@@ -6,9 +6,7 @@ use std::{
 };
 
 use bytes::Bytes;
-use embergrid_base::types::codec;
-use embergrid_base::types::{Digest, Error, MapId, PartitionId, Result, Seq};
-use embergrid_client::wire::v1::BackupPiece;
+use embergrid_base::types::{Class, Digest, Error, MapId, PartitionId, Result, Seq, codec};
 use embergrid_control::MetadataJson;
 use embergrid_core::{catalog::Catalog, partition::MapView};
 use embergrid_node::{
@@ -16,7 +14,7 @@ use embergrid_node::{
     runtime::{BackupCursor, BackupPage, Grid},
 };
 use serde::{Deserialize, Serialize};
-use xxhash_rust::xxh3::Xxh3;
+use xxhash_rust::xxh3::xxh3_64;
 
 use super::{FORMAT, METADATA, Summary};
 use crate::{
@@ -24,7 +22,8 @@ use crate::{
     replication,
 };
 
-const PIECE_BYTES: usize = 1 << 20;
+/// A file of rows ends with the block that reaches this size. So every file can be held in memory, and stored with one request.
+const PART_BYTES: usize = 4 << 20;
 const SKIP_LOST: &str = "`embergrid backup --skip-lost` backs up everything else";
 /// The longest wait for the outboxes, and the pause between two polls.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(2);
@@ -47,37 +46,47 @@ impl PartitionRequest for ReadPage {
     }
 }
 
-/// A backup in progress.
-pub(crate) struct Backup {
+/// One file of a backup.
+#[derive(Debug, Default)]
+pub struct BackupFile {
+    /// Its name.
+    pub name: String,
+    /// Its content.
+    pub content: Bytes,
+}
+
+/// A backup in progress. It checks no grants.
+pub struct Backup {
     grid: Grid,
     tenant: Tenant,
     skips_lost: bool,
     summary: Summary,
-    /// The models that remain to be sent, with their sizes in bytes.
+    /// The models that remain to be read, with their sizes in bytes.
     models: BTreeMap<Digest, u64>,
-    /// The current partition, the position within it, and the number of its records read so far.
+    /// The current partition, the position within it, and the numbers of its records and files so far.
     partition: PartitionId,
     cursor: Option<BackupCursor>,
     records: u64,
-    /// Data that has been read but not yet sent.
-    rest: BackupPiece,
-    /// The memory of the model file that is being sent.
+    parts: u32,
+    /// The memory of the last file, until the next one is asked for.
     file_memory: Option<Reservation>,
-    /// The checksum of the part of the current file that has been sent.
-    checksum: Box<Xxh3>,
+    is_over: bool,
 }
 
 impl Backup {
-    pub(crate) fn begin(grid: Grid, tenant: Tenant, skips_lost: bool) -> Result<Self> {
+    /// Takes the definitions, and waits briefly for the events in outboxes. With `skips_lost`, lost partitions and models are left out.
+    ///
+    /// # Errors
+    /// `conflict` during a restore.
+    pub async fn begin(grid: Grid, tenant: Tenant, skips_lost: bool) -> Result<Self> {
         let catalog = grid.catalog();
-        if catalog.restoring.is_some() {
-            return Err(
-                Error::conflict("a backup is being restored").hint("finish `embergrid restore` first")
-            );
+        if let Some(open) = &catalog.restoring {
+            return Err(Error { class: Class::Conflict, ..open.refusal() });
         }
         let summary = Summary {
             format: FORMAT,
             id: fastrand::u64(..),
+            taken_at: grid.time_of_day(),
             seq: Seq(0),
             partitions: grid.partition_count(),
             records: 0,
@@ -94,8 +103,10 @@ impl Backup {
             ready_series: BTreeMap::new(),
             partly_erased: partly_erased(&catalog).collect(),
             metadata: MetadataJson(catalog.metadata()),
+            accounts: catalog.accounts(),
         };
         let models = catalog.blobs().map(|(_, blob)| (blob.digest, blob.bytes)).collect();
+        await_deliveries(&grid).await;
         Ok(Backup {
             grid,
             tenant,
@@ -105,46 +116,40 @@ impl Backup {
             partition: PartitionId(0),
             cursor: None,
             records: 0,
-            rest: BackupPiece::default(),
+            parts: 0,
             file_memory: None,
-            checksum: Box::default(),
+            is_over: false,
         })
     }
 
-    /// Returns the next piece, or `None` after the last.
-    pub(crate) async fn next(mut self) -> Result<Option<(BackupPiece, Self)>> {
-        while self.rest.data.is_empty() && !self.rest.first {
+    /// Reads the next file; none after the last, which is the metadata.
+    ///
+    /// # Errors
+    /// `unavailable` if a partition or a model cannot be read; `conflict` if definitions have changed since the backup began.
+    pub async fn next_file(&mut self) -> Result<Option<BackupFile>> {
+        while !self.is_over {
+            let model = self.models.pop_first();
             self.file_memory = None;
-            let read = match self.models.pop_first() {
-                Some((digest, bytes)) => {
-                    self.file_memory = Some(self.grid.budget().reserve_accepted(
-                        Owner::Queries,
-                        self.tenant,
-                        bytes as usize,
-                    )?);
-                    self.read_model(digest).await?
-                }
+            let bytes = model.map_or(0, |(_, bytes)| bytes as usize);
+            self.file_memory =
+                Some(self.grid.budget().reserve_accepted(Owner::Queries, self.tenant, bytes)?);
+            let read = match model {
+                Some((digest, _)) => self.read_model(digest).await?,
                 None if self.partition.0 < self.grid.partition_count() => self.read_partition().await?,
-                None if self.rest.file == METADATA => return Ok(None),
-                None => Some(self.summarize()?),
+                None => return self.summarize().map(Some),
             };
-            self.rest = read.unwrap_or_default();
+            if let Some(file) = read {
+                self.summary.files.insert(file.name.clone(), xxh3_64(&file.content));
+                return Ok(Some(file));
+            }
         }
-        let data = self.rest.data.split_to(self.rest.data.len().min(PIECE_BYTES));
-        let piece =
-            BackupPiece { file: self.rest.file.clone(), first: std::mem::take(&mut self.rest.first), data };
-        if piece.first {
-            self.checksum.reset();
-        }
-        self.checksum.update(&piece.data);
-        self.summary.files.insert(piece.file.clone(), self.checksum.digest());
-        Ok(Some((piece, self)))
+        Ok(None)
     }
 
     /// Reads a model file, reference data or the module of a processor; `None` if it is skipped.
-    async fn read_model(&mut self, digest: Digest) -> Result<Option<BackupPiece>> {
+    async fn read_model(&mut self, digest: Digest) -> Result<Option<BackupFile>> {
         let error = match self.grid.model_bytes(digest).await {
-            Ok(bytes) => return Ok(Some(whole(format!("{digest}.model"), bytes))),
+            Ok(content) => return Ok(Some(BackupFile { name: format!("{digest}.model"), content })),
             Err(error) => error,
         };
         let catalog = self.grid.catalog();
@@ -160,12 +165,12 @@ impl Backup {
         Ok(None)
     }
 
-    /// Reads the next page of the current partition; `None` if the partition is skipped.
-    async fn read_partition(&mut self) -> Result<Option<BackupPiece>> {
+    /// Reads the next part of the current partition; `None` if the partition is skipped, or has no more rows.
+    async fn read_partition(&mut self) -> Result<Option<BackupFile>> {
         let (catalog, partition) = (self.grid.catalog(), self.partition);
         let primary = catalog.configuration(partition).and_then(|held| held.primary_node());
         if self.cursor.is_some() || primary.is_some_and(|node| catalog.is_up(node)) {
-            return self.read_rows().await.map(Some);
+            return self.read_part().await;
         }
         if !self.skips_lost {
             let lost = format!("partition {partition} is lost, or the nodes that have its rows are down");
@@ -190,29 +195,46 @@ impl Backup {
         }
     }
 
-    async fn read_rows(&mut self) -> Result<BackupPiece> {
-        let (mut found, mut data, partition) = (None, Vec::new(), self.partition);
-        gather(&self.grid, &ReadPage(self.cursor.take()), [partition], |_, page| found = Some(page)).await?;
-        let BackupPage { is_first, seq, ready_series, next } =
-            found.ok_or_else(|| Error::internal("a partition did not reply"))?;
-        if is_first {
-            self.records = 0;
-            self.note_ready_series(ready_series);
+    async fn read_part(&mut self) -> Result<Option<BackupFile>> {
+        let (partition, mut content) = (self.partition, Vec::new());
+        let (prefix, part) = (format!("{:04}-", partition.0), self.parts);
+        self.parts += 1;
+        while self.partition == partition && content.len() < PART_BYTES {
+            let BackupPage { is_first, seq, ready_series, next } = self.read_page().await?;
+            if is_first {
+                // After a failover the partition begins again, and its earlier parts no longer count.
+                self.summary.files.retain(|name, _| part == 0 || !name.starts_with(&prefix));
+                (self.records, content) = (0, Vec::new());
+                self.note_ready_series(ready_series);
+            }
+            if let Some((block, cursor)) = next {
+                let encoded = codec::encode(&block)?;
+                self.file_memory
+                    .iter()
+                    .try_for_each(|memory| memory.grow_to(content.len() + encoded.len()))?;
+                content.extend((encoded.len() as u32).to_le_bytes());
+                content.extend_from_slice(&encoded);
+                self.records += block.rows.len() as u64;
+                self.cursor = Some(cursor);
+            } else {
+                self.summary.seq = self.summary.seq.max(seq);
+                self.summary.records += self.records;
+                (self.partition.0, self.parts) = (partition.0 + 1, 0);
+            }
         }
-        if let Some((block, cursor)) = next {
-            let encoded = codec::encode(&block)?;
-            data = [&(encoded.len() as u32).to_le_bytes()[..], &encoded].concat();
-            self.records += block.rows.len() as u64;
-            self.cursor = Some(cursor);
-        } else {
-            self.summary.seq = self.summary.seq.max(seq);
-            self.summary.records += self.records;
-            self.partition.0 += 1;
-        }
-        Ok(BackupPiece { file: format!("{:04}.rows", partition.0), first: is_first, data: data.into() })
+        Ok((!content.is_empty())
+            .then(|| BackupFile { name: format!("{prefix}{part:06}.rows"), content: content.into() }))
     }
 
-    fn summarize(&mut self) -> Result<BackupPiece> {
+    async fn read_page(&mut self) -> Result<BackupPage> {
+        let mut found = None;
+        gather(&self.grid, &ReadPage(self.cursor.take()), [self.partition], |_, page| found = Some(page))
+            .await?;
+        found.ok_or_else(|| Error::internal("a partition did not reply"))
+    }
+
+    fn summarize(&mut self) -> Result<BackupFile> {
+        self.is_over = true;
         let catalog = self.grid.catalog();
         if !catalog.metadata().has_same_definitions(&self.summary.metadata.0) {
             return Err(Error::conflict("maps, models or bindings have changed during the backup")
@@ -222,13 +244,13 @@ impl Backup {
         self.summary.partly_erased.extend(partly_erased(&catalog));
         let json = serde_json::to_vec(&self.summary)
             .map_err(|error| Error::internal(format!("{METADATA}: {error}")))?;
-        Ok(whole(METADATA.to_owned(), json.into()))
+        Ok(BackupFile { name: METADATA.to_owned(), content: json.into() })
     }
 }
 
 /// Waits until the outbox of every partition that has a primary has been empty once, so that the window states have the events of all
 /// earlier writes. After a timeout the backup goes on without them: it is needed most while a part of the cluster is down.
-pub(super) async fn await_deliveries(grid: &Grid) {
+async fn await_deliveries(grid: &Grid) {
     if !grid.view().has_outboxes() {
         return;
     }
@@ -264,8 +286,4 @@ fn has_unready_windows(map: &MapView) -> bool {
             plan.layout.next_active(plan.series_upto(enricher.progress.filled)) < plan.layout.series()
         })
     })
-}
-
-fn whole(file: String, data: Bytes) -> BackupPiece {
-    BackupPiece { file, first: true, data }
 }

@@ -1,17 +1,18 @@
-//! Restores a backup. Rows go to the partitions of their keys, so the cluster may have any size.
+//! Restores a backup, or one of its maps. Rows go to the partitions of their keys, so the cluster may have any size.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
+    sync::Arc,
     time::Duration,
 };
 
-use bytes::{Buf, BytesMut};
-use embergrid_base::types::{Error, MapId, PartitionId, Result, Seq, codec};
-use embergrid_client::wire::v1::{BackupPiece, RestoreReply};
+use bytes::{Bytes, BytesMut};
+use embergrid_base::types::{Error, MapId, PartitionId, Result, Seq};
+use embergrid_client::wire::v1::{BackupPiece, RestoreReply, RestoreRequest};
 use embergrid_control::MetadataJson;
 use embergrid_core::{
-    catalog::{Command, RestoreStep},
-    partition::{Watermark, restored_partitions},
+    catalog::{Accounts, Command, MapTarget, RestoreStep, Restoring},
+    partition::{Renumbering, Watermark, restored_partitions},
     store::Record,
 };
 use embergrid_node::{
@@ -19,16 +20,16 @@ use embergrid_node::{
     runtime::{Block, Grid},
 };
 use futures_util::{TryStreamExt, future::join_all, stream::BoxStream};
-use serde::{Deserialize, Serialize, de::IgnoredAny};
+use serde::{Deserialize, Serialize};
 
-use super::{FORMAT, METADATA, Summary};
+use super::{METADATA, Summary, invalid, next_block, partition_of};
 use crate::{
     gather::{PartitionRequest, Parts, RETRY_FOR, gather},
     replication,
 };
 
-/// The size limit of a block, and of the metadata, unless that of a model is higher.
-const MAX_BYTES: usize = 8 << 20;
+/// The size limit of a file, unless that of a model is higher.
+const MAX_BYTES: usize = 32 << 20;
 
 /// A request to primaries to store their rows of a block.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -71,33 +72,43 @@ impl PartitionRequest for StoreBlock {
 pub(crate) struct Restore {
     grid: Grid,
     model_bytes: usize,
-    /// The name of the file being received, and its unprocessed bytes.
+    /// The only map to restore.
+    target: Option<MapTarget>,
+    /// The name of the file being received, and its bytes so far.
     file: String,
     buffer: BytesMut,
     /// The memory reservation for the buffer's peak size.
     memory: Reservation,
-    /// The backup's id, once the restore has begun.
-    backup: Option<u64>,
-    /// Whether the backup has as many partitions as this cluster.
-    has_same_partitions: bool,
-    /// The record count from the metadata.
-    expected: u64,
-    records: u64,
+    /// None until the metadata has arrived.
+    open: Option<Open>,
     reply: RestoreReply,
 }
 
+/// A restore that the catalog knows.
+struct Open {
+    restoring: Arc<Restoring>,
+    accounts: Accounts,
+    /// Whether the backup has as many partitions as this cluster.
+    has_same_partitions: bool,
+    /// The records that the metadata counts, and those that have arrived.
+    expected: u64,
+    records: u64,
+    /// The highest row version of the backup.
+    seq: Seq,
+    /// The partition of the last file, with its renumbering if one map is restored.
+    origin: (PartitionId, Renumbering),
+}
+
 impl Restore {
-    pub(crate) fn new(grid: Grid, model_bytes: usize) -> Self {
+    pub(crate) fn new(grid: Grid, model_bytes: usize, target: Option<MapTarget>) -> Self {
         Restore {
             memory: grid.budget().reservation(Owner::Requests, Tenant::ANONYMOUS),
             grid,
             model_bytes,
+            target,
             file: String::new(),
             buffer: BytesMut::new(),
-            backup: None,
-            has_same_partitions: false,
-            expected: 0,
-            records: 0,
+            open: None,
             reply: RestoreReply::default(),
         }
     }
@@ -105,19 +116,21 @@ impl Restore {
     /// Consumes all pieces, and counts the rows. Stops if another client aborts the restore.
     pub(crate) async fn run(
         mut self,
-        mut pieces: BoxStream<'static, Result<BackupPiece>>,
+        mut requests: BoxStream<'static, Result<RestoreRequest>>,
     ) -> Result<RestoreReply> {
         let mut catalog = self.grid.follow();
         loop {
-            let backup = self.backup;
-            let closed = async { drop(catalog.wait_for(|catalog| catalog.restoring != backup).await) };
+            let restoring = self.open.as_ref().map(|open| open.restoring.clone());
+            let closed = async { drop(catalog.wait_for(|catalog| catalog.restoring != restoring).await) };
             let step = async {
-                let Some(piece) = pieces.try_next().await? else { return Ok(false) };
-                self.take(piece).await.map(|()| true)
+                let Some(request) = requests.try_next().await? else {
+                    return self.end_file().await.map(|()| false);
+                };
+                self.take(request.piece.unwrap_or_default()).await.map(|()| true)
             };
             let has_more = tokio::select! {
                 biased;
-                () = closed, if backup.is_some() => {
+                () = closed, if restoring.is_some() => {
                     return Err(Error::conflict("another client has aborted or finished this restore"));
                 }
                 has_more = step => has_more?,
@@ -129,80 +142,103 @@ impl Restore {
     }
 
     async fn take(&mut self, piece: BackupPiece) -> Result<()> {
-        if piece.first {
+        if piece.file != self.file {
             self.end_file().await?;
             self.file = piece.file;
         }
         let bytes = self.buffer.len() + piece.data.len();
         if bytes > self.model_bytes.max(MAX_BYTES) {
-            return Err(self
-                .invalid("is too long")
-                .hint("the size limit for a model is `server.model_bytes`"));
+            return Err(
+                invalid(&self.file, "is too long").hint("the size limit for a model is `server.model_bytes`")
+            );
         }
         self.memory.grow_to(bytes)?;
         self.buffer.extend_from_slice(&piece.data);
-        while self.backup.is_some()
-            && let Some(block) = self.next_block()?
-        {
-            self.store(block).await?;
-        }
         Ok(())
     }
 
-    /// Completes the restore after the last piece.
-    async fn finish(mut self) -> Result<RestoreReply> {
-        self.end_file().await?;
-        if self.backup.is_none() || self.expected != self.records {
+    /// Completes the restore after the last file.
+    async fn finish(self) -> Result<RestoreReply> {
+        let Some(Open { restoring, accounts, .. }) = self.open.filter(|open| open.expected == open.records)
+        else {
             return Err(
                 Error::invalid("not all files of the backup have arrived").hint("run the restore again")
             );
-        }
-        self.grid.propose(Command::Restore(RestoreStep::End)).await?;
-        Ok(self.reply)
+        };
+        let accounts = if restoring.fills_cluster() {
+            accounts.missing_in(&self.grid.catalog())
+        } else {
+            Accounts::default()
+        };
+        let users = accounts.users().cloned().collect();
+        self.grid.propose(Command::Restore(RestoreStep::End { restoring, accounts })).await?;
+        Ok(RestoreReply { users, ..self.reply })
     }
 
     async fn end_file(&mut self) -> Result<()> {
-        let bytes = self.buffer.split().freeze();
+        let content = self.buffer.split().freeze();
         match self.file.as_str() {
-            _ if bytes.is_empty() => Ok(()),
-            METADATA => self.begin(&bytes).await,
-            file if file.ends_with(".model") => self.grid.keep_model_bytes(bytes).await,
-            _ => Err(self.invalid("is truncated or out of order")),
+            _ if content.is_empty() => Ok(()),
+            METADATA => self.begin(Summary::parse(&content)?).await,
+            file if file.ends_with(".model") => self.grid.keep_model_bytes(content).await,
+            _ => self.store_file(content).await,
         }
     }
 
-    async fn begin(&mut self, json: &[u8]) -> Result<()> {
-        let unreadable = |error| self.invalid(&format!("cannot be read: {error}"));
-        let Summary::<IgnoredAny> { format, .. } = serde_json::from_slice(json).map_err(unreadable)?;
-        if format != FORMAT {
-            return Err(self
-                .invalid(&format!("has format {format}, but this release reads {FORMAT}"))
-                .hint("restore it with the release that wrote it"));
-        }
+    /// Opens the restore, or resumes it if it is open with the same backup and map.
+    async fn begin(&mut self, summary: Summary) -> Result<()> {
         let Summary {
-            id,
+            id, seq, partitions, records, skipped_models, ready_series, metadata, accounts, ..
+        } = summary;
+        let MetadataJson(mut metadata) = metadata;
+        let steps = match self.target.clone() {
+            Some(target) => {
+                let mut map = Box::new(metadata.of_map(target)?);
+                let revisions = map.metadata.split_off_revisions(id);
+                [vec![RestoreStep::BeginMap { backup: id, map, ready_series }], revisions].concat()
+            }
+            None => {
+                let (files, revisions) =
+                    (metadata.split_off_finished_files(id), metadata.split_off_revisions(id));
+                [
+                    vec![RestoreStep::Begin { backup: id, metadata: Box::new(metadata), ready_series }],
+                    files,
+                    revisions,
+                ]
+                .concat()
+            }
+        };
+        let commands = Vec::from_iter(steps.into_iter().map(Command::Restore));
+        let is_resumed = self.restoring(id).is_some();
+        if !is_resumed {
+            self.grid.try_restore(&commands, &skipped_models).await?;
+            if self.target.is_none() {
+                self.raise_versions(seq).await?;
+            }
+        }
+        for command in commands.into_iter().skip(is_resumed.into()) {
+            self.grid.propose(command).await?;
+        }
+        self.open = Some(Open {
+            restoring: self
+                .restoring(id)
+                .ok_or_else(|| Error::conflict("another client has aborted this restore"))?,
+            accounts,
+            has_same_partitions: partitions == self.grid.partition_count(),
+            expected: records,
+            records: 0,
             seq,
-            partitions,
-            records,
-            skipped_models,
-            ready_series,
-            metadata: MetadataJson(mut metadata),
-            ..
-        } = serde_json::from_slice(json).map_err(unreadable)?;
-        let later_steps = [metadata.split_off_finished_files(id), metadata.split_off_revisions(id)];
-        if self.grid.catalog().restoring != Some(id) {
-            let begin = RestoreStep::Begin { backup: id, metadata: Box::new(metadata), ready_series };
-            let begin = Command::Restore(begin);
-            self.grid.try_restore(&begin, &skipped_models).await?;
-            self.raise_versions(seq).await?;
-            self.grid.propose(begin).await?;
-        }
-        for step in later_steps.into_iter().flatten() {
-            self.grid.propose(Command::Restore(step)).await?;
-        }
-        (self.backup, self.expected) = (Some(id), records);
-        self.has_same_partitions = partitions == self.grid.partition_count();
+            origin: (PartitionId::default(), Renumbering::new(seq)),
+        });
         Ok(())
+    }
+
+    /// The catalog's open restore, if it is of this backup and this target.
+    fn restoring(&self, backup: u64) -> Option<Arc<Restoring>> {
+        let is_this = |open: &Arc<Restoring>| {
+            open.backup == backup && open.map.as_ref().map(|map| &map.target) == self.target.as_ref()
+        };
+        self.grid.catalog().restoring.clone().filter(is_this)
     }
 
     /// Raises the row versions, and waits until every primary is in its new generation. Rows stored earlier
@@ -228,43 +264,51 @@ impl Restore {
         tokio::time::timeout(2 * RETRY_FOR, raised).await.map_err(late)
     }
 
-    fn next_block(&mut self) -> Result<Option<Block>> {
-        let Some((length, rest)) = self.buffer.split_first_chunk() else { return Ok(None) };
-        let Some(encoded) = rest.get(..u32::from_le_bytes(*length) as usize) else { return Ok(None) };
-        let block = codec::decode(encoded).map_err(|fault| self.invalid(&format!("is damaged: {fault}")))?;
-        self.buffer.advance(length.len() + encoded.len());
-        Ok(Some(block))
+    async fn store_file(&mut self, mut content: Bytes) -> Result<()> {
+        let open = self.open.as_mut().ok_or_else(|| invalid(&self.file, "has come before the metadata"))?;
+        let origin = partition_of(&self.file)?;
+        if open.has_same_partitions && origin.0 >= self.grid.partition_count() {
+            return Err(invalid(&self.file, "is not named after a partition"));
+        }
+        if open.origin.0 != origin {
+            open.origin = (origin, Renumbering::new(open.seq));
+        }
+        while let Some(block) = next_block(&self.file, &mut content)? {
+            open.records += block.rows.len() as u64;
+            let Some(block) = open.adapt(&self.grid, block)? else { continue };
+            count_rows(&self.grid, &block, &mut self.reply);
+            let request = StoreBlock { block, origin: open.has_same_partitions.then_some(origin) };
+            let partitions: BTreeSet<_> =
+                request.placed(&self.grid).map(|(partition, _)| partition).collect();
+            gather(&self.grid, &request, partitions, |_, ()| {}).await?;
+        }
+        Ok(())
     }
+}
 
-    async fn store(&mut self, mut block: Block) -> Result<()> {
-        self.records += block.rows.len() as u64;
+impl Open {
+    /// A block as this cluster stores it; none if it is left out.
+    fn adapt(&mut self, grid: &Grid, mut block: Block) -> Result<Option<Block>> {
+        if let Some(restored) = &self.restoring.map {
+            let renumbered = self.origin.1.apply(restored, &grid.view(), block.table, block.rows)?;
+            return Ok(renumbered.map(|(table, rows)| Block { table, rows }));
+        }
         if block.table == MapId::WATERMARKS {
-            let catalog = self.grid.catalog();
+            let catalog = grid.catalog();
             let is_open = |split| catalog.sources().values().any(|source| source.splits.contains_key(&split));
             block.rows.retain(|row| Watermark::split(row).is_some_and(is_open));
-        } else if block.table < MapId::HIDDEN {
-            let now = self.grid.time_of_day();
-            let expired = block.rows.iter().filter(|row| row.expires_at().is_some_and(|at| at <= now));
-            self.reply.rows += block.rows.len() as u64;
-            // A latest row that is due may only turn silent.
-            if self.grid.catalog().map_by_id(block.table).is_none_or(|map| map.latest_of.is_none()) {
-                self.reply.expired += expired.count() as u64;
-            }
         }
-        let request =
-            StoreBlock { block, origin: self.has_same_partitions.then(|| self.origin()).transpose()? };
-        let partitions: BTreeSet<_> = request.placed(&self.grid).map(|(partition, _)| partition).collect();
-        gather(&self.grid, &request, partitions, |_, ()| {}).await
+        Ok(Some(block))
     }
+}
 
-    /// The partition of the present file.
-    fn origin(&self) -> Result<PartitionId> {
-        let number = self.file.strip_suffix(".rows").and_then(|number| number.parse::<u16>().ok());
-        let number = number.filter(|number| *number < self.grid.partition_count());
-        number.map(PartitionId).ok_or_else(|| self.invalid("is not named after a partition"))
-    }
-
-    fn invalid(&self, what: &str) -> Error {
-        Error::invalid(format!("the file `{}` of the backup {what}", self.file.escape_debug()))
+fn count_rows(grid: &Grid, block: &Block, reply: &mut RestoreReply) {
+    let (catalog, now) = (grid.catalog(), grid.time_of_day());
+    let Some(map) = catalog.map_by_id(block.table) else { return };
+    reply.rows += block.rows.len() as u64;
+    // A latest row that is due may only turn silent.
+    if map.latest_of.is_none() {
+        reply.expired +=
+            block.rows.iter().filter(|row| row.expires_at().is_some_and(|at| at <= now)).count() as u64;
     }
 }

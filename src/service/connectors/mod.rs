@@ -56,6 +56,8 @@ pub enum Probe {
     },
     /// Checks the sink of this name.
     Sink(String),
+    /// Checks that the backup schedule of this name can write its directory.
+    Backup(String),
     /// Frees what the system keeps for this deleted source.
     CleanUp(Arc<Source>),
 }

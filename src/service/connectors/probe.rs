@@ -102,6 +102,13 @@ impl Service {
                 connectors.push((after.sink_node(sink), Probe::Sink(name.clone())));
             }
         }
+        for (name, schedule) in after.backup_schedules().iter().filter(|(_, schedule)| !schedule.spec.paused)
+        {
+            let is_same = before.backup_schedules().get(name).is_some_and(|old| old.spec == schedule.spec);
+            if !is_same || is_changed(&schedule.spec.connection) {
+                connectors.push((after.backup_node(schedule), Probe::Backup(name.clone())));
+            }
+        }
         // Connections come first, so that an error names the resource that has to be corrected.
         self.run_probes(host, Some(set), after, connections).await?;
         let mut previews = self.run_probes(host, Some(set), after, connectors).await?;
@@ -208,6 +215,7 @@ impl fmt::Display for Probe {
             Probe::Connection(name) => write!(f, "connection `{name}`"),
             Probe::Source { name, .. } => write!(f, "source `{name}`"),
             Probe::Sink(name) => write!(f, "sink `{name}`"),
+            Probe::Backup(name) => write!(f, "backup `{name}`"),
             Probe::CleanUp(source) => write!(f, "source `{}`", source.connector.name),
         }
     }

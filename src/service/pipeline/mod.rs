@@ -221,7 +221,7 @@ impl<S: AnswerSink> Batch<'_, S> {
             answers,
             ..
         } = &mut *self.pipeline;
-        if let Err(error) = view.check_not_restoring() {
+        if let Err(error) = view.check_not_restoring(operation.map) {
             return local.refuse(operation.tag, (operation.map, operation.kind()), error, answers);
         }
         if permissions.are_limited()

@@ -205,7 +205,7 @@ impl<'a> BatchEnv<'a> {
             }
             Verb::Get(get) => {
                 // The forwarding node may not know about the restore yet.
-                self.view.check_not_restoring()?;
+                self.view.check_not_restoring(id)?;
                 return Ok(Checked::Read { map: id, key, only_version: get.only_version });
             }
             Verb::Put(put) => {

@@ -32,6 +32,7 @@ fn part(partition: u16, done: u64, refused: u64, passed: u64) -> JobPart {
         refusal,
         failure: None,
         result: None,
+        changed_rows: Default::default(),
     }
 }
 

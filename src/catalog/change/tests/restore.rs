@@ -1,7 +1,7 @@
 //! An open restore, and the ways out of it.
 
 use super::placement::cluster;
-use crate::{Catalog, ClusterHealth, Command, Health, MapFile, Observations, RestoreStep};
+use crate::{Catalog, ClusterHealth, Command, Health, MapFile, MapTarget, Observations, RestoreStep};
 use embergrid_base::types::{Class, MapId};
 
 fn create(name: &str) -> Command {
@@ -14,6 +14,13 @@ fn begin(backup: u64, map: &str) -> Command {
     source.apply(&create(map)).unwrap();
     let metadata = Box::new(source.metadata());
     Command::Restore(RestoreStep::Begin { backup, metadata, ready_series: [].into() })
+}
+
+impl Catalog {
+    /// The step that ends the open restore, of a backup without accounts.
+    pub(crate) fn end_of_restore(&self) -> RestoreStep {
+        RestoreStep::End { restoring: self.restoring.clone().unwrap(), accounts: Default::default() }
+    }
 }
 
 fn restoring() -> Catalog {
@@ -32,7 +39,7 @@ fn an_open_restore_is_unavailable_and_keeps_its_definitions() {
     let health = |catalog: &Catalog| ClusterHealth::new(catalog, &Observations::default());
     assert_eq!((health(&catalog).count(Health::Unavailable), health(&catalog).is_serving()), (6, false));
 
-    catalog.apply(&Command::Restore(RestoreStep::End)).unwrap();
+    catalog.apply(&Command::Restore(catalog.end_of_restore())).unwrap();
     assert_eq!(health(&catalog).count(Health::Healthy), 6);
     assert_eq!(catalog.apply(&Command::Restore(RestoreStep::Abort)).unwrap_err().class, Class::Conflict);
     catalog.apply(&drop).unwrap();
@@ -51,9 +58,10 @@ fn the_index_of_a_damaged_backup_is_not_trusted() {
 #[test]
 fn after_an_abort_the_cluster_takes_new_maps_or_another_backup() {
     let mut aborted = restoring();
+    let end = Command::Restore(aborted.end_of_restore());
     aborted.apply(&Command::Restore(RestoreStep::Abort)).unwrap();
     assert_eq!(aborted.maps().count(), 0);
-    assert_eq!(aborted.apply(&Command::Restore(RestoreStep::End)).unwrap_err().class, Class::Conflict);
+    assert_eq!(aborted.apply(&end).unwrap_err().class, Class::Conflict);
 
     let mut used = aborted.clone();
     used.apply(&create("old")).unwrap();
@@ -61,6 +69,28 @@ fn after_an_abort_the_cluster_takes_new_maps_or_another_backup() {
     assert_eq!(used.apply(&begin(2, "other")).unwrap_err().class, Class::Conflict);
 
     aborted.apply(&begin(2, "other")).unwrap();
-    aborted.apply(&Command::Restore(RestoreStep::End)).unwrap();
+    assert_eq!(aborted.apply(&end).unwrap_err().class, Class::Conflict, "the end of the aborted restore");
+    aborted.apply(&Command::Restore(aborted.end_of_restore())).unwrap();
     assert_eq!(aborted.apply(&begin(3, "third")).unwrap_err().class, Class::Conflict);
+}
+
+fn begin_map(source: &Catalog, map: &str, name: &str) -> Command {
+    let map = Box::new(source.metadata().of_map(MapTarget { map: map.into(), name: name.into() }).unwrap());
+    Command::Restore(RestoreStep::BeginMap { backup: 1, map, ready_series: [].into() })
+}
+
+#[test]
+fn the_restore_of_one_map_replaces_nothing_and_holds_up_no_other_map() {
+    let mut catalog = cluster(3, 6, 1, 1);
+    catalog.apply(&create("old")).unwrap();
+    assert_eq!(catalog.apply(&begin_map(&catalog, "old", "old")).unwrap_err().class, Class::Conflict);
+
+    catalog.apply(&begin_map(&catalog, "old", "copy")).unwrap();
+    assert_eq!(catalog.map("copy").unwrap().id, MapId(2));
+    assert!(ClusterHealth::new(&catalog, &Observations::default()).is_serving());
+    catalog.apply(&create("new")).unwrap();
+    assert_eq!(catalog.apply(&Command::delete("map", "copy")).unwrap_err().class, Class::Conflict);
+
+    catalog.apply(&Command::Restore(RestoreStep::Abort)).unwrap();
+    assert_eq!(Vec::from_iter(catalog.maps().map(|map| map.name.as_str())), ["old", "new"]);
 }

@@ -70,7 +70,7 @@ fn the_first_user_and_the_last_one_are_administrators() {
 fn a_cluster_may_be_founded_with_an_administrator() {
     let mut catalog = founded(Some(token("a")));
     let admin = user(&catalog, "admin").unwrap();
-    assert_eq!((admin.token, &admin.grants), (token("a"), &BTreeSet::from([Grant::All])));
+    assert_eq!((admin.token, &admin.grants), (Some(token("a")), &BTreeSet::from([Grant::All])));
     applied(&mut catalog, &add("checkout", &["write:payments"], "c"));
 }
 

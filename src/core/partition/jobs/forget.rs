@@ -23,7 +23,7 @@ pub(crate) fn forget(
     idle_since: Option<Timestamp>,
 ) -> Result<Stored> {
     path.log.check_disks()?;
-    path.view.check_not_restoring()?;
+    ids.iter().try_for_each(|id| path.view.check_not_restoring(id.owner()))?;
     let definitions: Vec<_> = ids.iter().map(|id| path.log.head.definition(*id)).collect::<Result<_>>()?;
     let mut changes = SmallVec::new();
     for entity in entities.iter().map(Key::packed) {

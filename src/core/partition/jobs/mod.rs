@@ -6,6 +6,7 @@ pub(super) mod batch;
 pub(super) mod erase;
 pub(super) mod forget;
 pub(super) mod journal;
+pub(super) mod renumber;
 pub(super) mod restore;
 pub(super) mod results;
 pub(super) mod swap;

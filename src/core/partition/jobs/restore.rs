@@ -53,7 +53,7 @@ pub fn restored_partitions(
 }
 
 /// Whether a mark has the time of the newest expired row, or the row version at the last rebuild.
-fn is_high_water_mark(mark: &Record) -> bool {
+pub(super) fn is_high_water_mark(mark: &Record) -> bool {
     id_of(mark).is_some_and(|id| id >= FIRST_ID) && !is_tombstone(mark)
 }
 
@@ -89,6 +89,10 @@ impl WritePath<'_> {
     }
 
     fn check_restoring(&self, known: &MapView) -> Result<()> {
-        if self.view.is_restoring { self.amendable(known).map(drop) } else { Err(outdated()) }
+        if self.view.check_not_restoring(known.map.id).is_err() {
+            self.amendable(known).map(drop)
+        } else {
+            Err(outdated())
+        }
     }
 }

@@ -90,8 +90,9 @@ impl Primary<'_> {
                 _ if map != map.owner() => layout.series(),
                 Some(present) => present.ready,
                 None if cutover.created.binary_search(&map).is_ok() => view
-                    .restored_series
-                    .get(&map)
+                    .restoring
+                    .as_ref()
+                    .and_then(|open| open.ready_series.get(&map))
                     .map_or(layout.series(), |ready| layout.series().min(*ready)),
                 None => 0,
             };

@@ -200,7 +200,7 @@ impl LogWriter<'_> {
     pub(crate) fn check_writable(&self, view: &View) -> Result<(), Error> {
         self.check_serving()?;
         self.check_disks()?;
-        view.check_not_restoring()?;
+        view.check_cluster_not_restoring()?;
         self.env.now.wall.known().map(drop)
     }
 

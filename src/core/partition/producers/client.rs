@@ -131,7 +131,7 @@ impl WritePath<'_> {
 
     fn check_limits(&self, request: &Request) -> Result<(), Error> {
         let log = &self.log;
-        self.view.check_not_restoring()?;
+        self.view.check_not_restoring(request.map)?;
         if log.env.now.wall == Timestamp::UNKNOWN && self.needs_time(request) {
             log.env.now.wall.known().map_err(|error| not_done(request, error))?;
         }

@@ -24,7 +24,7 @@ use crate::{
 /// The bit that sets tombstones apart from the other marks.
 const TOMBSTONE: u64 = 1 << 63;
 /// The id of the mark that has the seq at which the last rebuild began.
-const LAST_REBUILD: u64 = TOMBSTONE - 1;
+pub(crate) const LAST_REBUILD: u64 = TOMBSTONE - 1;
 /// The stored time of a row without an event.
 const NO_TIME: i64 = i64::MIN;
 /// A row is retained for the longest window, and at least for a week: a manual review may outlast short windows.

@@ -24,7 +24,7 @@ use self::dependencies::Dependencies;
 use super::{CandidateView, LatestPlan, SplitView, UpdateJob, UpdatePlan};
 use crate::{
     binding::{Compiled, Decider, compile_all},
-    catalog::{Catalog, Map, Processors, Purge, RESTORING, WHILE_RESTORING, WhenFull},
+    catalog::{Catalog, Map, Processors, Purge, Restoring, WhenFull},
     enrich::{Enricher, Incident, Section, WindowInputs},
     rolling::{Layout, Plan},
 };
@@ -56,10 +56,8 @@ pub struct View {
     pub updates: BTreeMap<JobId, UpdateJob>,
     /// The erasures that have not reached their purge, with their maps.
     pub erasures: BTreeMap<JobId, MapId>,
-    /// A backup is being restored: decisions and features would rest on a part of its rows.
-    pub is_restoring: bool,
-    /// For each map of that backup whose features await a backfill, the number of series that do not.
-    pub restored_series: BTreeMap<MapId, usize>,
+    /// The open restore. Decisions and features would rest on a part of its rows.
+    pub restoring: Option<Arc<Restoring>>,
     /// The cut-over to this version, or past it, resets partition time (rule 56).
     pub time_reset: CatalogVersion,
     /// The progress of purges (rule 96).
@@ -236,8 +234,7 @@ impl View {
                 .filter_map(|job| Some((job.id, UpdateJob::compile(catalog, job)?)))
                 .collect(),
             erasures: catalog.jobs().filter(|job| job.is_erasing()).map(|job| (job.id, job.map)).collect(),
-            is_restoring: catalog.restoring.is_some(),
-            restored_series: catalog.restored_series.clone(),
+            restoring: catalog.restoring.clone(),
             time_reset: catalog.time_reset,
             purge: catalog.purge.clone(),
         })
@@ -259,10 +256,16 @@ impl View {
         self.layouts.keys().any(|id| *id != id.owner())
     }
 
-    /// Refuses access to rows while a restore is open: those that are yet to come would seem absent (protocol rule 53).
+    /// Refuses access to the rows of a map while it is being restored: those that are yet to come would seem absent (protocol rule 53).
     #[inline]
-    pub fn check_not_restoring(&self) -> Result<()> {
-        if self.is_restoring { Err(Error::unavailable(RESTORING).hint(WHILE_RESTORING)) } else { Ok(()) }
+    pub fn check_not_restoring(&self, map: MapId) -> Result<()> {
+        self.restoring.as_ref().filter(|open| open.fills(map)).map_or(Ok(()), |open| Err(open.refusal()))
+    }
+
+    /// Refuses work while the whole cluster is being restored.
+    #[inline]
+    pub fn check_cluster_not_restoring(&self) -> Result<()> {
+        self.restoring.as_ref().filter(|open| open.fills_cluster()).map_or(Ok(()), |open| Err(open.refusal()))
     }
 
     /// The cut-over of a partition that has these maps, by id.

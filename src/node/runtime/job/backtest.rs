@@ -1,6 +1,6 @@
 //! The stage of a backtest: one node adds up the pages of all partitions.
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, mem};
 
 use futures_util::{StreamExt, TryStreamExt, stream};
 use parking_lot::Mutex;
@@ -49,7 +49,11 @@ pub(super) async fn run(grid: &Grid, pass: &Pass, home: PartitionId, sums: &Back
         Err(error) if !matches!(error.class, Class::Invalid | Class::NotFound | Class::Conflict) => {
             Err(error)
         }
-        report => Ok(JobPart {
+        mut report => Ok(JobPart {
+            changed_rows: report
+                .as_mut()
+                .map(|report| mem::take(&mut report.changed_rows))
+                .unwrap_or_default(),
             failure: report.is_err().then(|| format!("see `embergrid job report {}`", pass.job.id)),
             result: Some(Json::of(&Stored { report, failed_rows }).to_string()),
             ..last
@@ -97,7 +101,11 @@ fn storable(mut report: Comparison) -> Result<Comparison> {
         .iter_mut()
         .chain(&mut report.candidate.error)
         .for_each(|error| *error = NOT_KEPT.into());
-    if Json::of(&report).to_string().len() > MAX_BACKTEST_BYTES {
+    let is_too_long = |report: &Comparison| Json::of(report).to_string().len() > MAX_BACKTEST_BYTES;
+    while !report.changed_rows.is_empty() && is_too_long(&report) {
+        report.changed_rows.truncate(report.changed_rows.len() / 2);
+    }
+    if is_too_long(&report) {
         return Err(Error::invalid(format!("the report has more than {MAX_BACKTEST_BYTES} bytes"))
             .hint("select rows of fewer rules and outcomes with `where`"));
     }

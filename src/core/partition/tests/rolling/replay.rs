@@ -36,7 +36,14 @@ fn start(recompute: bool) -> Command {
 
 fn report(round: u32, failure: Option<&str>) -> Command {
     let (tally, failure) = (JobTally::default(), failure.map(str::to_owned));
-    let finished = vec![JobPart { partition: PartitionId(0), tally, refusal: None, failure, result: None }];
+    let finished = vec![JobPart {
+        partition: PartitionId(0),
+        tally,
+        refusal: None,
+        failure,
+        result: None,
+        changed_rows: Default::default(),
+    }];
     Command::Job(JobId(1), JobChange::Progress(round, finished), Timestamp(0))
 }
 

@@ -1,51 +1,62 @@
 //! `embergrid backup`
 
-use std::path::{Path, PathBuf};
+mod location;
+mod verify;
 
-use clap::Args;
+use clap::{Args, Subcommand};
 use serde_json::{Value, json};
 
+pub(super) use self::location::Location;
 use super::{command_env::CommandEnv, failure::Result, figures::bytes};
-use embergrid_client::BackupSummary;
+use embergrid_client::{BackupStore, BackupSummary};
 
-/// Back up the rows, rolling feature state, maps, models and bindings of a running cluster to a directory.
+/// Back up the rows, rolling feature state, definitions, models and users of a running cluster.
 ///
-/// Writes continue during the backup; each partition is a snapshot of one moment. Users are not backed up.
+/// Writes continue during the backup; each partition is a snapshot of one moment. For backups on a schedule, apply a
+/// resource of the kind `backup`.
 #[derive(Debug, Args)]
+#[command(args_conflicts_with_subcommands = true, subcommand_negates_reqs = true)]
 #[command(after_help = "Example:\n  embergrid backup ./backups/monday")]
 pub(super) struct Backup {
-    /// A directory on this machine: new, empty, or left over from a failed backup.
-    directory: PathBuf,
+    /// A directory on this machine: new, empty, or left over from a failed backup. Or s3://BUCKET/PREFIX, with the credentials in
+    /// the environment variables of AWS.
+    #[arg(required = true)]
+    location: Option<String>,
     /// Skip the partitions and model files that no running node has, instead of failing.
     #[arg(long)]
     skip_lost: bool,
+    #[command(subcommand)]
+    command: Option<Command>,
+}
+
+#[derive(Debug, Subcommand)]
+enum Command {
+    Verify(verify::Verify),
 }
 
 impl Backup {
     pub(super) async fn run(self, env: &CommandEnv) -> Result {
-        let client = env.connect().await?;
+        if let Some(Command::Verify(command)) = self.command {
+            return command.run(env).await;
+        }
+        let (client, store) =
+            (env.connect().await?, Location::create(&self.location.unwrap_or_default()).await?);
         let bar = env.output.progress(None, "bytes");
-        let written = match self.skip_lost {
-            true => client.backup_skipping_lost(&self.directory, |bytes| bar.inc(bytes)).await,
-            false => client.backup(&self.directory, |bytes| bar.inc(bytes)).await,
-        };
+        let written = client.backup_to(&store, self.skip_lost, |bytes| bar.inc(bytes)).await;
         let total = bar.position();
         bar.finish_and_clear();
-        written?;
-        let text = format!("{} written to {}", bytes(total), self.directory.display());
-        let object = json!({ "directory": self.directory.to_string_lossy(), "bytes": total });
-        answer(env, &self.directory, object, text).await
+        let text = format!("{} written to {}", bytes(total), store.location());
+        answer(env, &written?, json!({ "location": store.location(), "bytes": total }), text)
     }
 }
 
-/// Prints the result of a backup or a restore, and lists anything missing from the backup.
-pub(super) async fn answer(
+/// Prints the result of a command, and lists anything missing from its backup.
+pub(super) fn answer(
     env: &CommandEnv,
-    directory: &Path,
+    summary: &BackupSummary,
     mut object: Value,
     mut text: String,
 ) -> Result {
-    let summary = BackupSummary::read(directory).await?;
     if !summary.skipped_partitions.is_empty() {
         text +=
             &format!("\nthe backup is missing the rows of {} partitions", summary.skipped_partitions.len());

@@ -1,16 +1,23 @@
 //! The part of the catalog that a backup has, and the steps that restore it.
 
+mod accounts;
+mod map;
+
 use std::{collections::BTreeMap, sync::Arc};
 
-use embergrid_base::types::{MapId, Seq};
+use embergrid_base::types::{Error, MapId, Seq};
 use serde::{Deserialize, Serialize};
 
+pub use self::{
+    accounts::Accounts,
+    map::{MapMetadata, MapTarget, RestoredMap},
+};
 use super::{Catalog, RevisionBatch, resource::Stored};
 
 /// The most finished files in one step of a restore: less than 500 KB of JSON.
 const FILES_PER_STEP: usize = 5_000;
 
-/// The resources with their ids, which rows refer to. Users and authorities belong to the cluster, and are left out.
+/// The resources with their ids, which rows refer to. Users are in [`Accounts`], and authorities are left out.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Metadata {
     pub(super) stored: Stored,
@@ -22,11 +29,17 @@ pub struct Metadata {
 }
 
 impl Metadata {
-    /// Whether both define the same resources. The states and positions of connectors may differ, and so may jobs.
+    /// Whether both define the same resources. The states and positions of connectors may differ, and so may jobs and backup schedules.
     pub fn has_same_definitions(&self, other: &Metadata) -> bool {
         let mut aligned = Metadata { next_job: self.next_job, ..other.clone() };
         aligned.stored.connectors.clone_from(&self.stored.connectors);
+        aligned.stored.schedules.clone_from(&self.stored.schedules);
         *self == aligned && self.stored.connectors.has_same_specs(&other.stored.connectors)
+    }
+
+    /// The maps, by id.
+    pub fn maps(&self) -> &BTreeMap<MapId, Arc<super::Map>> {
+        &self.stored.maps
     }
 
     /// Moves the finished files of all sources into steps that follow [`RestoreStep::Begin`]: together they may exceed the size
@@ -68,6 +81,15 @@ pub enum RestoreStep {
         /// For each map whose features await a backfill, the number of series that do not.
         ready_series: BTreeMap<MapId, usize>,
     },
+    /// A running cluster takes one map of a backup, under new ids.
+    BeginMap {
+        /// The backup's id.
+        backup: u64,
+        /// The map's metadata.
+        map: Box<MapMetadata>,
+        /// For each map whose features await a backfill, by its id in the backup, the number of series that do not.
+        ready_series: BTreeMap<MapId, usize>,
+    },
     /// A source takes some of its finished files. It is idempotent.
     FinishedFiles {
         /// The backup's id.
@@ -85,18 +107,59 @@ pub enum RestoreStep {
         revisions: RevisionBatch,
     },
     /// All rows are there.
-    End,
+    End {
+        /// Compare-and-set: the restore that they belong to. Another client may have aborted it, and begun its own.
+        restoring: Arc<Restoring>,
+        /// The accounts that a cluster gains if it is restored as a whole.
+        accounts: Accounts,
+    },
     /// Aborts the restore: its resources are dropped.
     Abort,
 }
 
-/// The reason why a request is refused while a restore is open.
-pub const RESTORING: &str = "a backup is being restored";
-/// The ways to end an open restore.
-pub const WHILE_RESTORING: &str = "wait for `embergrid restore`; if it was interrupted, run it again, or give it up \
-    with `embergrid restore --abort`";
+/// An open restore (protocol rules 53 and 104).
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct Restoring {
+    /// The backup's id.
+    pub backup: u64,
+    /// The one map that is restored; none if the whole cluster is.
+    pub map: Option<RestoredMap>,
+    /// For each restored map whose features await a backfill, the number of series that do not.
+    pub ready_series: BTreeMap<MapId, usize>,
+}
+
+impl Restoring {
+    /// Whether it fills this map.
+    pub fn fills(&self, map: MapId) -> bool {
+        self.map.as_ref().is_none_or(|restored| restored.maps.values().any(|id| *id == map))
+    }
+
+    /// Whether it fills all maps.
+    pub fn fills_cluster(&self) -> bool {
+        self.map.is_none()
+    }
+
+    /// The `unavailable` error for a request that has to wait for its end.
+    #[cold]
+    pub fn refusal(&self) -> Error {
+        let what = if self.fills_cluster() { "a backup" } else { "a map" };
+        Error::unavailable(format!("{what} is being restored")).hint(
+            "wait for `embergrid restore`; if it was interrupted, run it again, or give it up with `embergrid restore --abort`",
+        )
+    }
+}
 
 impl Catalog {
+    /// Whether this backup is being restored.
+    pub fn is_restoring(&self, backup: u64) -> bool {
+        self.restoring.as_ref().is_some_and(|restoring| restoring.backup == backup)
+    }
+
+    /// Whether a restore of the whole cluster is open.
+    pub fn is_restoring_cluster(&self) -> bool {
+        self.restoring.as_deref().is_some_and(Restoring::fills_cluster)
+    }
+
     /// The part of the catalog that a backup contains.
     pub fn metadata(&self) -> Metadata {
         Metadata {

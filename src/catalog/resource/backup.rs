@@ -1,0 +1,183 @@
+//! The kind `backup`.
+
+use std::{
+    path::{Path, PathBuf},
+    sync::Arc,
+};
+
+use super::{ChangeSet, Definition, KindInfo, Need, connection::check_members, kind::Kind};
+use crate::{Action, BackupSchedule, Catalog, MAX_BACKUP_SCHEDULES, change::check_limit, name::unknown};
+use embergrid_api::resource::{
+    Spec, SpecError,
+    backup::{BackupSpec, BackupStatus, Cadence},
+    connection::ConnectionSpec,
+};
+use embergrid_base::types::{Error, Result, Timestamp};
+
+impl Kind for BackupSpec {
+    const INFO: KindInfo = KindInfo {
+        depends_on: &[ConnectionSpec::KIND],
+        to_list: Action::Monitor,
+        ..KindInfo::new("Get: `monitor`. Apply and delete: `operate`.")
+    };
+
+    type Checked = (Self, Cadence);
+    type Entry = BackupSchedule;
+
+    fn validate(_: &str, spec: Self) -> std::result::Result<Self::Checked, SpecError> {
+        spec.check().map(|cadence| (spec, cadence))
+    }
+
+    fn names(catalog: &Catalog) -> Vec<&str> {
+        catalog.stored.schedules.keys().map(String::as_str).collect()
+    }
+
+    fn entry<'a>(catalog: &'a Catalog, name: &str) -> Option<&'a Arc<BackupSchedule>> {
+        catalog.stored.schedules.get(name)
+    }
+
+    fn spec(schedule: &BackupSchedule) -> Self {
+        schedule.spec.clone()
+    }
+
+    fn is_unchanged(before: &BackupSchedule, after: &BackupSchedule) -> bool {
+        before.spec == after.spec
+    }
+
+    fn status(catalog: &Catalog, schedule: &BackupSchedule, now: Timestamp) -> BackupStatus {
+        let last = schedule.last.as_ref();
+        BackupStatus {
+            node: catalog
+                .backup_node(schedule)
+                .and_then(|node| Some(catalog.member(node)?.node.name.clone())),
+            last: last.map(|last| last.location.clone()),
+            last_at: last.map(|last| last.at.to_string()),
+            age_s: last.map(|last| now.0.saturating_sub(last.at.0).max(0).unsigned_abs() / 1_000),
+            bytes: last.map(|last| last.bytes),
+            next_at: schedule.due_at(now).map(|time| time.to_string()),
+            error: schedule.error.clone(),
+        }
+    }
+
+    fn references<'a>(_: &'a Catalog, schedule: &'a BackupSchedule) -> Vec<(&'static str, &'a str)> {
+        vec![(ConnectionSpec::KIND, &schedule.spec.connection)]
+    }
+
+    fn to_see<'a>(_: &'a str, _: Option<&'a BackupSchedule>) -> Need<'a> {
+        Need::Direct(Action::Monitor)
+    }
+
+    fn to_change<'a>(_: &'a str, _: Option<&'a BackupSchedule>) -> Need<'a> {
+        Need::Direct(Action::Operate)
+    }
+
+    fn audit_detail((spec, _): &Self::Checked) -> Option<String> {
+        let paused = if spec.paused { ", paused" } else { "" };
+        Some(format!("to {} every {}, keeps {}{paused}", spec.connection, spec.every, spec.keep))
+    }
+
+    fn apply(
+        catalog: &mut Catalog,
+        (spec, cadence): Self::Checked,
+        Definition { name, .. }: &Definition,
+        set: &ChangeSet,
+    ) -> Result<()> {
+        let last = match Self::entry(catalog, name) {
+            Some(before) if before.spec == spec => return Ok(()),
+            Some(before) => {
+                let stays =
+                    before.spec.connection == spec.connection && before.directory() == spec.directory(name);
+                before.last.clone().filter(|_| stays)
+            }
+            None => check_limit("backup schedules", catalog.stored.schedules.len(), MAX_BACKUP_SCHEDULES)
+                .map(|()| None)?,
+        };
+        check_members(catalog, catalog.connection(&spec.connection)?)?;
+        let schedule =
+            BackupSchedule { name: name.clone(), spec, cadence, applied_at: set.at, last, error: None };
+        catalog.stored.schedules.insert(name.clone(), Arc::new(schedule));
+        Ok(())
+    }
+
+    fn finish(catalog: &mut Catalog, _: &str) -> Result<()> {
+        check_all(catalog)
+    }
+
+    fn delete(catalog: &mut Catalog, name: &str) -> Result<()> {
+        catalog.stored.schedules.remove(name).map(drop).ok_or_else(|| unknown(Self::KIND, name))
+    }
+
+    fn leftovers(_: &Catalog, schedule: &BackupSchedule) -> Vec<String> {
+        Vec::from_iter(
+            schedule.last.iter().map(|last| format!("its backups stay; the last is {}", last.location)),
+        )
+    }
+
+    fn changes(before: Option<&BackupSchedule>, after: &BackupSchedule) -> Vec<String> {
+        let has_moved = before.is_some_and(|before| before.last.is_some() && after.last.is_none());
+        let changes = [
+            (
+                after.last.is_none() && !after.spec.paused,
+                "a backup begins now: `embergrid get backup` shows its result",
+            ),
+            (has_moved, "the backups in the former location stay, and are no longer deleted"),
+        ];
+        changes.into_iter().filter(|(applies, _)| *applies).map(|(_, text)| text.to_owned()).collect()
+    }
+}
+
+/// Checks each schedule against its connection. No other schedule may share its directory, or it would delete its backups; and no
+/// other connection may reach it, or a source could read the rows of all maps.
+pub(super) fn check_all(catalog: &Catalog) -> Result<()> {
+    let mut taken: Vec<(&str, PathBuf)> = Vec::new();
+    for (name, schedule) in &catalog.stored.schedules {
+        let within = |error: Error| error.within(format_args!("backup `{name}`"));
+        let connection = catalog.connection(&schedule.spec.connection)?;
+        schedule.spec.check_against(name, connection).map_err(within)?;
+        let place = place(connection, schedule.directory());
+        if let Some((other, _)) = taken.iter().find(|(_, taken)| *taken == place) {
+            let error = Error::conflict(format!("the backup `{other}` has the same directory"));
+            return Err(within(error.hint("give each its own `path`")));
+        }
+        let mut others =
+            catalog.stored.connectors.connections.iter().filter(|(_, other)| !other.serves_backups());
+        if let Some((other, _)) = others.find(|(_, other)| reaches(other, &place)) {
+            let error = Error::conflict(format!(
+                "the sources and sinks of the connection `{other}` could use its directory"
+            ));
+            return Err(within(
+                error.hint(format!("keep the backups elsewhere, or limit `{other}` with `paths`")),
+            ));
+        }
+        taken.push((name, place));
+    }
+    Ok(())
+}
+
+/// Makes a backup due for the schedules of a connection that is about to move: its new place has none.
+pub(super) fn follow_connection(catalog: &mut Catalog, name: &str, spec: &ConnectionSpec, at: Timestamp) {
+    if catalog.connection(name).is_ok_and(|before| place(before, "") != place(spec, "")) {
+        for schedule in
+            catalog.stored.schedules.values_mut().filter(|it| it.spec.connection == name).map(Arc::make_mut)
+        {
+            (schedule.last, schedule.applied_at) = (None, at);
+        }
+    }
+}
+
+/// A directory of a connection, as a path that is the same through any connection. Only the name tells buckets apart.
+fn place(connection: &ConnectionSpec, directory: &str) -> PathBuf {
+    PathBuf::from(match connection {
+        ConnectionSpec::Files(files) => format!("files/{}/{directory}", files.directory),
+        ConnectionSpec::S3(s3) => format!("s3/{}/{directory}", s3.bucket),
+        other => other.type_name().to_owned(),
+    })
+}
+
+/// Whether the connectors of a connection may use a [`place`], or anything in it.
+fn reaches(connection: &ConnectionSpec, target: &Path) -> bool {
+    let allowed =
+        connection.allow_list().map_or(vec![""], |paths| paths.iter().map(String::as_str).collect());
+    let mut places = allowed.into_iter().map(|directory| place(connection, directory));
+    places.any(|place| target.starts_with(&place) || place.starts_with(target))
+}

@@ -1,0 +1,76 @@
+//! Backup schedules, and the connections that they use.
+
+use super::connector_tests::{apply, founded};
+use crate::{Catalog, Command, CompleteBackup, RestoreStep};
+use embergrid_base::types::Timestamp;
+
+const SCHEDULE: &str = "
+[connection.vault]
+type = 'files'
+directory = '/data/vault'
+shared = true
+serves = 'backups'
+[backup.hourly]
+connection = 'vault'
+every = '1h'
+keep = 2
+";
+const HOUR_MS: i64 = 3_600_000;
+
+fn scheduled() -> Catalog {
+    let mut catalog = founded(1);
+    apply(&mut catalog, SCHEDULE).unwrap();
+    catalog
+}
+
+#[test]
+fn no_connector_reaches_the_backups_and_no_two_schedules_share_a_directory() {
+    let map = "[map.m]\nkey = { name = 'id', type = 'i64' }\ncolumns = [{ name = 'n', type = 'i64' }]\n";
+    let files = |directory: &str| {
+        format!("[connection.other]\ntype = 'files'\nshared = true\ndirectory = '{directory}'\n")
+    };
+    for (text, expected) in [
+        (format!("{map}[source.s]\nconnection = 'vault'\nmap = 'm'\npath = 'hourly/*.jsonl'"), "backups"),
+        (
+            files("/data/.//vault")
+                + "serves = 'backups'\n[backup.b]\nconnection = 'other'\npath = 'hourly'\nevery = '1h'\nkeep = 1",
+            "same directory",
+        ),
+        (files("/data"), "could use its directory"),
+        (files("/data/vault/hourly/x"), "could use its directory"),
+        (files("/other") + "[backup.b]\nconnection = 'other'\nevery = '1h'\nkeep = 1", "serves"),
+        (
+            "[backup.b]\nconnection = 'vault'\npath = 'hourly'\nevery = '1h'\nkeep = 1".to_owned(),
+            "same directory",
+        ),
+    ] {
+        let error = apply(&mut scheduled(), &text).unwrap_err().to_string();
+        assert!(error.contains(expected), "{text}: {error}");
+    }
+    apply(&mut scheduled(), &files("/data/vaults")).unwrap();
+}
+
+#[test]
+fn a_failed_backup_stays_due_and_the_last_complete_one_stays_known() {
+    let (mut catalog, at) = (scheduled(), Timestamp(100 * HOUR_MS + 5));
+    let complete = CompleteBackup { location: "first".into(), at, bytes: 1 };
+    let overtaken = CompleteBackup { at: Timestamp(at.0 - 9), ..complete.clone() };
+    for outcome in [Ok(complete.clone()), Ok(overtaken), Err("the disk is full".to_owned())] {
+        catalog.apply(&Command::EndBackup { schedule: "hourly".into(), outcome }).unwrap();
+        let schedule = &catalog.backup_schedules()["hourly"];
+        assert_eq!(schedule.due_at(Timestamp(105 * HOUR_MS)), Some(Timestamp(101 * HOUR_MS)));
+        assert_eq!(schedule.last.as_ref(), Some(&complete));
+    }
+    apply(&mut catalog, &SCHEDULE.replace("/data/vault", "/data/new")).unwrap();
+    assert_eq!(catalog.backup_schedules()["hourly"].last, None, "the new directory has no backup");
+}
+
+#[test]
+fn a_restored_cluster_does_not_write_among_the_backups_of_the_original() {
+    let (mut catalog, metadata) = (founded(1), Box::new(scheduled().metadata()));
+    catalog
+        .apply(&Command::Restore(RestoreStep::Begin { backup: 1, metadata, ready_series: [].into() }))
+        .unwrap();
+    catalog.apply(&Command::Restore(catalog.end_of_restore())).unwrap();
+    assert_eq!(catalog.backup_schedules()["hourly"].due_at(Timestamp(0)), None);
+}

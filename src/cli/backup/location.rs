@@ -1,0 +1,80 @@
+//! The location of a backup: a directory on this machine, or a prefix in S3.
+
+use std::path::Path;
+
+use bytes::Bytes;
+
+use embergrid_base::types::{Error, Result};
+use embergrid_client::{BackupDirectory, BackupReader, BackupStore};
+use embergrid_connectors::Archive;
+
+/// The store that a command names.
+pub(crate) enum Location {
+    Directory(BackupDirectory),
+    Bucket(Archive),
+}
+
+impl Location {
+    /// A location for a new backup.
+    pub(super) async fn create(location: &str) -> Result<Self> {
+        match Archive::at_url(location)? {
+            None => BackupDirectory::create(Path::new(location)).await.map(Location::Directory),
+            Some(archive) if archive.names().await?.is_empty() => Ok(Location::Bucket(archive)),
+            Some(archive) => Err(Error::conflict(format!("`{}` is not empty", archive.location()))
+                .hint("give each backup a prefix of its own")),
+        }
+    }
+
+    /// Opens the backup at a location. If that is the prefix of a schedule, the error names its newest complete backup.
+    pub(crate) async fn open(location: &str) -> Result<BackupReader<Self>> {
+        let Some(archive) = Archive::at_url(location)? else {
+            return BackupReader::open(Location::Directory(BackupDirectory::open(Path::new(location))?))
+                .await;
+        };
+        if !archive.is_complete().await? {
+            let is_scheduled = |name: &&String| name.contains("Z-");
+            for inner in
+                archive.names().await?.iter().rev().filter(is_scheduled).map(|name| archive.within(name))
+            {
+                if inner.is_complete().await? {
+                    return Err(Error::invalid(format!(
+                        "`{}` has the backups of a schedule",
+                        archive.location()
+                    ))
+                    .hint(format!("name one of them; the newest is {}", inner.location())));
+                }
+            }
+        }
+        BackupReader::open(Location::Bucket(archive)).await
+    }
+}
+
+impl BackupStore for Location {
+    fn location(&self) -> String {
+        match self {
+            Location::Directory(directory) => directory.location(),
+            Location::Bucket(archive) => archive.location(),
+        }
+    }
+
+    async fn read(&self, name: &str) -> Result<Bytes> {
+        match self {
+            Location::Directory(directory) => directory.read(name).await,
+            Location::Bucket(archive) => archive.read(name).await,
+        }
+    }
+
+    async fn write(&self, name: &str, content: Bytes) -> Result<()> {
+        match self {
+            Location::Directory(directory) => directory.write(name, content).await,
+            Location::Bucket(archive) => archive.write(name, content).await,
+        }
+    }
+
+    async fn remove(&self, name: &str) -> Result<()> {
+        match self {
+            Location::Directory(directory) => directory.remove(name).await,
+            Location::Bucket(archive) => archive.remove(name).await,
+        }
+    }
+}

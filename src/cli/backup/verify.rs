@@ -1,0 +1,43 @@
+//! `embergrid backup verify`
+
+use clap::Args;
+use serde_json::json;
+
+use super::{Location, answer};
+use crate::{
+    command_env::CommandEnv,
+    failure::Result,
+    figures::{bytes, count},
+};
+use embergrid_service::backup::{Contents, Verification};
+
+/// Read a backup through, and count its rows. It needs no cluster.
+///
+/// It checks every file against its checksum, and every row against the schema of its map.
+#[derive(Debug, Args)]
+#[command(after_help = "Example:\n  embergrid backup verify ./backups/monday")]
+pub(super) struct Verify {
+    /// A directory, or s3://BUCKET/PREFIX.
+    location: String,
+}
+
+impl Verify {
+    pub(super) async fn run(self, env: &CommandEnv) -> Result {
+        let (backup, mut verification) = (Location::open(&self.location).await?, Verification::default());
+        let (bar, mut total) = (env.output.progress(None, "bytes"), 0);
+        for name in backup.names() {
+            let content = backup.read(name).await?;
+            total += content.len() as u64;
+            bar.set_position(total);
+            verification.check(name, content)?;
+        }
+        bar.finish_and_clear();
+        let Contents { taken_at, rows, users } = verification.finish()?;
+        let mut text =
+            format!("the backup is intact: {}, taken at {taken_at}, with {users} users", bytes(total));
+        text.extend(rows.iter().map(|(map, rows)| format!("\n{map}: {} rows", count(*rows))));
+        let object =
+            json!({ "bytes": total, "taken_at": taken_at.to_string(), "users": users, "rows": rows });
+        answer(env, backup.summary(), object, text)
+    }
+}

@@ -1,0 +1,126 @@
+//! A backup in a directory on the client's machine.
+
+use std::{
+    fs::TryLockError,
+    io::{self, ErrorKind},
+    path::{Path, PathBuf},
+};
+
+use bytes::Bytes;
+use embergrid_base::types::{Error, Result, check_local_path};
+use tokio::{
+    fs::{self, File},
+    io::AsyncWriteExt,
+};
+
+use super::BackupStore;
+
+/// The name of a file while it is written.
+const PARTIAL: &str = "next.part";
+
+/// A directory with the files of one backup. Only their owner may read those that it writes.
+#[derive(Debug)]
+pub struct BackupDirectory {
+    path: PathBuf,
+    /// The directory itself while it is written, locked against other backups.
+    lock: Option<File>,
+}
+
+impl BackupDirectory {
+    /// A directory to read from.
+    pub fn open(path: &Path) -> Result<Self> {
+        check_local_path(path).map(|()| BackupDirectory { path: path.to_owned(), lock: None })
+    }
+
+    /// Creates a directory to write to, or removes the files of a failed backup from it.
+    ///
+    /// # Errors
+    /// `conflict` if it has any other file, or another backup is writing to it.
+    pub async fn create(path: &Path) -> Result<Self> {
+        let opened = BackupDirectory::open(path)?;
+        let refuse = |what: &str| {
+            Error::conflict(format!("the directory `{}` {what}", path.display()))
+                .hint("give each backup a directory of its own")
+        };
+        fs::create_dir_all(path).await.map_err(failed(path))?;
+        let handle = File::open(path).await.map_err(failed(path))?.into_std().await;
+        // Not every file system has locks.
+        if let Err(TryLockError::WouldBlock) = handle.try_lock() {
+            return Err(refuse("is being written by another backup"));
+        }
+        let (mut entries, mut leftovers) = (fs::read_dir(path).await.map_err(failed(path))?, Vec::new());
+        while let Some(entry) = entries.next_entry().await.map_err(failed(path))? {
+            if !entry.file_name().to_str().is_some_and(is_leftover) {
+                return Err(refuse("is not empty"));
+            }
+            leftovers.push(entry.path());
+        }
+        for leftover in leftovers {
+            fs::remove_file(&leftover).await.map_err(failed(&leftover))?;
+        }
+        Ok(BackupDirectory { lock: Some(handle.into()), ..opened })
+    }
+
+    async fn write_durably(&self, name: &str, content: &[u8]) -> io::Result<()> {
+        let (mut options, partial) = (File::options(), self.path.join(PARTIAL));
+        #[cfg(unix)]
+        options.mode(0o600);
+        let mut file = options.write(true).create(true).truncate(true).open(&partial).await?;
+        file.write_all(content).await?;
+        file.flush().await?;
+        file.sync_all().await?;
+        fs::rename(partial, self.path.join(name)).await?;
+        match &self.lock {
+            // One sync before the last file makes all earlier names durable.
+            Some(directory) if [Self::METADATA, Self::CHECKSUMS].contains(&name) => {
+                directory.sync_all().await
+            }
+            _ => Ok(()),
+        }
+    }
+}
+
+impl BackupStore for BackupDirectory {
+    fn location(&self) -> String {
+        self.path.display().to_string()
+    }
+
+    async fn read(&self, name: &str) -> Result<Bytes> {
+        let path = self.path.join(name);
+        match fs::metadata(&path).await {
+            Ok(found) if found.is_file() && found.len() <= Self::MAX_FILE_BYTES => {
+                fs::read(&path).await.map(Bytes::from).map_err(failed(&path))
+            }
+            Ok(_) => Err(Error::invalid(format!("`{}` is no file of a backup", path.display()))),
+            Err(error) if error.kind() == ErrorKind::NotFound => {
+                Err(Error::not_found(format!("there is no `{}`", path.display())))
+            }
+            Err(error) => Err(failed(&path)(error)),
+        }
+    }
+
+    async fn write(&self, name: &str, content: Bytes) -> Result<()> {
+        self.write_durably(name, &content).await.map_err(failed(&self.path.join(name)))
+    }
+
+    async fn remove(&self, name: &str) -> Result<()> {
+        let path = self.path.join(name);
+        fs::remove_file(&path).await.map_err(failed(&path))
+    }
+}
+
+/// Whether a backup that fails can leave a file of this name.
+fn is_leftover(name: &str) -> bool {
+    let is_number = |text: &str| text.len() >= 4 && text.bytes().all(|byte| byte.is_ascii_digit());
+    match name.split_once('.') {
+        Some((numbers, "rows")) => {
+            numbers.split_once('-').is_some_and(|(partition, part)| is_number(partition) && is_number(part))
+        }
+        Some((digest, "model")) => digest.len() == 64 && digest.bytes().all(|byte| byte.is_ascii_hexdigit()),
+        _ => [BackupDirectory::METADATA, PARTIAL].contains(&name),
+    }
+}
+
+fn failed(path: &Path) -> impl Fn(io::Error) -> Error {
+    move |error| Error::invalid(format!("`{}`: {error}", path.display()))
+}

@@ -1,0 +1,162 @@
+//! Scheduled backups (protocol rule 103): the node that the catalog chooses takes each when it is due, and then deletes old ones.
+//!
+//! It keeps no state. After a failover, the next node finds in the catalog that a backup is still due.
+
+mod archive;
+mod retention;
+
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
+
+use tokio::{task::JoinSet, time::sleep};
+
+pub use self::archive::Archive;
+use crate::{Options, files::Store};
+use embergrid_api::resource::{backup::BackupSpec, connection::ConnectionSpec};
+use embergrid_base::types::{Backoff, Error, Result};
+use embergrid_client::{BackupStore, BackupWriter};
+use embergrid_core::catalog::{BackupSchedule, Catalog, Command, CompleteBackup};
+use embergrid_node::{budget::Tenant, runtime::Grid};
+use embergrid_service::backup::Backup;
+
+/// The pauses after failures.
+const RETRY: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(300));
+/// The longest sleep, since the clock may be adjusted meanwhile.
+const MAX_SLEEP_MS: i64 = 60_000;
+
+/// Everything that the task of a schedule is restarted for when it changes.
+type Assignment = (BackupSpec, Arc<ConnectionSpec>);
+
+/// Runs a task for each schedule that the catalog places on this node.
+pub(crate) async fn supervise(grid: Grid, options: Arc<Options>) {
+    let (mut running, mut changes) = (BTreeMap::<String, (Assignment, JoinSet<()>)>::new(), grid.follow());
+    loop {
+        let catalog = changes.borrow_and_update().clone();
+        let here = catalog
+            .backup_schedules()
+            .values()
+            .filter(|it| !it.spec.paused && catalog.backup_node(it) == Some(grid.me()));
+        let assign = |it: &Arc<BackupSchedule>| {
+            Some((it.name.clone(), (it.spec.clone(), catalog.connection(&it.spec.connection).ok()?.clone())))
+        };
+        let wanted = BTreeMap::from_iter(here.filter_map(assign));
+        running.retain(|name, (assignment, _)| wanted.get(name) == Some(assignment));
+        for (name, assignment) in wanted {
+            let task = Task {
+                grid: grid.clone(),
+                options: options.clone(),
+                name: name.clone(),
+                connection: assignment.1.clone(),
+            };
+            running.entry(name).or_insert_with(|| (assignment, JoinSet::from_iter([task.run()])));
+        }
+        if changes.changed().await.is_err() {
+            return;
+        }
+    }
+}
+
+/// Checks that a schedule can create files in its directory.
+pub(crate) async fn check(
+    options: &Arc<Options>,
+    catalog: &Catalog,
+    schedule: &BackupSchedule,
+) -> Result<()> {
+    Store::open(options, catalog.connection(&schedule.spec.connection)?)?
+        .check_writable(schedule.directory())
+        .await
+}
+
+/// The task of one schedule.
+struct Task {
+    grid: Grid,
+    options: Arc<Options>,
+    name: String,
+    connection: Arc<ConnectionSpec>,
+}
+
+impl Task {
+    async fn run(self) {
+        let mut backoff = RETRY;
+        while let Some(schedule) = self.grid.catalog().backup_schedules().get(&self.name).cloned() {
+            let now = self.grid.time_of_day();
+            let Some(due_at) = schedule.due_at(now) else { return };
+            if due_at > now {
+                sleep(Duration::from_millis((due_at.0 - now.0).min(MAX_SLEEP_MS).unsigned_abs())).await;
+            } else if let Err(error) = self.back_up(&schedule).await {
+                self.note_failure(&schedule, &error).await;
+                let longest = Duration::from_millis(schedule.cadence.every_ms.unsigned_abs());
+                sleep(backoff.next_delay(fastrand::u64(..)).min(longest)).await;
+            } else {
+                backoff.reset();
+            }
+        }
+    }
+
+    /// Takes a backup and records it. Only then are older ones deleted.
+    async fn back_up(&self, schedule: &BackupSchedule) -> Result<()> {
+        let (at, all) = (
+            self.grid.time_of_day(),
+            Archive::new(&self.options, &self.connection, schedule.directory().to_owned())?,
+        );
+        let name = retention::name(at, self.grid.cluster());
+        let new = all.within(&name);
+        let bytes = match self.write(&new).await {
+            Ok(bytes) => bytes,
+            Err(error) => {
+                // If this fails too, the next complete backup deletes the files.
+                drop(new.delete().await);
+                return Err(error);
+            }
+        };
+        self.record(Ok(CompleteBackup { location: new.location(), at, bytes })).await?;
+        tracing::info!(backup = self.name, location = new.location(), bytes, "a backup is complete");
+        if let Err(error) = delete_surplus(&all, &name, schedule.spec.keep).await {
+            let error = error.within("the backup is complete, but older ones cannot be deleted");
+            self.note_failure(schedule, &error).await;
+        }
+        Ok(())
+    }
+
+    /// Writes all files, and returns their size.
+    async fn write(&self, archive: &Archive) -> Result<u64> {
+        let mut backup = Backup::begin(self.grid.clone(), Tenant::ANONYMOUS, false).await?;
+        let (mut writer, mut bytes) = (BackupWriter::new(archive), 0);
+        while let Some(file) = backup.next_file().await? {
+            bytes += file.content.len() as u64;
+            writer.write(file.name, file.content).await?;
+        }
+        let (summary, stored) = (writer.finish().await?, archive.names().await?);
+        // While this node was paused, its successor may have taken this backup for an abandoned one.
+        match summary.files().all(|name| stored.binary_search(name).is_ok()) {
+            true => Ok(bytes),
+            false => Err(Error::conflict("files of the backup were deleted while it was written")),
+        }
+    }
+
+    async fn note_failure(&self, schedule: &BackupSchedule, error: &Error) {
+        tracing::warn!(backup = self.name, %error, "a scheduled backup has failed");
+        let known =
+            self.grid.catalog().backup_schedules().get(&schedule.name).and_then(|now| now.error.clone());
+        if known != Some(error.to_string()) {
+            // Without a majority, the log has to do.
+            drop(self.record(Err(error.to_string())).await);
+        }
+    }
+
+    async fn record(&self, outcome: std::result::Result<CompleteBackup, String>) -> Result<()> {
+        self.grid.propose(Command::EndBackup { schedule: self.name.clone(), outcome }).await.map(drop)
+    }
+}
+
+/// Deletes the incomplete backups before `newest`, and the complete ones beyond `keep`, which counts `newest`.
+async fn delete_surplus(all: &Archive, newest: &str, keep: u32) -> Result<()> {
+    let mut kept = 1;
+    for name in retention::earlier(all.names().await?, newest) {
+        let backup = all.within(&name);
+        match kept < keep && backup.is_complete().await? {
+            true => kept += 1,
+            false => backup.delete().await?,
+        }
+    }
+    Ok(())
+}

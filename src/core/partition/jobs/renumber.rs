@@ -1,0 +1,110 @@
+//! Renumbers the records of one map of a backup for a cluster that is running (protocol rule 104).
+//!
+//! The logs of that cluster go on, so no partition can skip to the row versions of the backup. Restored rows get the lowest versions
+//! instead, which no write to the map can have: two cut-overs come before it, the first of the log and the one that adds the map.
+
+use std::collections::HashMap;
+
+use embergrid_base::{
+    row::{Editor, RowRef},
+    types::{Error, MapId, Result, RowVersion, Seq, affinity_of},
+};
+
+use super::restore::is_high_water_mark;
+use crate::{
+    binding::{is_windowless, set_created},
+    catalog::RestoredMap,
+    partition::{
+        MapView, View, created,
+        producers::{positions::id_of, tombstones::LAST_REBUILD},
+    },
+    store::{Lineage, Parts, Record},
+};
+
+/// The version of restored rows. It also stands for the creation of those that state none.
+const RESTORED: RowVersion = RowVersion(1);
+/// The version of restored latest rows, and so the creation of the rows that they show (protocol rule 101).
+const SHOWN: RowVersion = RowVersion(2);
+
+/// The renumbering of the records that one partition has saved. The rows of a latest map must come before those of its parent.
+#[derive(Debug)]
+pub struct Renumbering {
+    /// No row of the backup has a higher version.
+    last: Seq,
+    /// The former version of each latest row so far, by its packed key.
+    shown: HashMap<Box<[u8]>, RowVersion>,
+}
+
+impl Renumbering {
+    /// For a backup whose row versions are at most `last`.
+    pub fn new(last: Seq) -> Self {
+        Renumbering { last, shown: HashMap::new() }
+    }
+
+    /// The table in the cluster and the records for it; none if the table is not one of the restored map.
+    ///
+    /// # Errors
+    /// `invalid` or `internal` if a row does not fit the map; `unavailable` if `view` does not have the map.
+    pub fn apply(
+        &mut self,
+        restored: &RestoredMap,
+        view: &View,
+        table: MapId,
+        mut records: Vec<Record>,
+    ) -> Result<Option<(MapId, Vec<Record>)>> {
+        let Some(owner) = restored.maps.get(&table.owner()) else { return Ok(None) };
+        let map = view.maps.get(owner).ok_or_else(|| Error::unavailable("the restored map is gone"))?;
+        if table == table.marks() {
+            // Tombstones and the mark of the last rebuild serve the map's sources, which are not restored.
+            records.retain(|mark| is_high_water_mark(mark) && id_of(mark) != Some(LAST_REBUILD));
+        }
+        if map.map.latest_of.is_some() {
+            self.shown.extend(records.iter().map(|latest| (latest.key().into(), latest.row_version())));
+        }
+        let renumber = |record: &Record| match table == table.owner() {
+            true => self.row(restored, map, record),
+            false => Ok(Record::new(&Parts { row_version: RESTORED, ..record.parts() })),
+        };
+        Ok(Some((table.with_owner(*owner), records.iter().map(renumber).collect::<Result<_>>()?)))
+    }
+
+    /// The lineage of a binding whose revisions are forgotten is dropped: its id may be another's here.
+    fn row(&self, restored: &RestoredMap, map: &MapView, record: &Record) -> Result<Record> {
+        let row_version = if map.map.latest_of.is_some() { SHOWN } else { RESTORED };
+        let lineage = record.lineage().filter_map(|from| {
+            let binding = *restored.bindings.get(&from.binding)?;
+            Some(Lineage { binding, kept_from: from.kept_from.map(|_| RESTORED), ..from })
+        });
+        let value = self.with_creation(map, record)?;
+        Ok(Record::new(&Parts {
+            value: value.as_deref().unwrap_or(record.value()),
+            row_version,
+            source_mark: None,
+            lineage: lineage.collect(),
+            ..record.parts()
+        }))
+    }
+
+    /// The packed row with a creation before every entry of this cluster; none if it states no creation.
+    fn with_creation(&self, map: &MapView, record: &Record) -> Result<Option<Vec<u8>>> {
+        let Some(plan) = &map.rolling else { return Ok(None) };
+        let row = RowRef::trusted(&plan.schema, record.value())?;
+        if row.is_null(plan.created) {
+            return Ok(None);
+        }
+        let former = created(plan, record);
+        let latest = map.latest.as_ref().and_then(|latest| latest.key_of(affinity_of(record.key())?));
+        let creation = match latest.and_then(|key| self.shown.get(key.packed())) {
+            Some(shown) if shown.0.cast_signed() == former => SHOWN.0.cast_signed(),
+            // Negative, in the former order of admission.
+            _ => former.saturating_sub_unsigned(self.last.0).saturating_sub(1),
+        };
+        // Under the schema that the row has: a later one would say that it was written after columns were added.
+        let schema =
+            map.map.schemas().iter().find(|schema| schema.id() == row.schema_id()).unwrap_or(&plan.schema);
+        let column = schema.require(&plan.schema.columns()[plan.created].name)?;
+        let mut editor = Editor::new(schema, record.value())?;
+        set_created(&mut editor, column, creation, is_windowless(row, plan.created))?;
+        editor.finish().map(Some)
+    }
+}
