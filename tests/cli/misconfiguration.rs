@@ -28,14 +28,11 @@ fn assert_logs(mut command: Command, text: &str) {
 
 #[test]
 fn a_url_is_neither_a_path_nor_an_address() {
-    for arguments in [
-        &["backup", "s3://bucket/monday"][..],
-        &["map", "export", "m", "gs://b/m.csv"],
-        &["node", "--data-dir", "s3://b"],
-    ] {
+    for arguments in [&["map", "export", "m", "gs://b/m.csv"][..], &["node", "--data-dir", "s3://b"]] {
         let ended = run(arguments);
         assert!(ended.code == Some(2) && ended.stderr.contains("only a local path"), "{ended:?}");
     }
+    assert!(run(&["backup", "verify", "gs://bucket/monday"]).stderr.contains("only a local path"));
     let mut node = Node::command(&[]);
     node.env("EMBERGRID_NODE__AUDIT_FILE", "s3://bucket/audit");
     assert_logs(node, "node.audit_file: `s3://..` is a URL");

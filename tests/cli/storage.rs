@@ -334,8 +334,10 @@ fn a_backup_brings_its_models_and_scores() {
         |node: &Node| node.run(&["map", "get", "screening", "1"]).json()["version"].as_u64().unwrap();
     assert!(version(&restored) > version(&node), "a version from after the backup is used again");
 
-    fs::write(folder.path("backup/0007.rows"), "x").unwrap();
-    assert!(restored.run(&["restore", &backup]).refusal(1).to_string().contains("0007.rows` is damaged"));
+    fs::write(folder.path("backup/0007-000000.rows"), "x").unwrap();
+    assert!(
+        restored.run(&["restore", &backup]).refusal(1).to_string().contains("0007-000000.rows` is damaged")
+    );
 }
 
 #[test]

@@ -5,9 +5,9 @@ use std::{fs, path::Path, time::Duration};
 use embergrid_api::resource::map::MapSpec;
 use embergrid_base::types::Class;
 use embergrid_client::{
-    BackupSummary, Client, Options,
+    BackupDirectory, BackupReader, Client, Options, RestoreScope,
     admin::AbortRestore,
-    wire::v1::{BackupPiece, admin_client::AdminClient},
+    wire::v1::{BackupPiece, RestoreRequest, admin_client::AdminClient},
 };
 use embergrid_core::catalog::Command;
 use serde_json::json;
@@ -36,14 +36,19 @@ async fn backup() -> TempDir {
     folder
 }
 
+/// The name of the first file of rows.
+fn first_rows(folder: &Path) -> String {
+    let list = fs::read_to_string(folder.join("checksums")).unwrap();
+    list.split_whitespace().find(|word| word.ends_with(".rows")).unwrap().to_owned()
+}
+
 /// Begins a restore, and sends the rows of one partition alone.
 async fn interrupted_restore(address: &str, folder: &Path) {
-    let piece = |name: &str| BackupPiece {
-        file: name.to_owned(),
-        first: true,
-        data: fs::read(folder.join(name)).unwrap().into(),
+    let piece = |name: &str| RestoreRequest {
+        piece: Some(BackupPiece { file: name.to_owned(), data: fs::read(folder.join(name)).unwrap().into() }),
+        ..RestoreRequest::default()
     };
-    let pieces = futures_util::stream::iter(["metadata.json", "0000.rows"].map(piece));
+    let pieces = futures_util::stream::iter(["metadata.json", &first_rows(folder)].map(piece));
     let refused = AdminClient::new(channel(address).await).restore(pieces).await.unwrap_err();
     assert!(refused.message().contains("not all files"), "{refused}");
 }
@@ -78,10 +83,10 @@ async fn an_interrupted_restore_serves_nothing_until_it_is_finished_or_aborted()
 async fn a_backup_that_lacks_a_file_changes_nothing_and_a_failed_one_leaves_a_usable_folder() {
     let (folder, node) = (backup().await, node::start().await);
     let (client, list) = (node.client().await, folder.path().join("checksums"));
-    let lines = fs::read_to_string(&list).unwrap();
+    let (lines, first) = (fs::read_to_string(&list).unwrap(), first_rows(folder.path()));
     fs::write(&list, lines.split_once('\n').unwrap().1).unwrap();
     let refused = client.restore(folder.path(), drop).await.unwrap_err();
-    assert!(refused.message.contains("0000.rows` is missing"), "{refused}");
+    assert!(refused.message.contains(&format!("{first}` is missing")), "{refused}");
     client.create_map("payments", Some(PAYMENTS)).await.unwrap();
 
     assert_eq!(client.backup(folder.path(), drop).await.unwrap_err().class, Class::Conflict);
@@ -105,8 +110,7 @@ async fn a_feature_that_awaits_its_backfill_still_does_after_a_restore() {
         .propose(Command::apply_map(&MapSpec::parse_file("schema", &added).unwrap()))
         .await
         .unwrap();
-    client.backup(folder.path(), drop).await.unwrap();
-    assert_eq!(BackupSummary::read(folder.path()).await.unwrap().awaiting_backfill, ["payments"]);
+    assert_eq!(client.backup(folder.path(), drop).await.unwrap().awaiting_backfill, ["payments"]);
 
     let node = node::start().await;
     let client = node.client().await;
@@ -150,4 +154,78 @@ async fn the_windows_of_other_entities_are_restored_into_other_partitions() {
     map.put(CARDS, &purchase(0, "m", now)).await.unwrap();
     let next = map.predict(CARDS + 1, &purchase(0, "m", now)).await.unwrap();
     assert_eq!(["n", "merchant_n"].map(|name| number(&next, name)), [Some(2), Some(CARDS + 1)]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn one_map_comes_back_with_its_windows_beside_the_original_and_after_a_drop() {
+    let (cluster, folder) = (Cluster::found(1).await, tempfile::tempdir().unwrap());
+    let (client, now) = (cluster.client(0).await, cluster.grid(0).time_of_day());
+    client.create_map("payments", Some(WITH_CONTEXT)).await.unwrap();
+    let map = client.map("payments").await.unwrap();
+    for card in 0..CARDS {
+        map.put(card, &purchase(card, "m", now)).await.unwrap();
+    }
+    client.backup(folder.path(), drop).await.unwrap();
+    map.put(CARDS, &purchase(0, "m", now)).await.unwrap();
+
+    let backup = BackupReader::open(BackupDirectory::open(folder.path()).unwrap()).await.unwrap();
+    let restore =
+        async |name| client.restore_from(&backup, RestoreScope::Map { map: "payments", name }, drop).await;
+    let counts = async |name: &str| {
+        let map = client.map(name).await.unwrap();
+        map.put(CARDS + 1, &purchase(0, "m", now)).await.unwrap();
+        let rows = map.query(&format!("id = {}", CARDS + 1), None).await.unwrap().all().await.unwrap();
+        ["n", "merchant_n"].map(|feature| number(&rows[0].1, feature).unwrap())
+    };
+    assert_eq!(restore("payments").await.unwrap_err().class, Class::Conflict);
+    assert_eq!(restore("copy").await.unwrap().rows, CARDS as u64);
+    assert_eq!(counts("copy").await, [1, CARDS]);
+    assert_eq!(counts("payments").await[0], 2);
+
+    client.drop_map("payments").await.unwrap();
+    assert_eq!(restore("payments").await.unwrap().rows, CARDS as u64);
+    assert_eq!(counts("payments").await, [1, CARDS]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_map_that_is_restored_twice_keeps_its_order_and_the_links_of_its_latest_rows() {
+    const SCHEMA: &str = "key = { name = 'id', type = 'i64', affinity = 'pump' }
+        columns = [{ name = 'pump', type = 'str' }, { name = 'at', type = 'timestamp' }, { name = 'heat', type = 'i64' }]
+        rolling = { entity = 'pump', time = 'at', latest = { map = 'pumps', columns = ['heat'] }, features = [{ name = 'n', agg = 'count', over = '1d' }] }";
+    let cluster =
+        Cluster::found_with(1, embergrid_node::runtime::Options { partition_count: 1, ..options() }).await;
+    let (client, now) = (cluster.client(0).await, cluster.grid(0).time_of_day());
+    client.create_map("a", Some(SCHEMA)).await.unwrap();
+    let put = async |map: &str, id: i64, pump: &str, heat: i64| {
+        let row = json!({ "pump": pump, "at": now.0 + id, "heat": heat });
+        client.map(map).await.unwrap().put((pump, id), &row).await.unwrap();
+    };
+    let copy = async |map, name| {
+        let folder = tempfile::tempdir().unwrap();
+        client.backup(folder.path(), drop).await.unwrap();
+        let backup = BackupReader::open(BackupDirectory::open(folder.path()).unwrap()).await.unwrap();
+        client.restore_from(&backup, RestoreScope::Map { map, name }, drop).await.unwrap();
+    };
+    let column = async |statement: &str| {
+        let body = json!({ "statement": statement }).to_string();
+        request(&cluster.nodes[0].address, "POST", "/v1/sql", &body)
+            .await
+            .1
+            .parse::<serde_json::Value>()
+            .unwrap()["rows"]
+            .clone()
+    };
+    for (id, pump) in [(2, "e"), (1, "e"), (3, "e"), (4, "f")] {
+        put("a", id, pump, 0).await;
+    }
+    copy("a", "b").await;
+    put("b", 5, "e", 50).await;
+    copy("b", "c").await;
+    put("c", 3, "e", 31).await;
+    put("c", 4, "f", 41).await;
+    assert_eq!(column(r#"SELECT heat FROM "c-b-pumps" ORDER BY 1"#).await, json!([[41], [50]]));
+    assert_eq!(
+        column("SELECT id FROM c WHERE pump = 'e' ORDER BY __created").await,
+        json!([[2], [1], [3], [5]])
+    );
 }

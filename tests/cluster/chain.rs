@@ -157,7 +157,10 @@ async fn a_model_behind_an_async_one_is_compared_on_live_writes() {
     client.call(Apply { force: true, ..Apply::document("tickets.toml", resources) }).await.unwrap();
     client.deploy(stumps(("triage", 2), "regression", ("embedding", 2), &[[2, 3]])).await.unwrap();
     let binding = || "triage".to_owned();
-    client.call(Shadow { binding: binding(), model: Some("triage@2".into()), file: None }).await.unwrap();
+    client
+        .call(Shadow { binding: binding(), model: Some("triage@2".into()), ..Shadow::default() })
+        .await
+        .unwrap();
     let report = soon(async {
         loop {
             map.remove(1).await.unwrap();

@@ -78,7 +78,7 @@ async fn shadows_and_backtests_add_up_over_the_nodes() {
     let cluster = Cluster::found(3).await;
     let client = cluster.client(0).await;
     let stable = bind(&client).await;
-    let shadow = |file| Shadow { binding: BINDING.into(), model: None, file: Some(file) };
+    let shadow = |file| Shadow { binding: BINDING.into(), file: Some(file), ..Shadow::default() };
     let backtest = || Backtest { binding: BINDING.into(), ..Default::default() };
     let with_map = shadow("[map.m]\n[binding.other]".into());
     let refused = client.call(with_map).await.unwrap_err();

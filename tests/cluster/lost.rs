@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use embergrid_base::types::{Class, Key};
-use embergrid_client::{BackupSummary, Client, Options, admin::ResetLost};
+use embergrid_client::{BackupDirectory, Client, Options, admin::ResetLost};
 use embergrid_node::runtime::Grid;
 use serde_json::{Value, json};
 
@@ -57,8 +57,9 @@ async fn what_is_lost_answers_with_an_error_until_it_is_reset() {
     let folder = tempfile::tempdir().unwrap();
     let patient = cluster.client(0).await;
     assert!(patient.backup(folder.path(), drop).await.unwrap_err().to_string().contains("--skip-lost"));
-    patient.backup_skipping_lost(folder.path(), drop).await.unwrap();
-    assert_eq!(BackupSummary::read(folder.path()).await.unwrap().skipped_partitions.len(), count);
+    let summary =
+        patient.backup_to(&BackupDirectory::create(folder.path()).await.unwrap(), true, drop).await.unwrap();
+    assert_eq!(summary.skipped_partitions.len(), count);
     let other = crate::node::start().await;
     assert_eq!(other.client().await.restore(folder.path(), drop).await.unwrap().rows, kept.len() as u64);
     other.stop().await;

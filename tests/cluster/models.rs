@@ -4,7 +4,7 @@ use embergrid_base::{
     row::Builder,
     types::{Class, SchemaId},
 };
-use embergrid_client::{Deployment, Scalar, Schema, Values};
+use embergrid_client::{BackupDirectory, Deployment, Scalar, Schema, Values};
 use serde_json::Value;
 
 use crate::{
@@ -105,7 +105,7 @@ async fn a_damaged_model_file_makes_that_version_unavailable_until_it_is_deploye
     soon(client.create_map("notes", None)).await.unwrap();
     let (folder, other) = (tempfile::tempdir().unwrap(), node::start().await);
     assert!(client.backup(folder.path(), drop).await.unwrap_err().to_string().contains("--skip-lost"));
-    client.backup_skipping_lost(folder.path(), drop).await.unwrap();
+    client.backup_to(&BackupDirectory::create(folder.path()).await.unwrap(), true, drop).await.unwrap();
     assert_eq!(soon(other.client().await.restore(folder.path(), drop)).await.unwrap().rows, 1);
     other.stop().await;
 

@@ -32,6 +32,8 @@ class Console:
         self.page, self.origin, self.errors, self.urls = self.context.new_page(), f"http://{address}", [], []
         # On a busy machine a lease can expire at any time. The page then retries.
         self.excused = ["status of 503"]
+        #: The providers that the tab may go to.
+        self.other_origins = []
         self.page.on("console", lambda message: message.type == "error" and self.errors.append(f"{message.text} {message.location['url']}"))
         self.page.on("pageerror", lambda error: self.errors.append(str(error)))
         self.page.on("request", lambda request: self.urls.append(request.url))
@@ -86,8 +88,7 @@ class Console:
 
     def check_accessibility(self):
         violations = Axe().run(self.page).response["violations"]
-        serious = [one for one in violations if one["impact"] in ("serious", "critical")]
-        assert not serious, (self.page.url, [(one["id"], [node["html"] for node in one["nodes"][:3]]) for one in serious])
+        assert not violations, (self.page.url, [(one["id"], [node["html"] for node in one["nodes"][:3]]) for one in violations])
 
     def check_width(self):
         assert self.page.evaluate("document.documentElement.scrollWidth <= innerWidth"), f"{self.page.url} scrolls sideways"

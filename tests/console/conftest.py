@@ -45,7 +45,7 @@ def open_console(chromium):
     assert not any(hacked)
     for console in consoles:
         assert console.unexpected_errors() == []
-        assert [url for url in console.urls if not url.startswith(console.origin)] == []
+        assert [url for url in console.urls if not url.startswith((console.origin, *console.other_origins))] == []
 
 
 @pytest.fixture

@@ -18,6 +18,7 @@ BATCH = 10
 #: Markup that leaves a trace if a page runs it.
 HTML = "<img src=x onerror=window.hacked=1>"
 BINDING = (ROOT / "cluster/payments.binding.toml").read_text()
+SCHEMA = (ROOT / "cluster/payments.schema.toml").read_text().replace('"is_fraud",', '"is_fraud", label = true,')
 
 EVENTS = """
 [map.events]
@@ -102,7 +103,8 @@ class Payments(Grid):
 
     def fill(self):
         self.token = self.add_user("ops", "all")
-        self.run("map", "create", "payments", "--schema", "cluster/payments.schema.toml")
+        (self.directory / "schema.toml").write_text(SCHEMA)
+        self.run("map", "create", "payments", "--schema", self.directory / "schema.toml")
         self.run("model", "deploy", "payments", "models/payments/2", "--alias", "champion")
         self.run("binding", "apply", "cluster/payments.binding.toml")
         self.run("demo", "--write-payments", self.directory / "payments.csv", "--rows", 200_000)
@@ -157,7 +159,7 @@ def batches(path):
 
 
 def parse(row):
-    """A line of the CSV file as JSON."""
+    """A line of the CSV file as JSON, without its label."""
 
     def value(text):
         try:
@@ -165,4 +167,4 @@ def parse(row):
         except ValueError:
             return text
 
-    return {name: value(text) for name, text in row.items()}
+    return {name: value(text) for name, text in row.items() if name != "is_fraud"}

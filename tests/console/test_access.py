@@ -23,6 +23,7 @@ def test_a_user_who_may_read_one_map_sees_only_that(grid, open_console):
         ("operate/connectors", "no source or sink that you may see"),
         ("operate/jobs", "admin:MAP"),
         ("operate/nodes", "needs the grant monitor"),
+        ("review", "you need the grant label:payments"),
         ("operate/users", "needs the grant operate"),
         ("operate/audit", "needs the grant operate"),
         ("bindings/fraud", "you need the grant admin:payments"),

@@ -21,6 +21,9 @@ def pages(grid):
     return {
         "overview": ("", "31 healthy"),
         "live": ("live", "sampled scores"),
+        "review": ("review", "Timeline of"),
+        "rules": ("rules", "of the decisions change"),
+        "entity": (route("maps/payments/entity", column="card", value=card), "stored row"),
         "maps": ("maps", "events-in-dead"),
         "map": ("maps/payments", "10 rows"),
         "chart": (route("maps/payments", view="chart", sql="SELECT date_trunc('hour', time) AS t, count(*), avg(amount) FROM payments GROUP BY 1"), "count(*) by t"),
@@ -30,6 +33,7 @@ def pages(grid):
         "connectors": (route("operate/connectors", dead="events-in"), HTML),
         "jobs": ("operate/jobs", "SET n = n + 0"),
         "nodes": ("operate/nodes", "node3"),
+        "backups": ("operate/backups", "takes no backups"),
         "users": ("operate/users", "Rotate token"),
         "audit": ("operate/audit", "Grid/Sql"),
     }
@@ -228,17 +232,20 @@ def test_an_empty_grid_shows_how_to_begin(empty, open_console):
 
 
 def test_the_demo_serves_its_console(open_console):
-    command = [BINARY, "--json", "demo", "--serve", "--port", "0", "--rate", "50"]
+    command = [BINARY, "--json", "demo", "--serve", "--port", "0", "--rate", "1"]
     with subprocess.Popen(command, stdout=subprocess.PIPE, text=True) as demo:
         try:
             served = json.loads(demo.stdout.readline())
             assert served["console"] == f"http://{served['addr']}/ui"
             console = open_console(served["addr"])
             console.shows("all 3 nodes are up")
+            console.shows("Decisions of fraud")
+            console.go("review", outcome="approve")
+            console.shows("is_fraud")
             console.go("bindings/fraud")
-            console.shows("fraud > 0.7 changed", "of the decisions change", "reference rows")
+            console.shows("fraud > 0.7 changed", "of the decisions change")
             console.go("maps/payments")
-            console.shows("Time to live4000s")
+            console.shows("Time to live200000s")
             console.page.goto("about:blank")
             demo.send_signal(signal.SIGINT)
             assert demo.wait(PATIENCE_S) == 0

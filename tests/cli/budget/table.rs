@@ -16,7 +16,7 @@ use super::node::{Payload, ROWS, module};
 
 /// The calls that get a long body of padding. They ignore it, or refuse it after they have read it.
 const PADDED: &str = "
-    get_live get_ready get_safe_to_stop get_started get_metrics get_openapi get_authentication get_bindings
+    get_live get_ready get_safe_to_stop get_started get_metrics get_openapi get_authentication post_login get_bindings
     get_maps delete_map get_map put_map delete_binding put_binding get_count delete_features get_features
     post_forget delete_row get_explanation get_models delete_model get_model put_alias post_explain
     post_version get_resources put_resource get_server get_server_live get_server_ready get_all_statistics

@@ -116,7 +116,7 @@ fn table() -> Vec<(&'static str, Vec<u8>, &'static str)> {
         (
             "Admin/DescribeMap",
             v1::DescribeMapRequest { name: map() }.encode_to_vec(),
-            "reader writer both definer",
+            "reader writer both definer labeller ruler",
         ),
         ("Admin/Deploy", v1::DeployRequest { part: Some(Part::Head(head)) }.encode_to_vec(), "deployer"),
         (
@@ -125,7 +125,7 @@ fn table() -> Vec<(&'static str, Vec<u8>, &'static str)> {
             "users",
         ),
         ("Admin/Backup", v1::BackupRequest::default().encode_to_vec(), "operator"),
-        ("Admin/Restore", v1::BackupPiece::default().encode_to_vec(), "operator"),
+        ("Admin/Restore", v1::RestoreRequest::default().encode_to_vec(), "operator"),
     ]
 }
 
@@ -192,6 +192,8 @@ pub(super) async fn roles(guarded: &Guarded) -> BTreeMap<&'static str, Option<Ac
         ("both", &["read:*", "write:*"]),
         ("definer", &["admin:screening"]),
         ("binder", &["admin:screening", "read:screening", "predict:breast-cancer"]),
+        ("labeller", &["label:screening"]),
+        ("ruler", &["rules:screening"]),
         ("predictor", &["predict:breast-cancer"]),
         ("deployer", &["deploy:breast-*"]),
         ("coder", &["code:breast-*"]),
@@ -245,6 +247,8 @@ async fn every_call_and_route_is_open_to_those_who_have_the_grant() {
                         | ("write", "writer")
                         | ("read" | "write" | "read and write", "both")
                         | ("admin", "definer" | "binder")
+                        | ("label", "labeller")
+                        | ("rules", "ruler")
                         | ("predict", "predictor" | "binder")
                         | ("deploy", "deployer")
                         | ("monitor", "monitor" | "operator")

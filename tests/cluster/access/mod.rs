@@ -1,5 +1,6 @@
 //! Access control, and the fixtures that its tests share.
 
+mod analysts;
 mod audit;
 mod calls;
 mod expressions;

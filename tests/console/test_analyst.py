@@ -1,0 +1,154 @@
+"""An analyst's work: review, search, rules and their rollout."""
+
+import csv
+import re
+
+import pytest
+from grid import Grid
+from harness import eventually
+from playwright.sync_api import expect
+from provider import Provider
+
+PAYMENTS = """
+[map.pay]
+key = { name = "id", type = "i64", affinity = "card" }
+columns = [
+  { name = "card", type = "str" },
+  { name = "shop", type = "str" },
+  { name = "time", type = "timestamp" },
+  { name = "amount", type = "f64" },
+  { name = "is_fraud", type = "bool", nullable = true, label = true },
+]
+scores = [{ name = "decision", type = "str" }, { name = "rule", type = "str" }]
+[binding.limits]
+map = "pay"
+rollout = { steps = [0, 100], hold = "1s", min_rows = 20, max_changed = 0.5, exempt = ["review"] }
+[binding.limits.decision]
+column = "decision"
+rule_column = "rule"
+rules = [{ name = "large", when = "amount > 90", then = "review" }]
+otherwise = "approve"
+fallback = "review"
+"""
+ANALYST = ["read:pay", "label:pay", "rules:pay"]
+
+
+def pay(grid, first):
+    """A hundred payments, whose amounts are 1 to 100."""
+    shops = ["=cmd()", 'a "b", c']
+    rows = [{"id": first + n, "card": f"c{n % 7}", "shop": shops[n % 2], "time": 1_740_000_000_000 + 1000 * n, "amount": n} for n in range(1, 101)]
+    grid.http("maps/pay/rows", rows)
+
+
+@pytest.fixture
+def shop(tmp_path):
+    grid = Grid(tmp_path, 1)
+    try:
+        grid.token = grid.add_user("ops", "all")
+        grid.apply(PAYMENTS)
+        pay(grid, 0)
+        yield grid
+    finally:
+        grid.close()
+
+
+@pytest.fixture
+def provider(shop):
+    provider = Provider(shop.directory, shop.nodes[0].address)
+    yield provider
+    provider.kill()
+
+
+def press(console, key, at):
+    """Presses a key once the case with this id can be labelled."""
+    console.shows(f": id {at}")
+    expect(console.main.get_by_role("button", name="true", exact=True)).to_be_enabled()
+    console.page.keyboard.press(key)
+
+
+def labels(grid):
+    return dict(grid.sql("SELECT id, is_fraud FROM pay WHERE is_fraud IS NOT NULL"))
+
+
+def test_an_analyst_logs_in_labels_cases_and_rolls_out_a_tighter_rule(shop, provider, open_console):
+    shop.apply(provider.resource(analysts=ANALYST))
+    console = open_console(shop.nodes[0].address)
+    provider.log_in(console, "analyst")
+    console.page.get_by_role("link", name="Review", exact=True).click()
+    for at, key in enumerate("yynyn", 91):
+        press(console, key, at)
+    console.shows("5 without a label")
+    assert labels(shop) == {91: True, 92: True, 93: False, 94: True, 95: False}
+    eventually(lambda: sum(line["user"] == "corp:analyst@example.com" and "is_fraud = " in str(line) for line in shop.http("cluster/audit")["lines"]) == 5)
+
+    console.page.get_by_role("link", name="Rules", exact=True).click()
+    rule = console.main.get_by_role("group", name="Rule 1")
+    rule.get_by_label("When").fill("amont > 80")
+    expect(rule.get_by_role("alert")).to_contain_text("amont")
+    expect(console.main.get_by_role("button", name="Run backtest")).to_be_disabled()
+    rule.get_by_label("When").fill("amount > 80")
+    console.main.get_by_role("button", name="Run backtest").click()
+    console.shows("10 of 100 compared rows")
+    expect(console.row("Decisions of both", "approvereview")).to_contain_text(str(sum(range(81, 91))))
+    expect(console.row("Precision and recall", "review")).to_have_text(re.compile("10.*20.*30 %.*15 %.*100 %.*100 %"))
+    console.check_accessibility()
+    console.row("Rows that change", "review").get_by_role("link").first.click()
+    console.shows("No rule of revision 1 was true")
+    console.page.go_back()
+
+    console.shows("10 of 100 compared rows", 'when = "amount > 80"')
+    console.act(console.main, "Start shadow")
+    for denied in "Promote", "Set canary":
+        expect(console.main.get_by_role("button", name=denied)).to_be_disabled()
+    console.act(console.main, "Start rollout")
+    batches = iter(range(100, 10**6, 100))
+    eventually(lambda: pay(shop, next(batches)) or shop.http("resources/binding/limits")["status"]["revision"] == 2)
+    console.shows("the same as revision 2")
+    # The last poll of the comparison may have found the candidate promoted.
+    console.excuse("status of 409")
+
+    shop.token = console.page.evaluate("sessionStorage.getItem('embergrid.token')")
+    for command in ["map", "drop", "pay", "--yes"], ["map", "remove", "pay", 1, "--affinity", "c1"], ["binding", "delete", "limits"], ["user", "list"]:
+        assert "grant" in shop.command(*command).stderr, command
+
+
+def test_two_analysts_overwrite_neither_labels_nor_rules(shop, open_console):
+    ann, bob = (open_console(shop.nodes[0].address, shop.add_user(name, *ANALYST)) for name in ("ann", "bob"))
+    for console in ann, bob:
+        console.go("review")
+        press(console, "x", 91)
+    press(ann, "y", 91)
+    ann.shows("id 91 has is_fraud = true")
+    press(bob, "n", 91)
+    bob.shows("Somebody else was faster", "Change to false")
+    bob.excuse("status of 409")
+    assert labels(shop) == {91: True}
+    ann.page.keyboard.press("u")
+    ann.shows("is taken back", ": id 91")
+    assert labels(shop) == {}
+
+    ann.go("rules")
+    ann.main.get_by_label("When").fill("amount > 80")
+    ann.shows("Start shadow")
+    ann.excuse("status of 409")
+    shop.apply(PAYMENTS.replace("amount > 90", "amount > 95"))
+    ann.shows("Conflict: revision 2 has become stable", "amount > 95")
+    expect(ann.main.get_by_role("button", name="Start shadow")).to_be_hidden()
+    ann.main.get_by_role("button", name="Continue from revision 2").click()
+    ann.shows("Start shadow")
+
+
+def test_any_entity_has_a_timeline_and_an_export_holds_no_formula(shop, open_console):
+    console = open_console(shop.nodes[0].address, shop.token)
+    console.go("review")
+    with console.page.expect_download() as download:
+        console.main.get_by_role("button", name="Export CSV").click()
+    with open(download.value.path(), newline="") as file:
+        rows = list(csv.DictReader(file))
+    assert [(row["id"], row["shop"]) for row in rows[:2]] == [("91", 'a "b", c'), ("92", "'=cmd()")] and len(rows) == 10
+
+    console.main.get_by_label("Kind of entity").select_option("shop")
+    console.main.get_by_label("Entity", exact=True).fill("=cmd()")
+    console.page.keyboard.press("Enter")
+    console.shows("50 stored rows")
+    expect(console.row("Events", "review").first).to_contain_text("100")

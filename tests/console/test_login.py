@@ -1,0 +1,116 @@
+"""Logins and tokens of a real OpenID Connect provider."""
+
+import base64
+import hmac
+import json
+import subprocess
+import time
+import urllib.error
+import urllib.request
+
+import pytest
+from grid import Grid
+from harness import BINARY, PATIENCE_S, eventually
+from playwright.sync_api import expect
+from provider import Provider
+
+
+@pytest.fixture(scope="module")
+def guarded(tmp_path_factory):
+    """One node with the map `notes`, a local administrator, and `provider`."""
+    grid = Grid(tmp_path_factory.mktemp("login"), 1)
+    grid.provider = Provider(grid.directory, grid.nodes[0].address)
+    try:
+        grid.token = grid.add_user("ops", "all")
+        grid.apply('[map.notes]\nkey = { name = "id", type = "i64" }\ncolumns = [{ name = "n", type = "i64" }]')
+        grid.apply(grid.provider.resource(readers=["read:notes"], applications=["read:notes", "write:notes"]))
+        yield grid
+    finally:
+        grid.provider.kill()
+        grid.close()
+
+
+def get(grid, path, token):
+    request = urllib.request.Request(f"http://{grid.nodes[0].address}/v1/{path}", headers={"authorization": f"Bearer {token}"})
+    try:
+        return urllib.request.urlopen(request, timeout=PATIENCE_S)
+    except urllib.error.HTTPError as error:
+        return error
+
+
+def encode(content):
+    return base64.urlsafe_b64encode(content if isinstance(content, bytes) else json.dumps(content).encode()).decode().rstrip("=")
+
+
+def test_only_a_token_that_is_right_in_every_part_is_accepted(guarded):
+    provider, now = guarded.provider, int(time.time())
+    claims = {"iss": provider.issuer, "aud": "console", "sub": "reader", "groups": ["readers"], "iat": now - 7200, "exp": now + 3600}
+
+    def token(alg="RS256", signature=None, **changes):
+        text = f"{encode({'alg': alg, 'kid': 'first'})}.{encode(claims | changes)}"
+        return f"{text}.{signature(text) if signature else provider.request('/sign', text)}"
+
+    modulus = json.loads(provider.request("/jwks"))["keys"][0]["n"]
+    assert json.load(get(guarded, "whoami", token()))["grants"] == ["read:notes"]
+    refused = {
+        "no signature": token("none", lambda _: ""),
+        "the public key as a secret": token("HS256", lambda text: encode(hmac.digest(modulus.encode(), text.encode(), "sha256"))),
+        "a key of another kind": token("ES256"),
+        "the signature of other claims": token(signature=lambda _: token(sub="other").split(".")[2]),
+        "another audience": token(aud="payroll"),
+        "another issuer": token(iss="https://login.example.com"),
+        "a past expiry": token(exp=now - 1),
+        "no expiry": token(exp=None),
+        "a later start": token(nbf=now + 3000),
+        "no known group": token(sub="guest", groups=["guests"]),
+    }
+    assert {what: get(guarded, "whoami", one).status for what, one in refused.items()} == dict.fromkeys(refused, 401)
+
+
+def test_a_stream_ends_when_its_token_does(guarded):
+    def open_streams():
+        token = guarded.provider.access_token(seconds=3)
+        environment = guarded.environment() | {"EMBERGRID_TOKEN": token}
+        subscriber = subprocess.Popen([BINARY, "--addr", guarded.nodes[0].address, "subscribe", "notes"], env=environment, stderr=subprocess.PIPE, text=True)
+        events = get(guarded, "maps/notes/events", token)
+        return events.status == 200 and (events, subscriber)
+
+    # On a busy machine, a token may expire before its stream is open.
+    events, subscriber = eventually(open_streams)
+    assert "expired" in events.read().decode()
+    assert "expired" in subscriber.communicate(timeout=PATIENCE_S)[1]
+
+
+def test_a_login_returns_to_its_page_and_one_with_another_state_is_refused(guarded, open_console):
+    console = open_console(guarded.nodes[0].address)
+    console.go("maps/notes")
+    console.check_accessibility()
+    console.page.route("**/auth?*", lambda route: route.continue_(url=route.request.url.replace("state=", "state=x")), times=1)
+    guarded.provider.log_in(console, "reader")
+    expect(console.page.get_by_role("alert")).to_contain_text("state differs")
+    assert not any("/v1/login" in url for url in console.urls)
+
+    console.page.get_by_role("button", name="Log in with corp").click()
+    console.shows("0 rows")
+    expect(console.page.get_by_role("banner")).to_contain_text("corp:reader@example.com")
+    assert console.page.url == f"{console.origin}/ui/#/maps/notes"
+
+    console.page.get_by_role("button", name="Log out").click()
+    console.page.get_by_role("button", name="Log in with corp").click()
+    expect(console.page.get_by_placeholder("and password")).to_be_visible()
+
+
+def test_tokens_outlast_a_provider_that_is_down_and_follow_its_keys(guarded):
+    provider = guarded.provider
+    old, unused = provider.access_token(), provider.access_token()
+    assert get(guarded, "whoami", old).status == 200
+    provider.kill()
+    assert [get(guarded, "whoami", token).status for token in (old, unused, guarded.token)] == [200] * 3
+
+    provider.start("second", "first")
+    new = provider.access_token()
+    assert [get(guarded, "whoami", token).status for token in (new, old)] == [200, 200]
+
+    provider.kill()
+    provider.start("third")
+    assert [get(guarded, "whoami", token).status for token in (provider.access_token(), old, new)] == [200, 401, 401]
