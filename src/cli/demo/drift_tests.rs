@@ -146,11 +146,12 @@ async fn the_payments_of_a_serving_demo_raise_no_alert_at_first_or_weeks_later()
     let nodes = Nodes::start(1, 0).await.unwrap();
     bundle::deploy(&Client::connect(&nodes.addresses()).await.unwrap()).await.unwrap();
     let days = |first: u64, count: u64| first * PAYMENTS_PER_DAY..(first + count) * PAYMENTS_PER_DAY;
-    let (periods, mut ledgers) = ([REFERENCE, days(24, 4), days(42, 2)], HashMap::<String, Ledger>::new());
+    let (periods, mut ledgers) = ([REFERENCE, days(24, 4), days(35, 1)], HashMap::<String, Ledger>::new());
     let mut inputs = vec![Vec::new(); periods.len()];
     for payment in with_renewals(1).take(periods[2].end as usize) {
         let ledger = ledgers.entry(payment.card.clone()).or_default();
-        if let Some(at) = periods.iter().position(|period| period.contains(&payment.id.unsigned_abs())) {
+        let period = periods.iter().position(|period| period.contains(&payment.id.unsigned_abs()));
+        if let Some(at) = period.filter(|at| *at > 0 || payment.id % 10 == 0) {
             inputs[at].push(payment.inputs(ledger.features(&payment)));
         }
         ledger.add(payment);

@@ -27,7 +27,7 @@ const KEPT_PAYMENTS: u64 = 200_000;
 /// The number of payments after which the simulation starts again: simulated time runs faster than real time, and the grid refuses
 /// payments from the future. By then the first rows have expired.
 const EPISODE: usize = 5 * KEPT_PAYMENTS as usize;
-/// The ids of the payments that are the reference for drift: the first week with full windows.
+/// The ids of the first week with full windows. A tenth of its payments are the reference for drift: those of one card are too alike.
 pub(super) const REFERENCE: Range<u64> =
     LIFETIME_DAYS * PAYMENTS_PER_DAY..(LIFETIME_DAYS + 7) * PAYMENTS_PER_DAY;
 /// The factor by which payments come faster during the warm-up.
@@ -66,7 +66,7 @@ impl Serve {
         episode.hurry_to(REFERENCE.end + labels::DELAY, hurried).await?;
         let (binding, condition) = (
             bundle::BINDING_NAME.to_owned(),
-            format!("id >= {} AND id < {}", REFERENCE.start, REFERENCE.end),
+            format!("id >= {} AND id < {} AND id % 10 = 0", REFERENCE.start, REFERENCE.end),
         );
         if let Err(refusal) =
             client.call(SetDriftReference { binding, condition, ..Default::default() }).await
