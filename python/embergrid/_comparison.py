@@ -53,11 +53,13 @@ class Comparison:
     sides: pd.DataFrame
     #: The values of `baseline` and `candidate` for each score `column` and `quantile`, within 0.4 %.
     scores: pd.DataFrame
-    #: The `rows` for each decision `column` and pair of outcomes: `baseline` and `candidate`; and their `sum`, if a backtest names a column.
+    #: The `rows` for each decision `column` and pair of outcomes: `baseline` and `candidate`.
+    #: Also their `sum`, if a backtest names a column.
     decisions: pd.DataFrame
     #: The column behind those sums.
     sum: str | None
-    #: The rows with another outcome, or a hash sample of 100: `key` as text, `affinity`, `column`, `baseline` and `candidate`.
+    #: The rows with another outcome, or a hash sample of 100.
+    #: The columns are `key` as text, `affinity`, `column`, `baseline` and `candidate`.
     changed_rows: pd.DataFrame
     #: The hits under `baseline` and `candidate` for each decision `column` and `rule`.
     rules: pd.DataFrame
