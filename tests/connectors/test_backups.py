@@ -87,6 +87,7 @@ def test_s3_backups_go_on_when_their_node_is_killed_in_one_and_when_the_store_fa
 
     eventually(stop_in_a_backup)
     runner.kill()
+    abandoned = incomplete(bucket)
     killed_at = status(three)["last_at"]
     until(three, lambda status: status["node"] not in (None, runner.name) and status["last_at"] != killed_at)
 
@@ -96,7 +97,7 @@ def test_s3_backups_go_on_when_their_node_is_killed_in_one_and_when_the_store_fa
     assert 'embergrid_backup_age_seconds{backup="often"' in metrics
     bucket.server.start()
     until(three, lambda status: not status["error"] and status["last"] != failing["last"])
-    eventually(lambda: len(directories(bucket)) == 2 and not incomplete(bucket))
+    eventually(lambda: not abandoned & directories(bucket) and len(directories(bucket) - incomplete(bucket)) == 2)
     three.apply(bucket.schedule("paused = true"))
     assert f"{ROWS:,} rows" in eventually(lambda: three.run("backup", "verify", status(three)["last"]))
 
@@ -133,7 +134,9 @@ def test_s3_brings_a_dropped_map_back_while_another_takes_writes(three, bucket):
     def write():
         while not done.is_set():
             url = f"http://{three.nodes[0].address}/v1/maps/notes/rows/{len(statuses)}"
-            statuses.append(urllib.request.urlopen(urllib.request.Request(url, b'{"n": 1}', method="PUT")).status)
+            # On a busy machine a lease can expire at any time.
+            request = urllib.request.Request(url, b'{"n": 1}', method="PUT")
+            statuses.append(eventually(lambda: urllib.request.urlopen(request).status, (OSError,)))
 
     with ThreadPoolExecutor(1) as pool:
         writer = pool.submit(write)

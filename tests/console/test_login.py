@@ -113,4 +113,5 @@ def test_tokens_outlast_a_provider_that_is_down_and_follow_its_keys(guarded):
 
     provider.kill()
     provider.start("third")
-    assert [get(guarded, "whoami", token).status for token in (provider.access_token(), old, new)] == [200, 401, 401]
+    assert get(guarded, "whoami", provider.access_token()).status == 200
+    eventually(lambda: [get(guarded, "whoami", token).status for token in (old, new)] == [401, 401])

@@ -21,12 +21,13 @@ export function RulesPage({ params }) {
   const bindings = definitions.data?.bindings.filter(({ spec }) => spec.decision) ?? [];
   const binding = bindings.find(({ name }) => name === params.binding) ?? (params.binding ? null : bindings[0]);
   const choice = bindings.length > 1 && html`<${Choice} label="Binding" value=${binding?.name} options=${bindings.map(({ name }) => name)} onChange=${(name) => setParams({ binding: name })} />`;
+  const commands = binding ? [cli("get", ["binding", binding.name]), cli("binding revisions", [binding.name])] : [];
   const content = (data) => {
     const map = binding && findMap(data, binding.spec.map);
     if (!map) return html`<${Empty}>Rules are the section <code>[decision]</code> of a binding. You see no such binding${params.binding && html` <code>${params.binding}</code>`}.<//>`;
     return html`<${Needs} grant="read:${map.name}" to="see the rules"><${Workbench} key=${binding.name} map=${map} binding=${binding} models=${data.models} /><//>`;
   };
-  return html`<${Page} title=${binding ? `Rules of ${binding.name}` : "Rules"} tools=${choice}><${Loaded} poll=${definitions}>${content}<//><//>`;
+  return html`<${Page} title=${binding ? `Rules of ${binding.name}` : "Rules"} tools=${choice} commands=${commands}><${Loaded} poll=${definitions}>${content}<//><//>`;
 }
 
 function Workbench({ map, binding, models }) {
