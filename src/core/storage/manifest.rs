@@ -11,7 +11,7 @@ use super::{
 };
 
 /// The format of the files.
-pub(super) const FORMAT: u32 = 19;
+pub(super) const FORMAT: u32 = 20;
 
 /// The content of the manifest.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]

@@ -135,7 +135,7 @@ pub struct Delivery {
 pub struct OutboxEvent(pub Record);
 
 /// The bytes of a packed position.
-const POSITION_BYTES: usize = 20;
+pub(super) const POSITION_BYTES: usize = 20;
 
 impl OutboxEvent {
     /// The `index`-th event of the entry at `position`.
@@ -171,7 +171,7 @@ impl OutboxEvent {
     }
 }
 
-/// The number of an event, and so the mark of its source. It is packed so that the order of the bytes is that of the positions.
+/// The number of an event. It is packed so that the order of the bytes is that of the positions.
 impl Monotonic for Position {
     fn is_above(&self, mark: &Self) -> bool {
         if Mutant::MarksWithoutGeneration.is_on() { self.seq > mark.seq } else { self > mark }

@@ -5,10 +5,10 @@
 
 use std::collections::BTreeSet;
 
-use embergrid_base::types::{Epoch, Generation, MapId, PartitionId, Position, Seq};
+use embergrid_base::types::{MapId, PartitionId, Seq};
 
 use super::{pending::PendingEvents, turns::Turns};
-use crate::partition::{Change, Effect, Exchange, OutboxEvent, RowId, int_map::IntMap, write::WritePath};
+use crate::partition::{Change, Effect, Exchange, OutboxEvent, RowId, write::WritePath};
 
 /// The interval of sweeps, in microseconds.
 const SWEEP_US: u64 = 1_000_000;
@@ -20,8 +20,6 @@ const IDLE_BATCH_US: u64 = 5_000_000;
 pub(crate) struct InFlight {
     pub(crate) pending: PendingEvents,
     pub(super) turns: Turns,
-    /// For each source, the latest generation and epoch in which it has sent a delivery.
-    senders: IntMap<PartitionId, (Generation, Epoch)>,
     /// The time of the next sweep; none if the last one has left nothing.
     pub(crate) sweep_us: Option<u64>,
 }
@@ -29,17 +27,6 @@ pub(crate) struct InFlight {
 impl InFlight {
     pub(super) fn schedule_sweep(&mut self, now_us: u64) {
         self.sweep_us.get_or_insert(now_us + SWEEP_US);
-    }
-
-    /// Notes the generation and the epoch in which a source has sent a delivery.
-    pub(super) fn note_sender(&mut self, from: PartitionId, sent_in: (Generation, Epoch)) {
-        let latest = self.senders.entry(from).or_insert(sent_in);
-        *latest = sent_in.max(*latest);
-    }
-
-    /// Whether a source has sent a delivery in a later epoch than that of this position.
-    pub(super) fn is_fenced(&self, from: PartitionId, position: Position) -> bool {
-        self.senders.get(&from).is_some_and(|latest| (position.generation, position.epoch) < *latest)
     }
 
     /// Notes an event that the entry `seq` will fold.

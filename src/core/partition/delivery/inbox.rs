@@ -11,7 +11,7 @@ use embergrid_base::{
 };
 use smallvec::SmallVec;
 
-use super::Exchanges;
+use super::{Exchanges, mark::Mark};
 use crate::{
     partition::{
         Change, Delivery, Effect, Exchange, OutboxEvent, WindowChange,
@@ -33,7 +33,7 @@ const COPIED_PER_BYTE: usize = 256;
 #[derive(Debug, Default)]
 pub(crate) struct Inbox {
     /// The deliveries of this tick, sorted by map and source.
-    arrived: Vec<((MapId, PartitionId), Vec<OutboxEvent>)>,
+    arrived: Vec<((MapId, PartitionId), Delivery)>,
     /// The bytes of their events.
     bytes: usize,
     /// The acknowledgements that wait for the commit of an entry, oldest first.
@@ -69,7 +69,6 @@ impl Exchanges<'_> {
         if !is_informed || self.log.check_disks().is_err() || is_refused {
             return;
         }
-        self.log.maintenance.in_flight.note_sender(from, delivery.sent_in);
         let inbox = &mut self.log.maintenance.inbox;
         if inbox.bytes >= BYTES_PER_FLUSH {
             return;
@@ -83,12 +82,10 @@ impl Exchanges<'_> {
         }
         // Every delivery begins with the oldest unacknowledged event, so the one that ends last has all that are new.
         let (source, last) =
-            ((delivery.map, from), |events: &[OutboxEvent]| events.last().map(OutboxEvent::number));
+            ((delivery.map, from), |it: &Delivery| it.events.last().map(OutboxEvent::number));
         match inbox.arrived.binary_search_by_key(&source, |(source, _)| *source) {
-            Err(at) => inbox.arrived.insert(at, (source, delivery.events)),
-            Ok(at) if last(&delivery.events) > last(&inbox.arrived[at].1) => {
-                inbox.arrived[at].1 = delivery.events
-            }
+            Err(at) => inbox.arrived.insert(at, (source, delivery)),
+            Ok(at) if last(&delivery) > last(&inbox.arrived[at].1) => inbox.arrived[at].1 = delivery,
             Ok(_) => {}
         }
     }
@@ -103,8 +100,8 @@ impl Exchanges<'_> {
         }
         let maps = &self.view.maps;
         let (mut folds, mut changes) = (FoldedEvents::new(), SmallVec::with_capacity(2 * arrived.len()));
-        for &((map, from), ref events) in arrived.iter().filter(|((map, _), _)| maps.contains_key(map)) {
-            if let Some(mark) = self.take_new(map, from, events, &mut folds) {
+        for ((_, from), delivery) in arrived.iter().filter(|((map, _), _)| maps.contains_key(map)) {
+            if let Some(mark) = self.take_new(*from, delivery, &mut folds) {
                 changes.push(mark);
             }
         }
@@ -125,7 +122,7 @@ impl Exchanges<'_> {
         }
         // A repeat waits too: the entry that has its events may not be committed yet.
         let inbox = &mut self.log.maintenance.inbox;
-        for ((map, from), events) in arrived.drain(..) {
+        for ((map, from), Delivery { events, .. }) in arrived.drain(..) {
             let delivered = events.last().map(|last| Exchange::Delivered { map, upto: last.number() });
             inbox.acknowledgements.extend(delivered.map(|message| (self.log.head.seq, from, message)));
         }
@@ -136,15 +133,15 @@ impl Exchanges<'_> {
     /// Adds the events above the mark of their source to `folds`. Returns the change that raises the mark, if there are any.
     fn take_new<'e>(
         &mut self,
-        map: MapId,
         from: PartitionId,
-        events: &'e [OutboxEvent],
+        delivery: &'e Delivery,
         folds: &mut FoldedEvents<'e>,
     ) -> Option<Change> {
+        let map = delivery.map;
         let (raised, mark) =
-            Positions(&self.log).raise(map.marks(), from.0.into(), &events.last()?.number())?;
+            Positions(&self.log).raise(map.marks(), from.0.into(), &Mark::after(delivery)?)?;
         let seq = self.log.next_seq();
-        for delivered in events.iter().filter(|event| event.number().is_above(&mark)) {
+        for delivered in delivery.events.iter().filter(|event| event.number().is_above(&mark.number)) {
             let Some((section, entity, event)) = delivered.parts() else { continue };
             folds.push(((map.section(section), entity), event));
             if !Mutant::RebuildMissesDeliveries.is_on() {

@@ -3,6 +3,7 @@
 pub(super) mod exchange;
 pub(super) mod in_flight;
 pub(super) mod inbox;
+mod mark;
 pub(super) mod outbox;
 mod overlay;
 mod pending;

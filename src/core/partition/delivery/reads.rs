@@ -3,10 +3,10 @@
 use embergrid_base::{
     mutant::Mutant,
     row::{Editor, RowRef, Scalar, enrichment::ContextStatus},
-    types::{KeyRef, PartitionId, Position, Turn},
+    types::{KeyRef, PartitionId, Turn},
 };
 
-use super::{Exchanges, pending::Values, turns::Arrival};
+use super::{Exchanges, mark::Mark, pending::Values, turns::Arrival};
 use crate::{
     enrich::{Enricher, Section, Windows},
     expr::{Source, StepBudget},
@@ -45,10 +45,8 @@ impl<'a> Exchanges<'a> {
 
     /// Whether a later delivery of its source has overtaken a read, and may have brought its event. If not, a repeat will show that.
     fn may_be_delivered(&self, from: PartitionId, read: &Read) -> bool {
-        let mark = || Positions(&self.log).get::<Position>(read.map.marks(), from.0.into());
-        // A later primary may have delivered an earlier attempt, whose number is below the position of this one.
-        let is_fenced = |position| self.log.maintenance.in_flight.is_fenced(from, position);
-        read.announcement.as_ref().is_some_and(|event| mark() >= event.earliest || is_fenced(event.earliest))
+        let mark = || Positions(&self.log).get::<Mark>(read.map.marks(), from.0.into());
+        read.announcement.as_ref().is_some_and(|event| mark().may_cover(event.earliest))
             && !Mutant::AnnouncesAfterDelivery.is_on()
     }
 
