@@ -14,6 +14,7 @@ use embergrid_client::Row;
 
 /// Update rows on their nodes with SQL assignments, each atomically.
 ///
+/// With `WHERE condition` after the assignments, a row that does not satisfy it is a conflict, and stays as it is.
 /// For all rows that satisfy a condition, see `embergrid job update`.
 #[derive(Debug, Args)]
 #[command(

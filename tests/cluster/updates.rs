@@ -1,10 +1,11 @@
-//! Partial updates in bulk on a map without an affinity column.
+//! Updates on a map without an affinity column: partial ones in bulk, and conditional ones.
 
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
 use bytes::Bytes;
 use embergrid_base::row::to_row;
 use embergrid_client::{IntoKey, LoadInput, LoadMode, LoadOptions, LoadValue, Loader, Map, Patcher};
+use futures_util::future::join_all;
 use serde_json::json;
 
 use crate::{
@@ -159,4 +160,31 @@ async fn updates_through_any_node_are_answered_while_the_map_gains_columns() {
     };
     let (first, second, third, ()) = tokio::join!(add_through(0), add_through(1), add_through(2), widen);
     assert_eq!(stored(&client.map("notes").await.unwrap(), "a").await, Some(first + second + third));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn racing_updates_take_effect_only_while_their_condition_holds() {
+    let (cluster, map) = notes().await;
+    map.set("a", &json!({ "x": 3 })).await.unwrap();
+    let post = async |path: &str, update: &str| {
+        let body = json!({ "update": update }).to_string();
+        json_of(&cluster.nodes[0].address, "POST", &format!("/v1/maps/notes/{path}"), &body).await
+    };
+    let answers = join_all(["SET x = x - 1 WHERE x > 0"; 5].map(|text| post("rows/a/execute", text))).await;
+    let mut statuses = Vec::from_iter(answers.iter().map(|(status, _)| *status));
+    statuses.sort_unstable();
+    assert_eq!((statuses, stored(&map, "a").await), (vec![200, 200, 200, 409, 409], Some(0)));
+
+    for (update, status) in [
+        ("SET x = 1 / x WHERE NULL", 409),
+        ("SET x = 7 WHERE 1 / x = 1", 400),
+        ("SET x = 7 WHERE x", 400),
+        ("SET x = 7 WHERE", 400),
+        ("SET x = 1 WHERE id = 'a'", 200),
+    ] {
+        assert_eq!(post("rows/a/execute", update).await.0, status, "{update}");
+    }
+    let refusal = map.execute_where(None, "SET x = 7 WHERE x > 0").await.map(drop).unwrap_err();
+    assert!(refusal.message.contains("takes no WHERE"), "{refusal}");
+    assert_eq!(stored(&map, "a").await, Some(1));
 }

@@ -97,8 +97,14 @@ pub(super) fn expression_of(tokens: Vec<TokenWithSpan>, text: &str) -> Result<Ex
     Ok(tree)
 }
 
-/// Parses `SET a = .., b = ..` that takes up the whole text.
-pub(super) fn assignments(text: &str) -> Result<Vec<(Ident, Expr)>> {
+/// The syntax tree of `SET a = .., b = .. [WHERE ..]`.
+pub(super) struct UpdateTree {
+    pub(super) assignments: Vec<(Ident, Expr)>,
+    pub(super) condition: Option<Expr>,
+}
+
+/// Parses an update that takes up the whole text.
+pub(super) fn update(text: &str) -> Result<UpdateTree> {
     let dialect = Sql::default();
     let mut parser = parser(text, &dialect)?;
     if !parser.parse_keyword(Keyword::SET) {
@@ -115,8 +121,10 @@ pub(super) fn assignments(text: &str) -> Result<Vec<(Ident, Expr)>> {
             Ok((name, parser.parse_expr()?))
         })
         .map_err(|error| explain(error, text))?;
+    let condition = parser.parse_keyword(Keyword::WHERE).then(|| parser.parse_expr());
+    let condition = condition.transpose().map_err(|error| explain(error, text))?;
     end(&parser)?;
-    Ok(assignments)
+    Ok(UpdateTree { assignments, condition })
 }
 
 /// Formats a position in the text for error messages.

@@ -1,11 +1,11 @@
-//! `SET a = a + 1, b = ..`: an update run on one row.
+//! `SET a = a + 1, b = .. [WHERE ..]`: an update run on one row.
 
 use std::{mem, sync::Arc};
 
 use sqlparser::ast;
 
 use super::{
-    Expr, Scope, Source, StepBudget,
+    Expr, Predicate, Scope, Source, StepBudget,
     cast::Target,
     compile::{compile, converted},
     parse,
@@ -24,6 +24,7 @@ pub struct Update {
     text: Arc<str>,
     schema: SchemaId,
     assignments: Vec<Assignment>,
+    condition: Option<Predicate>,
     /// By column: whether it is assigned.
     assigned: Box<[bool]>,
 }
@@ -36,13 +37,18 @@ struct Assignment {
 }
 
 impl Update {
-    /// Parses and type-checks `SET column = expression, ..`.
+    /// Parses and type-checks `SET column = expression, .. [WHERE condition]`.
     pub fn parse(text: &str, scope: &Scope<'_>) -> Result<Update> {
         let schema = scope.schema.ok_or_else(|| Error::invalid("a plain map has no columns to update"))?;
         let whole: Arc<str> = text.into();
-        let (mut assignments, mut regex_bytes) = (Vec::new(), 0);
+        let trees = parse::update(text)?;
+        let predicate =
+            |tree| Predicate::new(Expr::new(whole.clone(), compile(tree, scope)?, Some(schema.id())));
+        let condition = trees.condition.as_ref().map(predicate).transpose()?;
+        let mut regex_bytes = condition.as_ref().map_or(0, |condition| regex::bytes_in(condition.0.node()));
+        let mut assignments = Vec::new();
         let mut assigned = vec![false; schema.columns().len()].into_boxed_slice();
-        for (name, tree) in parse::assignments(text)? {
+        for (name, tree) in trees.assignments {
             let at = position(name.span.start);
             let column = schema
                 .require(&name.value)
@@ -65,12 +71,17 @@ impl Update {
             }
             assignments.push(Assignment { column, name: name.value.into(), value });
         }
-        Ok(Update { text: whole, schema: schema.id(), assignments, assigned })
+        Ok(Update { text: whole, schema: schema.id(), assignments, condition, assigned })
     }
 
     /// The text it was parsed from.
     pub fn text(&self) -> &str {
         &self.text
+    }
+
+    /// Whether it has a `WHERE` clause.
+    pub fn is_conditional(&self) -> bool {
+        self.condition.is_some()
     }
 
     /// Whether it sets the column with this index in its schema.
@@ -85,6 +96,9 @@ impl Update {
 
     /// The row as it is after the update, under the schema that reads `row`. Its scores are null: they belonged to the
     /// row as it was.
+    ///
+    /// # Errors
+    /// `conflict` if the condition is false or null; `invalid` if an expression fails, or a value does not fit its column.
     pub fn apply(&self, row: RowRef<'_>, key: KeyRef<'_>) -> Result<Vec<u8>> {
         let schema = row.schema();
         if schema.id() != self.schema {
@@ -95,6 +109,12 @@ impl Update {
         }
         let steps = StepBudget::for_row();
         let source = Source::row(row, key, &steps);
+        if let Some(condition) = &self.condition
+            && !condition.matches(&source)?
+        {
+            return Err(Error::conflict("the row does not satisfy the condition of the update")
+                .hint("nothing was changed"));
+        }
         let mut builder = Builder::new(schema);
         for (i, value) in row.values().enumerate().take(schema.data_columns()) {
             if !value.is_null() && !self.assigned[i] {

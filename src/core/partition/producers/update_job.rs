@@ -5,7 +5,7 @@
 
 use std::sync::Arc;
 
-use embergrid_base::types::{JobId, Key, MapId, Result, Timestamp, codec};
+use embergrid_base::types::{Error, JobId, Key, MapId, Result, Timestamp, codec};
 use serde::{Deserialize, Serialize};
 
 use super::positions::{Monotonic, key_of};
@@ -62,7 +62,13 @@ impl UpdatePlan {
         now: Timestamp,
     ) -> Result<UpdatePlan> {
         let op = match update {
-            RowUpdate::Set(text) => Op::Update(Arc::new(map.parse_update(text, now)?)),
+            RowUpdate::Set(text) => match map.parse_update(text, now)? {
+                update if update.is_conditional() => {
+                    return Err(Error::invalid("the update of a job takes no WHERE")
+                        .hint("give the condition as that of the job: `--where`"));
+                }
+                update => Op::Update(Arc::new(update)),
+            },
             RowUpdate::Invoke(invocation) => Op::Invoke(invocation.clone()),
         };
         Ok(UpdatePlan { filter: RowFilter::compile_at(map, condition, now)?, decides_again, op })

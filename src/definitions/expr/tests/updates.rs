@@ -54,7 +54,11 @@ fn updates_are_refused_with_the_position() {
         ("SET score = 1", "the column `score` is a score, which clients cannot write at column 5"),
         ("SET small = 'x'", "the column `small` is i32, not text at column 5"),
         ("SET at = at - TIMESTAMPTZ '1990-01-01'", "the column `at` is timestamp, not interval at column 5"),
-        ("SET small = 1 WHERE flag", "unexpected `WHERE` at column 15"),
+        ("SET small = 1 WHERE flag LIMIT 1", "unexpected `LIMIT` at column 26"),
+        (
+            "SET small = 1 WHERE small < 0",
+            "the row does not satisfy the condition of the update (nothing was changed)",
+        ),
         ("SET small = 1.5", "SET small: the column `small` is i32: 1.5 is not an integer"),
         ("SET small = small * 1000", "SET small: the column `small` takes -1000 to 1000, not 7000"),
         (
