@@ -4,7 +4,7 @@ use clap::Args;
 
 use crate::{command_env::CommandEnv, failure::Result};
 use embergrid_api::admin::SetLabel;
-use embergrid_base::row::Parameter;
+use embergrid_base::row::{Kind, Parameter};
 
 /// Set a label of one row, unless somebody else has set it. The audit log records who did.
 ///
@@ -19,19 +19,23 @@ pub(super) struct Label {
     key: String,
     /// The label's column.
     label: String,
-    /// Its value, as JSON: true, 12.5, or null to take it back. Anything else is a text.
-    #[arg(allow_hyphen_values = true, value_parser = value)]
-    value: Parameter,
+    /// The new value, such as true, 12.5 or a text; null takes the label back.
+    #[arg(allow_hyphen_values = true)]
+    value: String,
     /// The partition key, such as a card id, that the row was written with; it is part of the key.
     #[arg(long)]
     affinity: Option<String>,
     /// The value that the label has now, to correct it.
-    #[arg(long, value_name = "VALUE", allow_hyphen_values = true, value_parser = value)]
-    previous: Option<Parameter>,
+    #[arg(long, value_name = "VALUE", allow_hyphen_values = true)]
+    previous: Option<String>,
 }
 
-fn value(text: &str) -> std::result::Result<Parameter, std::convert::Infallible> {
-    Ok(serde_json::from_str(text).unwrap_or_else(|_| Parameter::Str(text.to_owned())))
+/// Reads a value as JSON, or else as a text. For a label of the type `str`, `12` and `true` are texts too.
+fn parse_value(text: String, is_text: bool) -> Parameter {
+    match serde_json::from_str(&text) {
+        Ok(value) if !is_text || matches!(value, Parameter::Null | Parameter::Str(_)) => value,
+        _ => Parameter::Str(text),
+    }
 }
 
 impl Label {
@@ -39,8 +43,13 @@ impl Label {
         let Label { map, key, label, value, affinity, previous } = self;
         let (set, unchanged) =
             (format!("set {label} of {key}"), format!("{label} of {key} has that value already"));
-        let reply =
-            env.connect().await?.call(SetLabel { map, key, affinity, label, value, previous }).await?;
+        let client = env.connect().await?;
+        let schema = client.map(&map).await?.description().schema.clone();
+        let is_text =
+            schema.is_some_and(|schema| schema.named(&label).is_some_and(|it| it.kind == Kind::Str));
+        let (value, previous) =
+            (parse_value(value, is_text), previous.map(|text| parse_value(text, is_text)));
+        let reply = client.call(SetLabel { map, key, affinity, label, value, previous }).await?;
         Ok(env.output.answer(&reply, if reply.changed { set } else { unchanged })?)
     }
 }

@@ -7,7 +7,7 @@ use tokio_util::sync::CancellationToken;
 use super::logins::Login;
 use crate::audit::{Audit, Record};
 use embergrid_base::types::{Class, Error, Result};
-use embergrid_core::catalog::{Action, Need, User, UserId};
+use embergrid_core::catalog::{Action, Grant, Need, User, UserId};
 use embergrid_node::budget::Tenant;
 
 /// The client of a stream or call, identified when it began.
@@ -23,9 +23,11 @@ impl Caller {
         Caller { login, address, audit }
     }
 
-    /// A caller without a user, for a request that the node makes once it has authorized this one.
-    pub(crate) fn unrestricted(&self) -> Caller {
-        Caller { login: Login::new(None, &CancellationToken::new()), ..self.clone() }
+    /// The same user with all grants, for a request that the node makes once it has authorized this one.
+    pub(crate) fn elevated(&self) -> Caller {
+        let user =
+            self.user().map(|user| Arc::new(User { grants: [Grant::All].into(), ..User::clone(user) }));
+        Caller { login: Login::new(user, &CancellationToken::new()), ..self.clone() }
     }
 
     /// The user; none if the cluster has no users, and every client may do everything.

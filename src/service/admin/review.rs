@@ -25,30 +25,21 @@ impl Handle<SetLabel> for Service {
         let row_hash = Digest::of(key.text().as_bytes()).to_string()[..16].to_owned();
         let change = LabelChange::new(&map.map, label, value, previous.unwrap_or(Parameter::Null))?;
         cx.act.add_details([format!("row {row_hash}: {}", change.describe())]);
-        // The grant `label` allows no operation on rows, so the node acts for the user.
-        let (node, update) = (cx.caller.unrestricted(), change.sql(&change.update())?);
+        // The grant `label` allows no operation on rows.
+        let (node, update) = (cx.caller.elevated(), change.update()?);
         map.map.parse_update(&update, self.grid.time_of_day()).map_err(|_| change.misfit(&map.map))?;
-        let mut row = self.get(&node, &map, &key).boxed().await?;
-        let is_done = |row: &Record| change.has(&self.latest(&map).map, row, "value");
-        let is_due = |row: &Record| {
-            Ok::<_, Error>(change.has(&self.latest(&map).map, row, "previous")? && !is_done(row)?)
-        };
-        // The update compares again. The read only spares the row a write that would fail, or change nothing.
-        if is_due(&row)? {
-            match self.execute(&node, &map, &key, update, WriteOptions::default()).boxed().await {
-                Ok(outcome) if outcome.record.is_some() => return Ok(Labelled { changed: true, row_hash }),
-                Ok(_) => return Err(crate::no_row(&map, &key)),
-                Err(error) => {
-                    row = self.get(&node, &map, &key).boxed().await?;
-                    if error.class != Class::Invalid || is_due(&row)? {
-                        return Err(error);
-                    }
-                }
-            }
+        match self.execute(&node, &map, &key, update, WriteOptions::default()).boxed().await {
+            Ok(_) => return Ok(Labelled { changed: true, row_hash }),
+            Err(error) if error.class == Class::Conflict => {}
+            Err(error) => return Err(error),
         }
-        match is_done(&row)? {
-            true => Ok(Labelled { changed: false, row_hash }),
-            false => Err(change.conflict(&cx.caller, &self.latest(&map).map, &row)),
+        let (row, map) = (self.get(&node, &map, &key).boxed().await?, self.latest(&map));
+        if change.has(&map.map, &row, "value")? {
+            Ok(Labelled { changed: false, row_hash })
+        } else if change.has(&map.map, &row, "previous")? {
+            Err(Error::conflict("the label was set and taken back meanwhile").hint("try again"))
+        } else {
+            Err(change.conflict(&cx.caller, &map.map, &row))
         }
     }
 }
@@ -93,10 +84,12 @@ impl LabelChange {
         format!("{} = {}", self.label, self.shown)
     }
 
-    /// An update has no condition, so this one divides by zero if the label is not `previous`. Of several racing calls, one succeeds.
-    fn update(&self) -> String {
-        let compared = format!("CASE WHEN {} IS NOT DISTINCT FROM :previous THEN 1 ELSE 0 END", self.column);
-        format!("SET {0} = CASE WHEN 1 / {compared} = 1 THEN :value ELSE {0} END", self.column)
+    /// Of several racing calls, one satisfies the condition.
+    fn update(&self) -> Result<String> {
+        let label = &self.column;
+        self.sql(&format!(
+            "SET {label} = :value WHERE {label} IS NOT DISTINCT FROM :previous AND {label} IS DISTINCT FROM :value"
+        ))
     }
 
     /// The refusal of values of another type.
@@ -128,7 +121,7 @@ impl LabelChange {
         let present =
             present.map_or("another value".to_owned(), |value| format!("the value {}", shown_name(&value)));
         Error::new(Class::Conflict, format!("the label `{}` of this row has {present} by now", self.label))
-            .hint("nothing was changed; to correct it, give that value as `previous`")
+            .hint("nothing was changed; to correct it, give that value as `previous`, or `--previous`")
     }
 }
 
