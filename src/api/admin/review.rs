@@ -20,7 +20,7 @@ pub struct SetLabel {
     pub affinity: Option<String>,
     /// The label's column.
     pub label: String,
-    /// Its new value. Null takes it back.
+    /// The new value. Null takes the label back.
     #[serde(deserialize_with = "Parameter::deserialize")]
     pub value: Parameter,
     /// The value that it has now; by default null, so that only a row without this label gets one.
@@ -59,8 +59,6 @@ pub struct DraftRules {
 pub struct RulesDraft {
     /// The resource file, in TOML.
     pub file: String,
-    /// Whether it differs from the stable revision.
-    pub changed: bool,
     /// The reasons why it would be refused.
     pub errors: Vec<DraftError>,
 }

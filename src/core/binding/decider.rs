@@ -138,10 +138,9 @@ impl Decider {
 }
 
 fn compile(catalog: &Catalog, binding: &Binding, spec: &DecisionSpec) -> Result<Decider> {
-    let map = catalog.map(&binding.spec.map)?;
-    let schema = map.schema().ok_or_else(|| Error::internal("a plain map has a binding"))?;
+    let (map, schema) = map_of(catalog, binding)?;
     let condition = |rule: &RuleSpec| {
-        condition(map, schema, &rule.when, |score| check_awaited(catalog, map, score))
+        compile_rule(catalog, binding, rule)
             .map_err(|error| error.within(format_args!("rule `{}`", rule.name)))
     };
     let conditions = spec.rules.iter().map(condition).collect::<Result<Vec<_>>>()?;
@@ -171,6 +170,17 @@ fn compile(catalog: &Catalog, binding: &Binding, spec: &DecisionSpec) -> Result<
         program: Program::of_rules(schema, &conditions),
         conditions,
     })
+}
+
+/// Compiles the condition of one rule for a binding. An error does not name the rule.
+pub(super) fn compile_rule(catalog: &Catalog, binding: &Binding, rule: &RuleSpec) -> Result<Predicate> {
+    let (map, schema) = map_of(catalog, binding)?;
+    condition(map, schema, &rule.when, |score| check_awaited(catalog, map, score))
+}
+
+fn map_of<'c>(catalog: &'c Catalog, binding: &Binding) -> Result<(&'c Map, &'c Schema)> {
+    let map = catalog.map(&binding.spec.map)?;
+    Ok((map, map.schema().ok_or_else(|| Error::internal("a plain map has a binding"))?))
 }
 
 fn decisions(spec: &DecisionSpec, revision: u32) -> Vec<Decision> {

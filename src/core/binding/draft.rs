@@ -1,6 +1,6 @@
 //! Drafts of rules: an editor needs the error of each rule, where an apply stops at the first.
 
-use super::{Decider, preview};
+use super::{decider::compile_rule, preview};
 use crate::catalog::{Binding, BindingSpec, Catalog};
 use embergrid_api::{
     admin::{Done, DraftError, DraftRules, RulesDraft},
@@ -46,7 +46,7 @@ pub fn draft_rules(catalog: &Catalog, stable: &Binding, request: DraftRules) -> 
         errors.extend((0..decision.rules.len()).filter_map(of_rule));
         errors.extend(errors.is_empty().then(|| located(None, error)));
     }
-    Ok(RulesDraft { file, changed: decision != *present, errors })
+    Ok(RulesDraft { file, errors })
 }
 
 /// Checks the last of some rules by itself, and its name against the others.
@@ -56,13 +56,7 @@ fn check_rule(catalog: &Catalog, stable: &Binding, present: &DecisionSpec, rules
     let alone =
         DecisionSpec { rules: namesake.into_iter().chain([rule]).cloned().collect(), ..present.clone() };
     alone.check()?;
-    let binding =
-        Binding { spec: BindingSpec { decision: Some(alone), ..stable.spec.clone() }, ..stable.clone() };
-    Decider::compile(catalog, &binding).map(drop).map_err(|error| {
-        // The editor shows the message at its rule.
-        let place = format!("binding `{}`: rule `{}`: ", stable.name, rule.name);
-        Error { message: error.message.trim_start_matches(&place).to_owned().into(), ..error }
-    })
+    compile_rule(catalog, stable, rule).map(drop)
 }
 
 fn located(rule: Option<usize>, error: Error) -> DraftError {

@@ -538,3 +538,14 @@ fn an_alias_moves_to_a_new_feature_only_with_read_on_the_map() {
     cluster.refuses(&Command::Apply(ChangeSet { by: vendor, ..set }), "the new feature `patient`");
     cluster.run(&deploy(4, "patient", "champion", ops));
 }
+
+#[test]
+fn other_rules_alone_keep_following_the_alias_through_a_promotion_and_a_rollback() {
+    let mut cluster = Cluster::after([shadow_with("risk > 0.9", "risk > 0.5"), PROMOTE]);
+    let followed = |cluster: &Cluster| cluster.binding().spec.model.as_ref().map(ToString::to_string);
+    assert_eq!(followed(&cluster).as_deref(), Some("cancer@champion"));
+    cluster.act(RolloutAction::Rollback { only_candidate: false });
+    assert_eq!(followed(&cluster).as_deref(), Some("cancer@champion"));
+    cluster.run(&deploy(3, "champion"));
+    assert_eq!(cluster.binding().model_version, Some(3));
+}
