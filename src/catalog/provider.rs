@@ -4,6 +4,7 @@
 //! connectors and calls of processors are checked in the same way.
 
 use std::{
+    cmp::Ordering,
     collections::{BTreeMap, BTreeSet},
     sync::Arc,
 };
@@ -17,9 +18,9 @@ use embergrid_base::types::Timestamp;
 /// A provider as the cluster stores it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Provider {
-    /// Its definition.
+    /// The provider's definition.
     pub spec: Arc<ProviderSpec>,
-    /// Its users, by the claim `sub`.
+    /// The provider's users, by the claim `sub`.
     pub(super) users: BTreeMap<String, Arc<ProviderUser>>,
 }
 
@@ -50,13 +51,38 @@ pub struct UserClaims {
     pub issued_at: Timestamp,
 }
 
+impl UserClaims {
+    /// The name for a user whose own is taken by another subject.
+    fn qualified_name(&self) -> String {
+        format!("{} ({})", self.name, self.subject)
+    }
+}
+
 impl Provider {
     /// Whether a token has to be recorded: its user is new and has grants, or it is the newest to state other groups or another name.
+    /// Of tokens that were issued in the same second, none is the newer, so their groups add up.
     pub fn is_news(&self, claims: &UserClaims) -> bool {
-        self.users.get(&claims.subject).map_or(!claims.groups.is_empty(), |known| {
-            claims.issued_at > known.issued_at
-                && (&known.groups, &known.user.name) != (&claims.groups, &claims.name)
-        })
+        let Some(known) = self.users.get(&claims.subject) else { return !claims.groups.is_empty() };
+        match claims.issued_at.cmp(&known.issued_at) {
+            Ordering::Less => false,
+            Ordering::Equal => !claims.groups.is_subset(&known.groups),
+            Ordering::Greater => {
+                known.groups != claims.groups
+                    || (known.user.name != claims.name && known.user.name != claims.qualified_name())
+            }
+        }
+    }
+
+    /// The name and the groups that are recorded for a token which [is news](Self::is_news). No two users have the same name.
+    pub(super) fn entry_for(&self, claims: &UserClaims) -> (String, BTreeSet<String>) {
+        let is_namesake = |(subject, other): (&String, &Arc<ProviderUser>)| {
+            *subject != claims.subject && other.user.name == claims.name
+        };
+        // A name that ends in a parenthesis could be the qualified name of a later user.
+        let is_taken = claims.name.ends_with(')') || self.users.iter().any(is_namesake);
+        let concurrent = self.users.get(&claims.subject).filter(|known| known.issued_at == claims.issued_at);
+        let groups = claims.groups.iter().chain(concurrent.into_iter().flat_map(|known| &known.groups));
+        (if is_taken { claims.qualified_name() } else { claims.name.clone() }, groups.cloned().collect())
     }
 
     /// The recorded user of a token, with the grants of those groups that both the token and the record state. So an old token

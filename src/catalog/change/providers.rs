@@ -67,10 +67,11 @@ pub(super) fn record_user(catalog: &mut Catalog, claims: &UserClaims) -> Change 
             UserId(take(&mut catalog.next.user, "user")?)
         }
     };
-    let grants = provider.spec.grants(&claims.groups);
-    let user = Arc::new(User { id, name: claims.name.clone(), grants, token: None, previous: None });
+    let (name, groups) = provider.entry_for(claims);
+    let user =
+        Arc::new(User { id, name, grants: provider.spec.grants(&groups), token: None, previous: None });
     users::pause_denied_jobs(catalog, &user);
-    let recorded = ProviderUser { user, groups: claims.groups.clone(), issued_at: claims.issued_at };
+    let recorded = ProviderUser { user, groups, issued_at: claims.issued_at };
     provider.users.insert(claims.subject.clone(), Arc::new(recorded));
     catalog.providers.insert(claims.provider.clone(), Arc::new(provider));
     Ok((Response::User { changed: true }, true))

@@ -8,6 +8,7 @@ pub(crate) mod metadata;
 mod moves;
 mod placement;
 mod properties;
+mod providers;
 mod quantities;
 mod regroup;
 mod restore;

@@ -23,7 +23,7 @@ const MAX_FIELD_BYTES: usize = 4_096;
 pub struct LoginProvider {
     /// The provider's name.
     pub name: String,
-    /// Its issuer, which a response may repeat as `iss` (RFC 9207).
+    /// The provider's issuer, which a response may repeat as `iss` (RFC 9207).
     pub issuer: String,
     /// The URL to send the browser to; null while the node cannot reach the provider.
     pub authorization_endpoint: Option<String>,

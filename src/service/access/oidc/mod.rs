@@ -37,7 +37,7 @@ use embergrid_api::resource::{
     provider::{ProviderSpec, ProviderStatus},
 };
 use embergrid_base::types::{CatalogVersion, Class, Digest, Error, Result, Timestamp, shown_name};
-use embergrid_core::catalog::{Catalog, Command};
+use embergrid_core::catalog::{Catalog, Command, Provider};
 use embergrid_node::runtime::Grid;
 
 /// The most cached logins, beyond which those without a request in progress are dropped.
@@ -70,8 +70,9 @@ impl CachedLogin {
     /// Revokes the login unless it is still valid, and returns whether it is.
     fn review(&mut self, catalog: &Catalog, now: Timestamp) -> bool {
         let is_unchanged = || {
-            let provider =
-                catalog.providers().get(&self.token.user.provider).filter(|it| it.spec == self.spec);
+            // The token is news again if an older one, which no node had seen, has been recorded since.
+            let is_current = |it: &&Arc<Provider>| it.spec == self.spec && !it.is_news(&self.token.user);
+            let provider = catalog.providers().get(&self.token.user.provider).filter(is_current);
             provider.and_then(|provider| provider.user_of(&self.token.user)).as_ref()
                 == self.login.user().map(|user| &**user)
         };

@@ -68,7 +68,8 @@ fn a_token_names_its_user_and_the_groups_that_have_grants() {
         (json!({ "groups": "fraud" }), json!({})),
         (json!({ "realm": { "roles": ["fraud"] } }), json!({ "groups_claim": "realm.roles" })),
         (json!({ "https://bank.com/roles": ["fraud"] }), json!({ "groups_claim": "https://bank.com/roles" })),
-        (json!({ "aud": ["other", "api"] }), json!({ "audiences": ["api"] })),
+        (json!({ "azp": "grid" }), json!({})),
+        (json!({ "aud": ["other", "api"], "azp": "app" }), json!({ "audiences": ["api"] })),
     ] {
         assert_eq!(with_claims(claims, spec).unwrap().user.groups.len(), 1);
     }
@@ -79,6 +80,7 @@ fn a_token_with_a_wrong_claim_is_refused() {
     for (claims, reason) in [
         (json!({ "aud": "other" }), "another audience"),
         (json!({ "aud": null }), "`aud`"),
+        (json!({ "aud": ["app", "grid"], "azp": "app" }), "another client"),
         (json!({ "iss": "https://sso/" }), "malformed"),
         (json!({ "exp": NOW_S }), "expired"),
         (json!({ "exp": null }), "`exp`"),

@@ -152,6 +152,7 @@ impl Claims {
         if valid_from.0 > now.0.saturating_add(CLOCK_SKEW_MS) {
             return Err(refusal("is not valid yet").hint("compare the clocks of the provider and the nodes"));
         }
+        self.check_party(spec)?;
         let subject = self.name("sub").ok_or_else(|| lacks("sub"))?;
         // Anybody could claim an unverified address, and so act under another's name in the audit log.
         let is_unverified = spec.name_claim() == "email"
@@ -170,6 +171,26 @@ impl Claims {
             issued_at,
         };
         Ok(Verified { user, expires_at, key, nonce: self.name("nonce").map(str::to_owned) })
+    }
+
+    /// Refuses a token of another client that names the console among its audiences (OpenID Connect Core, section 3.1.3.7).
+    fn check_party(&self, spec: &ProviderSpec) -> Result<()> {
+        let is_listed = |audience: &Value| spec.audiences.iter().any(|listed| audience == listed);
+        if self.0.get("azp").is_none_or(|party| *party == spec.client_id)
+            || self.list("aud").is_some_and(|all| all.iter().any(is_listed))
+        {
+            return Ok(());
+        }
+        Err(refusal("was issued to another client than the console")
+            .hint("the token of an application needs one of the provider's `audiences` in its claim `aud`"))
+    }
+
+    /// A claim that is a list, or a single text.
+    fn list(&self, claim: &str) -> Option<&[Value]> {
+        match self.get(claim)? {
+            Value::Array(all) => Some(all),
+            one => one.is_string().then(|| std::slice::from_ref(one)),
+        }
     }
 
     /// A claim by its name, or else by a path with dots.
@@ -194,17 +215,12 @@ impl Claims {
             .filter(|text| (1..=MAX_NAME_BYTES).contains(&text.len()) && !text.contains(char::is_control))
     }
 
-    /// The groups, from a list or a single text. A token without the claim says nothing about them, and must not take them away.
+    /// A token without the claim says nothing about the groups, and must not take them away.
     fn groups(&self, spec: &ProviderSpec) -> Result<impl Iterator<Item = &str>> {
-        let groups = match self.get(spec.groups_claim()) {
-            Some(Value::Array(all)) => &all[..],
-            Some(one @ Value::String(_)) => std::slice::from_ref(one),
-            _ => {
-                return Err(lacks(spec.groups_claim()).hint(
-                    "put the user into a group, and check `scopes` and `groups_claim` of the provider",
-                ));
-            }
-        };
+        let groups = self.list(spec.groups_claim()).ok_or_else(|| {
+            lacks(spec.groups_claim())
+                .hint("put the user into a group, and check `scopes` and `groups_claim` of the provider")
+        })?;
         Ok(groups.iter().filter_map(Value::as_str))
     }
 }
