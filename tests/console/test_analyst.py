@@ -138,6 +138,47 @@ def test_two_analysts_overwrite_neither_labels_nor_rules(shop, open_console):
     ann.shows("Start shadow")
 
 
+def test_a_class_of_a_text_label_keeps_its_key(shop, open_console):
+    label = '{ name = "is_fraud", type = "bool", nullable = true, label = true },'
+    shop.apply(PAYMENTS.replace(label, label + label.replace("is_fraud", "kind").replace("bool", "str")))
+    assert shop.command("map", "label", "pay", 1, "kind", "50", "--affinity", "c1").returncode == 0
+    console = open_console(shop.nodes[0].address, shop.token)
+    console.go("review")
+    choice = console.main.get_by_role("combobox", name="Label")
+    choice.focus()
+    choice.dispatch_event("pointerdown")
+    choice.select_option("kind")
+
+    def expect_keys(at, **keys):
+        console.shows(f": id {at}")
+        for name, key in keys.items():
+            button = console.main.get_by_role("button", name=name, exact=True)
+            expect(button).to_have_attribute("aria-keyshortcuts", key)
+            expect(button).to_be_enabled()
+
+    expect_keys(91, **{"50": "1"})
+    console.page.keyboard.press("1")
+    expect_keys(92, **{"50": "1"})
+    console.main.get_by_label("Another value").fill(" 3-D Secure ")
+    console.page.keyboard.press("Enter")
+    expect_keys(93, **{"3-D Secure": "2"})
+    console.page.keyboard.press("r")
+    console.shows("Case 1 of 8")
+    expect_keys(93, **{"50": "1", "3-D Secure": "2"})
+    console.page.keyboard.press("2")
+    console.shows(": id 94")
+    assert dict(shop.sql("SELECT id, kind FROM pay WHERE kind IS NOT NULL")) == {1: "50", 91: "50", 92: "3-D Secure", 93: "3-D Secure"}
+
+
+def test_a_backtest_warns_of_more_changes_than_a_guard_allows(shop, open_console):
+    console = open_console(shop.nodes[0].address, shop.token)
+    console.go("rules")
+    console.main.get_by_label("When").fill("amount > 30")
+    console.shows("Start shadow")
+    console.main.get_by_role("button", name="Run backtest").click()
+    console.shows("60 of 100 compared rows", "rolled back if more than 50 %")
+
+
 def test_any_entity_has_a_timeline_and_an_export_holds_no_formula(shop, open_console):
     console = open_console(shop.nodes[0].address, shop.token)
     console.go("review")

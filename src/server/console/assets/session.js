@@ -26,6 +26,13 @@ export const Session = createContext(null);
  */
 export const useSession = () => useContext(Session);
 
+/** State in the storage of the tab, so that it outlasts a visit to another page, and a new login of the same user. */
+export function useStored(name) {
+  const key = `embergrid.${name}.${useSession().identity.user ?? ""}`;
+  const [value, setValue] = useState(() => JSON.parse(sessionStorage.getItem(key)));
+  return [value, (next) => (sessionStorage.setItem(key, JSON.stringify(next)), setValue(next))];
+}
+
 export function useSessionState() {
   const [state, setState] = useState({ identity: null, needsToken: false, wasRevoked: false, providers: [], lostAt: null, refusal: null });
   // Changes with the token, which restarts the heartbeat and discards the answers to the old one.

@@ -15,6 +15,8 @@ import { Outcome } from "../../ui/table.js";
 /** The defaults of `[rollout]`. A test compares them with the node's. */
 const DEFAULTS = { steps: [0, 5, 25, 100], hold: "30m", min_rows: 5000, max_changed: 0.02, max_ratio: 1.5, exempt: [] };
 
+export const limitsOf = (spec) => ({ ...DEFAULTS, ...spec.rollout });
+
 export const stableModel = ({ spec, status }) => spec.model && `${spec.model.split("@")[0]}@${status.model_version}`;
 
 export function candidateStage({ percent, guarded }) {
@@ -40,9 +42,18 @@ export function Rollout({ binding, revisions, models }) {
       <//>
       <${Card} title=${html`Candidate ${tried && html`<${Badge} tone="warn">revision ${tried.revision}<//>`}`}>
         ${tried ? html`<${Candidate} binding=${binding} candidate=${tried} grant=${grant} guardedGrant=${grantFor(tried)} />` : html`<${NoCandidate} binding=${binding} models=${models} grant=${grant} />`}
-        ${!useSession().may(grant) && html`<p class="muted">To change the binding, you need the grant <code>${grant}</code>. For a guarded rollout of other rules, <code>rules:${spec.map}</code> is enough.</p>`}
+        <${MissingGrant} map=${spec.map} />
       <//>
     </div>`;
+}
+
+function MissingGrant({ map }) {
+  const { may } = useSession();
+  const [admin, rules] = [`admin:${map}`, `rules:${map}`];
+  if (may(admin)) return null;
+  return may(rules)
+    ? html`<p class="muted">You may roll out other rules under guards, and roll them back. All else takes the grant <code>${admin}</code>.</p>`
+    : html`<p class="muted">To change the binding, you need the grant <code>${admin}</code>. For a guarded rollout of other rules, <code>${rules}</code> is enough.</p>`;
 }
 
 const withoutRules = ({ model, spec }) => stringify({ ...spec, model, decision: { ...spec.decision, rules: null, otherwise: null, fallback: null } });
@@ -75,7 +86,7 @@ function numeric({ percent, ...options }) {
 
 function Candidate({ binding: { name, spec }, candidate, grant, guardedGrant }) {
   const { revision, model, percent, guarded, since } = candidate;
-  const { steps, hold, min_rows: minRows, max_changed: maxChanged, max_ratio: maxRatio, exempt } = { ...DEFAULTS, ...candidate.spec.rollout };
+  const { steps, hold, min_rows: minRows, max_changed: maxChanged, max_ratio: maxRatio, exempt } = limitsOf(candidate.spec);
   const outcome = exempt.length ? `an outcome other than ${exempt.join(", ")}` : "an outcome";
   const stepName = (step) => (step === 0 ? "shadow" : `${step} %`);
   const step = (one) => html`<li class=${one < percent ? "done" : ""} aria-current=${one === percent ? "step" : null}>${stepName(one)}</li>`;

@@ -3,13 +3,13 @@
 import { useEffect, useRef, useState } from "preact/hooks";
 import { path, post, select } from "../../api.js";
 import { brief, exact } from "../../format.js";
-import { parseInteger } from "../../json.js";
+import { parse, parseInteger, stringify } from "../../json.js";
 import { useKeys } from "../../keys.js";
 import { usePoll } from "../../poll.js";
 import { identifier } from "../../quote.js";
 import { rowHref } from "../../route.js";
 import { isFloat, isInteger } from "../../schema.js";
-import { useSession } from "../../session.js";
+import { useSession, useStored } from "../../session.js";
 import { html } from "../../ui/html.js";
 import { Card, Empty, Facts, Loaded, Notice, Problem } from "../../ui/layout.js";
 import { Value } from "../../ui/table.js";
@@ -18,6 +18,9 @@ import { fetchRow, findAffinities } from "../row/page.js";
 import { Reasons } from "../row/reasons.js";
 import { Timeline } from "../row/timeline.js";
 import { Verdict } from "../row/verdict.js";
+
+/** The number of values that get a digit as their key. */
+const MAX_CLASSES = 9;
 
 /** `known` is the label as far as the queue knows. `progress` has the functions by which the queue moves on. */
 export function Case({ selection: { map, decision, label }, row, place, known, progress }) {
@@ -84,7 +87,7 @@ function Labelling({ map, label, stored, known = null, progress, reread }) {
   useKeys({ j: step(1), k: step(-1), u: last && undo, ...(canSet && known == null && Object.fromEntries(choices.map(({ key, value }) => [key, () => set(value)]))) });
 
   const button = (text, key, onClick, isEnabled, tone = "") => html`<button class=${tone} disabled=${!isEnabled} aria-keyshortcuts=${key} onClick=${onClick}>${text}${key && html`<kbd aria-hidden="true">${key}</kbd>`}</button>`;
-  const choice = ({ key, value }) => (known == null ? button(brief(value), key, () => set(value), canSet, "primary") : value !== known && button(`Change to ${brief(value)}`, null, () => set(value), canSet));
+  const choice = ({ key, value }) => (known == null ? button(brief(value), key, () => set(value), canSet, "primary") : exact(value) !== exact(known) && button(`Change to ${brief(value)}`, null, () => set(value), canSet));
   return html`
     <div class="tools" role="group" aria-label="Label">
       <strong>${label.name}${known == null ? "?" : ` = ${brief(known)}`}</strong>
@@ -100,12 +103,15 @@ function Labelling({ map, label, stored, known = null, progress, reread }) {
 
 /** The values that have a key: true and false, or the most frequent values of the label, and then those that the user has `typed`. */
 function useChoices(map, { name, type }, typed) {
-  const statement = `SELECT ${identifier(name)}, count(*) FROM ${identifier(map.name)} WHERE ${identifier(name)} IS NOT NULL GROUP BY 1 ORDER BY 2 DESC, 1 LIMIT 9`;
+  const statement = `SELECT ${identifier(name)}, count(*) FROM ${identifier(map.name)} WHERE ${identifier(name)} IS NOT NULL GROUP BY 1 ORDER BY 2 DESC, 1 LIMIT ${MAX_CLASSES}`;
   const { data } = usePoll((type === "str" || isInteger(type)) && ((signal) => select(statement, signal)), [statement]);
+  // The list only grows, so a key keeps its meaning for as long as the tab is open.
+  const [assigned, assign] = useStored(`classes.${map.name}.${name}.${type}`);
+  const frequent = (data?.rows ?? []).map(([value]) => value).sort((a, b) => (a < b ? -1 : 1));
+  const classes = [...new Set([...(assigned ?? []), ...[...frequent, ...typed].filter((value) => type !== "bool" && value != null).map((value) => stringify(value))])].slice(0, MAX_CLASSES);
+  useEffect(() => void (classes.length > 0 && assign(classes)), [classes.length]);
   if (type === "bool") return [{ key: "y", value: true }, { key: "n", value: false }];
-  // In the order of the values, so that a class keeps its key from one batch to the next.
-  const stored = (data?.rows ?? []).map(([value]) => value).sort((a, b) => (a < b ? -1 : 1));
-  return [...new Map([...stored, ...typed].map((value) => [exact(value), value])).values()].slice(0, 9).map((value, at) => ({ key: String(at + 1), value }));
+  return classes.map((text, at) => ({ key: String(at + 1), value: parse(text) }));
 }
 
 function OtherValue({ type, isEnabled, onValue, onError }) {

@@ -1,5 +1,6 @@
 // Review: the rows of a map that have a chosen outcome and no label.
 
+import { useRef } from "preact/hooks";
 import { useDefinitions } from "../../poll.js";
 import { cli } from "../../quote.js";
 import { href, setParams } from "../../route.js";
@@ -45,8 +46,10 @@ function choose(map, params) {
 function Filters({ maps, selection: { map, decision, outcome, label, order } }) {
   const choice = (title, name, value, options, others) =>
     options.length > 1 && html`<${Choice} label=${title} value=${value} options=${options} onChange=${(chosen) => setParams({ map: map.name, [name]: chosen, ...others })} />`;
+  // After a choice with the mouse, keys are shortcuts again. With the keyboard, they go on choosing.
+  const hasPointed = useRef(false);
   return html`
-    <div class="filters">
+    <div class="filters" onPointerDown=${() => (hasPointed.current = true)} onKeyDown=${() => (hasPointed.current = false)} onChange=${({ target }) => hasPointed.current && target.blur()}>
       <${Choice} label="Map" value=${map.name} options=${maps.map(({ name }) => name)} onChange=${(name) => location.assign(href(["review"], { map: name }))} />
       ${choice("Decision", "decision", decision.column, map.decisions.map(({ column }) => column), { outcome: null })}
       ${choice("Outcome", "outcome", outcome, [...new Set([...outcomesOf(decision), outcome])])}

@@ -6,15 +6,16 @@ import { count, percent, plural } from "../../format.js";
 import { usePoll } from "../../poll.js";
 import { cli, identifier } from "../../quote.js";
 import { isFloat, isNumeric } from "../../schema.js";
+import { useStored } from "../../session.js";
 import { Choice } from "../../ui/form.js";
 import { html } from "../../ui/html.js";
 import { Card, Command, Empty, Loaded, Notice, Problem } from "../../ui/layout.js";
 import { Outcome, Table } from "../../ui/table.js";
 import { Report } from "../models/comparison.js";
-import { useStored } from "./draft.js";
+import { limitsOf } from "../models/rollout.js";
 
 /** `file` is the draft, or null while it has errors. */
-export function Backtest({ map, binding, file }) {
+export function Backtest({ map, binding: { name: binding, spec }, file }) {
   const label = map.labels.find(({ type }) => type === "bool");
   const sums = map.notable.filter(({ type }) => isNumeric(type));
   const [last, setLast] = useStored(`backtest.${binding}`);
@@ -50,9 +51,15 @@ export function Backtest({ map, binding, file }) {
       ${error && html`<${Problem} error=${error} />`}
       ${last && file && last.file !== file && report.data && html`<${Notice} tone="warn">This result is that of an earlier draft.<//>`}
       ${!last ? html`<${Empty}>No backtest has run yet.<//>` : html`
-        <${Loaded} poll=${report} tone="warn">${(data) => html`<${Report} map=${map.name} noun="row" report=${data}>${data.quality && html`<${Quality} ...${data.quality} />`}<//>`}<//>`}
+        <${Loaded} poll=${report} tone="warn">${(data) => html`<${Report} map=${map.name} noun="row" report=${data}>${!last.options.where.trim() && html`<${BeyondGuard} spec=${spec} ...${data} />`}${data.quality && html`<${Quality} ...${data.quality} />`}<//>`}<//>`}
       <${Command} text=${cli("binding backtest", [binding], { file: `${binding}.toml`, ...given })} />
     <//>`;
+}
+
+function BeyondGuard({ spec, changed, compared }) {
+  const limit = limitsOf(spec).max_changed;
+  return changed > limit * compared && html`
+    <${Notice} tone="warn">A guarded rollout is rolled back if more than ${percent(limit)} of the decisions change. Change the rules in smaller steps, or ask for a higher <code>max_changed</code>.<//>`;
 }
 
 function Quality({ labelled, positives, unlabelled, outcomes }) {

@@ -3,20 +3,13 @@
 import { useEffect, useState } from "preact/hooks";
 import { path, request } from "../../api.js";
 import { usePoll } from "../../poll.js";
-import { useSession } from "../../session.js";
+import { useStored } from "../../session.js";
 
 /** The pause in typing after which the draft is checked, in milliseconds. */
 const TYPING_MS = 300;
 
 const rulesOf = ({ rules, otherwise, fallback }) => ({ rules: rules.map(({ name, when, then }) => ({ name, when, then })), otherwise, fallback });
 const areEqual = (one, other) => JSON.stringify(rulesOf(one)) === JSON.stringify(rulesOf(other));
-
-/** State in the storage of the tab, so that it outlasts a visit to another page, and a new login of the same user. */
-export function useStored(name) {
-  const key = `embergrid.${name}.${useSession().identity.user ?? ""}`;
-  const [value, setValue] = useState(() => JSON.parse(sessionStorage.getItem(key)));
-  return [value, (next) => (sessionStorage.setItem(key, JSON.stringify(next)), setValue(next))];
-}
 
 /**
  * - `draft`: `rules`, `otherwise`, `fallback`, and the stable `revision` that it began with. Without edits it follows the binding.

@@ -47,7 +47,7 @@ function Workbench({ map, binding, models }) {
       ${error && html`<${Problem} error=${error} />`}
       ${result && html`<details><summary>The resource file, <code>${name}.toml</code></summary><${Command} text=${result.file} /></details>`}
     <//>
-    <${Backtest} map=${map} binding=${name} file=${file} />
+    <${Backtest} map=${map} binding=${binding} file=${file} />
     <${Card} title="Rollout" tools=${html`<a href=${href(["bindings", name])}>Drift and revisions</a>`}>
       <${StartShadow} binding=${binding} revision=${draft.revision} file=${isEdited && file} />
     <//>
