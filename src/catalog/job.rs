@@ -104,7 +104,7 @@ pub struct Job {
     pub is_redacted: bool,
     /// The [result](JobPart::result) of a backtest that has ended.
     pub result: Option<String>,
-    /// Its [changed rows](JobPart::changed_rows).
+    /// The job's [changed rows](JobPart::changed_rows).
     pub changed_rows: Vec<ChangedRow>,
     /// Rises when its partitions start over: for its next stage, to replay rows that were loaded meanwhile, or to repeat work
     /// that a partition has lost.

@@ -11,15 +11,15 @@ use embergrid_base::types::{ConnectorsVersion, Digest, NodeId, Result, Timestamp
 /// A schedule as the cluster stores it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BackupSchedule {
-    /// Its name.
+    /// The schedule's name.
     pub name: String,
-    /// Its definition.
+    /// The schedule's definition.
     pub spec: BackupSpec,
     /// The times of its backups.
     pub cadence: Cadence,
     /// The time at which it was last applied with a change.
     pub applied_at: Timestamp,
-    /// Its last complete backup in the present location.
+    /// The last complete backup in the present location.
     pub last: Option<CompleteBackup>,
     /// The error of its last attempt, if that has failed.
     pub error: Option<String>,
@@ -28,7 +28,7 @@ pub struct BackupSchedule {
 /// A backup whose files are all stored.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CompleteBackup {
-    /// Its URL, or its absolute path.
+    /// The backup's URL, or its absolute path.
     pub location: String,
     /// The time at which it began.
     pub at: Timestamp,

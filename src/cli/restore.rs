@@ -47,7 +47,7 @@ impl Restore {
         let (backup, bar) = (Location::open(&location).await?, env.output.progress(None, "bytes"));
         let restored = client.restore_from(&backup, scope, |bytes| bar.inc(bytes)).await;
         bar.finish_and_clear();
-        let Restored { rows, expired, users } = restored?;
+        let Restored { rows, expired, users, candidates } = restored?;
         let mut text = format!("{} rows restored", count(rows));
         if expired > 0 {
             text += &format!(", of which {} had expired and are removed at once", count(expired));
@@ -58,12 +58,22 @@ impl Restore {
                 users.join(", ")
             );
         }
+        for (binding, stage) in &candidates {
+            text += &format!(
+                "\nthe candidate of the binding {binding} goes on as a {stage}; `embergrid binding rollback {binding}` drops it"
+            );
+        }
         let mut summary = backup.summary().clone();
         for maps in [&mut summary.awaiting_backfill, &mut summary.partly_erased] {
             if let RestoreScope::Map { map, name } = scope {
                 *maps = maps.iter().filter(|listed| *listed == map).map(|_| name.to_owned()).collect();
             }
         }
-        answer(env, &summary, json!({ "rows": rows, "expired": expired, "users": users }), text)
+        answer(
+            env,
+            &summary,
+            json!({ "rows": rows, "expired": expired, "users": users, "candidates": candidates }),
+            text,
+        )
     }
 }

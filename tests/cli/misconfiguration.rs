@@ -32,7 +32,7 @@ fn a_url_is_neither_a_path_nor_an_address() {
         let ended = run(arguments);
         assert!(ended.code == Some(2) && ended.stderr.contains("only a local path"), "{ended:?}");
     }
-    assert!(run(&["backup", "verify", "gs://bucket/monday"]).stderr.contains("only a local path"));
+    assert!(run(&["backup", "verify", "gs://bucket/monday"]).stderr.contains("s3://BUCKET/PREFIX"));
     let mut node = Node::command(&[]);
     node.env("EMBERGRID_NODE__AUDIT_FILE", "s3://bucket/audit");
     assert_logs(node, "node.audit_file: `s3://..` is a URL");

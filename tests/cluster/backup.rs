@@ -182,9 +182,17 @@ async fn one_map_comes_back_with_its_windows_beside_the_original_and_after_a_dro
     assert_eq!(counts("copy").await, [1, CARDS]);
     assert_eq!(counts("payments").await[0], 2);
 
-    client.drop_map("payments").await.unwrap();
-    assert_eq!(restore("payments").await.unwrap().rows, CARDS as u64);
-    assert_eq!(counts("payments").await, [1, CARDS]);
+    let version = async || {
+        let map = client.map("payments").await.unwrap();
+        map.query("id = 0", None).await.unwrap().all().await.unwrap()[0].1.version
+    };
+    for _ in 0..2 {
+        let former = version().await;
+        client.drop_map("payments").await.unwrap();
+        assert_eq!(restore("payments").await.unwrap().rows, CARDS as u64);
+        assert_eq!(counts("payments").await, [1, CARDS]);
+        assert!(version().await > former, "a compare-and-set for the dropped map would succeed");
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -215,7 +223,7 @@ async fn a_map_that_is_restored_twice_keeps_its_order_and_the_links_of_its_lates
             .unwrap()["rows"]
             .clone()
     };
-    for (id, pump) in [(2, "e"), (1, "e"), (3, "e"), (4, "f")] {
+    for (id, pump) in [(2, "e"), (1, "e"), (3, "e"), (4, "f"), (0, "f")] {
         put("a", id, pump, 0).await;
     }
     copy("a", "b").await;
@@ -223,9 +231,11 @@ async fn a_map_that_is_restored_twice_keeps_its_order_and_the_links_of_its_lates
     copy("b", "c").await;
     put("c", 3, "e", 31).await;
     put("c", 4, "f", 41).await;
+    put("c", 0, "f", 1).await;
     assert_eq!(column(r#"SELECT heat FROM "c-b-pumps" ORDER BY 1"#).await, json!([[41], [50]]));
     assert_eq!(
         column("SELECT id FROM c WHERE pump = 'e' ORDER BY __created").await,
         json!([[2], [1], [3], [5]])
     );
+    assert_eq!(column("SELECT id FROM c WHERE pump = 'f' ORDER BY __created").await, json!([[4], [0]]));
 }

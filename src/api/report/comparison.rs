@@ -120,9 +120,9 @@ pub struct DecisionPair {
 /// A row on which the candidate gives another outcome.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct ChangedRow {
-    /// Its key as text: the digits of an integer, or bytes in base64.
+    /// The row's key as text: the digits of an integer, or bytes in base64.
     pub key: String,
-    /// Its affinity.
+    /// The row's affinity.
     pub affinity: Option<String>,
     /// The first decision column that differs.
     pub column: String,

@@ -55,7 +55,7 @@ pub struct BackupStatus {
     pub last_at: Option<String>,
     /// The seconds since then.
     pub age_s: Option<u64>,
-    /// Its size.
+    /// The size of the last complete backup.
     pub bytes: Option<u64>,
     /// The time at which the next one is due, which is in the past while it runs or fails; null if the schedule is paused.
     pub next_at: Option<String>,

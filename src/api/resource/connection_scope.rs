@@ -27,7 +27,7 @@ impl ConnectionSpec {
         self.scope().0 == Serves::Backups
     }
 
-    /// Its `paths`, `topics` or `tables`; none if it allows all.
+    /// The connection's `paths`, `topics` or `tables`; none if it allows all.
     pub fn allow_list(&self) -> Option<&[String]> {
         self.scope().1
     }

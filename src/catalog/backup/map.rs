@@ -17,9 +17,9 @@ use embergrid_base::{
 /// The choice of one map of a backup.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MapTarget {
-    /// Its name in the backup.
+    /// The map's name in the backup.
     pub map: String,
-    /// Its name in the cluster.
+    /// The map's name in the cluster.
     pub name: String,
 }
 
@@ -34,7 +34,7 @@ impl MapTarget {
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct MapMetadata {
     pub(crate) target: MapTarget,
-    /// Its resources.
+    /// The map's resources.
     pub metadata: Metadata,
     /// All ids that the lineage of its rows can be resolved with.
     pub(crate) binding_ids: BTreeSet<BindingId>,
@@ -45,7 +45,7 @@ pub struct MapMetadata {
 /// The ids that a cluster has given to a map which is being restored.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RestoredMap {
-    /// Its names.
+    /// The map's names.
     pub target: MapTarget,
     /// The ids of the map and of its latest map, by those in the backup.
     pub maps: BTreeMap<MapId, MapId>,

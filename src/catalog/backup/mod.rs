@@ -142,9 +142,10 @@ impl Restoring {
     /// The `unavailable` error for a request that has to wait for its end.
     #[cold]
     pub fn refusal(&self) -> Error {
-        let what = if self.fills_cluster() { "a backup" } else { "a map" };
+        let what =
+            self.map.as_ref().map_or("a backup".to_owned(), |map| format!("the map `{}`", map.target.name));
         Error::unavailable(format!("{what} is being restored")).hint(
-            "wait for `embergrid restore`; if it was interrupted, run it again, or give it up with `embergrid restore --abort`",
+            "wait for `embergrid restore`; if it was interrupted, run it again with the same backup, or give it up with `embergrid restore --abort`",
         )
     }
 }

@@ -31,19 +31,11 @@ impl Location {
             return BackupReader::open(Location::Directory(BackupDirectory::open(Path::new(location))?))
                 .await;
         };
-        if !archive.is_complete().await? {
-            let is_scheduled = |name: &&String| name.contains("Z-");
-            for inner in
-                archive.names().await?.iter().rev().filter(is_scheduled).map(|name| archive.within(name))
-            {
-                if inner.is_complete().await? {
-                    return Err(Error::invalid(format!(
-                        "`{}` has the backups of a schedule",
-                        archive.location()
-                    ))
-                    .hint(format!("name one of them; the newest is {}", inner.location())));
-                }
-            }
+        if !archive.is_complete().await?
+            && let Some(newest) = archive.newest_scheduled().await?
+        {
+            return Err(Error::invalid(format!("`{}` has the backups of a schedule", archive.location()))
+                .hint(format!("name one of them; the newest is {}", newest.location())));
         }
         BackupReader::open(Location::Bucket(archive)).await
     }

@@ -3,9 +3,13 @@
 use std::collections::BTreeMap;
 
 use clap::Args;
+use futures_util::{StreamExt, stream};
 
 use crate::{command_env::CommandEnv, failure::Result, figures::count, table::Table};
 use embergrid_base::types::{Class, Error};
+
+/// The number of maps that are counted at once.
+const CONCURRENT_COUNTS: usize = 16;
 
 /// List the maps with their kind and size.
 #[derive(Debug, Args)]
@@ -18,9 +22,17 @@ impl List {
         let mut table = Table::new(["MAP", "KIND", "KEY", "COLUMNS", "BINDINGS", "EXPIRY", "ROWS"]);
         let maps = client.maps().await?;
         // The JSON has no sizes: counting takes the grant `read`, and every partition.
-        for map in maps.iter().filter(|_| !env.output.json()) {
-            let rows = match client.map(&map.name).await?.size().await {
+        let listed = Vec::from_iter(maps.iter().filter(|_| !env.output.json()));
+        let sizes = stream::iter(&listed).map(async |map| client.map(&map.name).await?.size().await);
+        let sizes: Vec<_> = sizes.buffered(CONCURRENT_COUNTS).collect().await;
+        for (map, size) in listed.into_iter().zip(sizes) {
+            let rows = match size {
                 Err(error) if error.class == Class::Denied => "-".to_owned(),
+                Err(error) if error.class == Class::Unavailable => {
+                    env.output
+                        .note(format_args!("the rows of {} cannot be counted: {}", map.name, error.message));
+                    "?".to_owned()
+                }
                 size => count(size?),
             };
             table.row([

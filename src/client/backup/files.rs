@@ -16,7 +16,7 @@ pub trait BackupStore: Sync {
     /// The size of the largest file that is read.
     const MAX_FILE_BYTES: u64 = 4 << 30;
 
-    /// Its path or URL, for messages.
+    /// The backup's path or URL, for messages.
     fn location(&self) -> String;
 
     /// Reads a file. It fails with `not_found` if there is none.

@@ -3,9 +3,9 @@
 mod directory;
 mod files;
 
-use std::path::Path;
+use std::{collections::BTreeMap, path::Path};
 
-use embergrid_base::types::{Error, Result, check_name};
+use embergrid_base::types::{Class, Error, Result, check_name};
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 
@@ -26,9 +26,9 @@ pub enum RestoreScope<'a> {
     Cluster,
     /// One map with its windows, bindings and models, into a cluster that goes on serving its other maps.
     Map {
-        /// Its name in the backup.
+        /// The map's name in the backup.
         map: &'a str,
-        /// Its name in the cluster, which no map may have.
+        /// The map's name in the cluster, which no other map may have.
         name: &'a str,
     },
 }
@@ -42,6 +42,8 @@ pub struct Restored {
     pub expired: u64,
     /// The users that the cluster has gained. They have the access tokens that they had at the time of the backup.
     pub users: Vec<String>,
+    /// The restored bindings that have a candidate, each with its stage, such as `guarded canary for 5 %`. Their rollouts go on.
+    pub candidates: BTreeMap<String, String>,
 }
 
 impl Client {
@@ -97,10 +99,17 @@ impl Client {
         let (sender, requests) = mpsc::channel(16);
         let restored = async {
             let reply = channel::admin(self.channel().await?).restore(ReceiverStream::new(requests)).await;
-            let v1::RestoreReply { rows, expired, users } = reply.map_err(from_status)?.into_inner();
-            Ok(Restored { rows, expired, users })
+            let v1::RestoreReply { rows, expired, users, candidates } =
+                reply.map_err(from_status)?.into_inner();
+            Ok(Restored { rows, expired, users, candidates: candidates.into_iter().collect() })
         };
-        tokio::try_join!(restored, send(backup, scope, sender, progress)).map(|(restored, ())| restored)
+        match tokio::try_join!(restored, send(backup, scope, sender, progress)) {
+            Ok((restored, ())) => Ok(restored),
+            Err(error) if matches!(error.class, Class::Unavailable | Class::Deadline) => Err(error
+                .within("the restore has not finished")
+                .hint("run it again when the cluster is healthy, or give it up with `embergrid restore --abort`")),
+            Err(error) => Err(error),
+        }
     }
 }
 

@@ -4,6 +4,7 @@ use std::{env, sync::Arc};
 
 use bytes::Bytes;
 
+use super::retention;
 use crate::{Options, files::Store};
 use embergrid_api::resource::connection::{ConnectionSpec, S3Connection, Serves};
 use embergrid_base::types::{Class, Error, Result};
@@ -38,12 +39,18 @@ impl Archive {
         Ok(Archive { store: Store::open(options, connection)?, root, directory, hint: None })
     }
 
-    /// The backup at `s3://BUCKET/PREFIX`, with the credentials in the environment variables of AWS. None for any other location.
+    /// The backup at `s3://BUCKET/PREFIX`, with the credentials in the environment variables of AWS. None for a path.
     ///
     /// # Errors
-    /// `invalid` if the URL has no prefix, or this build lacks the feature `s3`.
+    /// `invalid` if the URL has another scheme or no prefix, or this build lacks the feature `s3`.
     pub fn at_url(location: &str) -> Result<Option<Self>> {
-        let Some(rest) = location.strip_prefix(S3_SCHEME) else { return Ok(None) };
+        let Some(rest) = location.strip_prefix(S3_SCHEME) else {
+            return match location.contains("://") {
+                true => Err(Error::invalid("a backup is in a directory, or at `s3://BUCKET/PREFIX`")
+                    .hint("for another store with the API of S3, set AWS_ENDPOINT_URL")),
+                false => Ok(None),
+            };
+        };
         let (bucket, prefix) = rest.trim_end_matches('/').split_once('/').ok_or_else(|| {
             Error::invalid("expected `s3://BUCKET/PREFIX`").hint("give each backup a prefix of its own")
         })?;
@@ -71,7 +78,7 @@ impl Archive {
 
     /// The backup in a subdirectory.
     #[must_use]
-    pub fn within(&self, name: &str) -> Archive {
+    pub(super) fn within(&self, name: &str) -> Archive {
         Archive {
             store: self.store.clone(),
             root: self.root.clone(),
@@ -83,6 +90,17 @@ impl Archive {
     /// Whether its last file has been written.
     pub async fn is_complete(&self) -> Result<bool> {
         Ok(self.store.find(&self.path(Self::CHECKSUMS)).await.map_err(|error| self.explain(error))?.is_some())
+    }
+
+    /// The newest complete backup that a schedule has written into its directory.
+    pub async fn newest_scheduled(&self) -> Result<Option<Archive>> {
+        for name in self.names().await?.iter().rev().filter(|name| retention::is_name(name)) {
+            let inner = self.within(name);
+            if inner.is_complete().await? {
+                return Ok(Some(inner));
+            }
+        }
+        Ok(None)
     }
 
     /// Removes all its files. It stops being complete first, so an interruption leaves no backup that seems so.

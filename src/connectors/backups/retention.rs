@@ -12,14 +12,23 @@ fn suffix(cluster: u64) -> String {
     format!("-{:08x}", cluster >> 32)
 }
 
+/// Whether a name has the form of a [`name`].
+pub(super) fn is_name(name: &str) -> bool {
+    cluster_of(name).is_some()
+}
+
+fn cluster_of(text: &str) -> Option<&str> {
+    let form = |time: &str| time.replace(|letter: char| letter.is_ascii_digit(), "0");
+    let (time, cluster) = text.split_once('-')?;
+    form(&name(Timestamp(0), 0)).starts_with(&format!("{}-", form(time))).then_some(cluster)
+}
+
 /// The names in a directory that are earlier backups of the cluster which has taken the backup `newest`, from the newest on. Nothing
 /// else is ever deleted: not the backups of another cluster, nor one that began later and may still be written.
 pub(super) fn earlier(mut names: Vec<String>, newest: &str) -> Vec<String> {
-    let form = |name: &str| {
-        let (time, cluster) = name.split_once('-')?;
-        Some((time.replace(|letter: char| letter.is_ascii_digit(), "0"), cluster.to_owned()))
-    };
-    names.retain(|name| form(name) == form(newest) && name.as_str() < newest);
+    names.retain(|name| {
+        cluster_of(name).is_some_and(|cluster| Some(cluster) == cluster_of(newest)) && name.as_str() < newest
+    });
     names.sort_unstable_by(|a, b| b.cmp(a));
     names
 }

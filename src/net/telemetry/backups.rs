@@ -11,7 +11,7 @@ pub struct BackupState<'a> {
     pub name: &'a str,
     /// The seconds since its last complete backup began; without one, since it was applied.
     pub age_s: u64,
-    /// Its interval in seconds; 0 while it is paused.
+    /// The schedule's interval in seconds; 0 while it is paused.
     pub interval_s: u64,
     /// Whether its last attempt has failed.
     pub is_failing: bool,

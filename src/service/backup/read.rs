@@ -49,9 +49,9 @@ impl PartitionRequest for ReadPage {
 /// One file of a backup.
 #[derive(Debug, Default)]
 pub struct BackupFile {
-    /// Its name.
+    /// The file's name.
     pub name: String,
-    /// Its content.
+    /// The file's content.
     pub content: Bytes,
 }
 

@@ -165,14 +165,15 @@ impl Restore {
                 Error::invalid("not all files of the backup have arrived").hint("run the restore again")
             );
         };
-        let accounts = if restoring.fills_cluster() {
-            accounts.missing_in(&self.grid.catalog())
-        } else {
-            Accounts::default()
-        };
+        let catalog = self.grid.catalog();
+        let accounts =
+            if restoring.fills_cluster() { accounts.missing_in(&catalog) } else { Accounts::default() };
+        let restored = catalog.bindings().filter(|binding| restoring.fills(binding.map));
+        let candidates =
+            restored.filter_map(|it| Some((it.name.clone(), it.candidate.as_ref()?.to_string()))).collect();
         let users = accounts.users().cloned().collect();
         self.grid.propose(Command::Restore(RestoreStep::End { restoring, accounts })).await?;
-        Ok(RestoreReply { users, ..self.reply })
+        Ok(RestoreReply { users, candidates, ..self.reply })
     }
 
     async fn end_file(&mut self) -> Result<()> {

@@ -122,12 +122,15 @@ async fn a_draft_is_checked_tested_and_rolled_out_only_under_guards() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_restored_cluster_has_its_users_but_a_restored_map_brings_none() {
     let ((guarded, ann), folder) = (start().await, tempfile::tempdir().unwrap());
+    let file = RESOURCES.replace("amount > 8", "amount > 6");
+    assert_eq!(post(&guarded, &ann, "bindings/limits/shadow", json!({ "file": file })).await.0, 200);
     guarded.client(&admin()).await.backup(folder.path(), drop).await.unwrap();
     guarded.stop().await;
     let backup = BackupReader::open(BackupDirectory::open(folder.path()).unwrap()).await.unwrap();
     for scope in [RestoreScope::Cluster, RestoreScope::Map { map: "pay", name: "pay" }] {
         let node = node::start().await;
         let restored = node.client().await.restore_from(&backup, scope, drop).await.unwrap();
+        assert_eq!(restored.candidates, [("limits".to_owned(), "shadow".to_owned())].into());
         let is_closed = crate::http::request(&node.address, "GET", "/v1/maps", "").await.0 == 401;
         assert_eq!(
             [is_closed, restored.users.contains(&"ann".to_owned())],

@@ -106,7 +106,7 @@ impl Revision {
         Revision { spec: BindingSpec { map: map.to_owned(), ..self.spec.clone() }, ..self.clone() }
     }
 
-    /// Its model version, unless the model was deleted.
+    /// The revision's model version, unless the model was deleted.
     pub(crate) fn live_model(&self) -> Option<(&str, u32)> {
         self.model().filter(|_| !self.is_orphaned)
     }

@@ -1,7 +1,7 @@
 //! Renumbers the records of one map of a backup for a cluster that is running (protocol rule 104).
 //!
-//! The logs of that cluster go on, so no partition can skip to the row versions of the backup. Restored rows get the lowest versions
-//! instead, which no write to the map can have: two cut-overs come before it, the first of the log and the one that adds the map.
+//! The logs of that cluster go on, so no partition can skip to the row versions of the backup. A restored row gets the version of the
+//! entry that stores it, as any written row does. Latest rows and all other records get the lowest version.
 
 use std::collections::HashMap;
 
@@ -21,10 +21,23 @@ use crate::{
     store::{Lineage, Parts, Record},
 };
 
-/// The version of restored rows. It also stands for the creation of those that state none.
+/// The version of the first entry of a log. That is a cut-over, so no written row has it.
 const RESTORED: RowVersion = RowVersion(1);
-/// The version of restored latest rows, and so the creation of the rows that they show (protocol rule 101).
-const SHOWN: RowVersion = RowVersion(2);
+
+/// Whether the latest row of an entity shows its event with this creation (protocol rule 101). Restored events have negative
+/// creations, which no version can equal, so the one that is shown has an odd one.
+pub(crate) fn shows(latest: RowVersion, creation: i64) -> bool {
+    if creation < 0 { latest == RESTORED && creation % 2 != 0 } else { latest.0 == creation.cast_unsigned() }
+}
+
+/// Gives a renumbered row the version of the entry that stores it. Other records, and those of a whole cluster, stay as they are.
+pub(super) fn stamp(view: &View, map: &MapView, table: MapId, record: Record, seq: Seq) -> Record {
+    let is_renumbered = view.restoring.as_ref().is_some_and(|open| !open.fills_cluster());
+    match is_renumbered && table == map.map.id && map.map.latest_of.is_none() {
+        true => Record::new(&Parts { row_version: RowVersion(seq.0), ..record.parts() }),
+        false => record,
+    }
+}
 
 /// The renumbering of the records that one partition has saved. The rows of a latest map must come before those of its parent.
 #[derive(Debug)]
@@ -70,7 +83,6 @@ impl Renumbering {
 
     /// The lineage of a binding whose revisions are forgotten is dropped: its id may be another's here.
     fn row(&self, restored: &RestoredMap, map: &MapView, record: &Record) -> Result<Record> {
-        let row_version = if map.map.latest_of.is_some() { SHOWN } else { RESTORED };
         let lineage = record.lineage().filter_map(|from| {
             let binding = *restored.bindings.get(&from.binding)?;
             Some(Lineage { binding, kept_from: from.kept_from.map(|_| RESTORED), ..from })
@@ -78,7 +90,7 @@ impl Renumbering {
         let value = self.with_creation(map, record)?;
         Ok(Record::new(&Parts {
             value: value.as_deref().unwrap_or(record.value()),
-            row_version,
+            row_version: RESTORED,
             source_mark: None,
             lineage: lineage.collect(),
             ..record.parts()
@@ -94,11 +106,11 @@ impl Renumbering {
         }
         let former = created(plan, record);
         let latest = map.latest.as_ref().and_then(|latest| latest.key_of(affinity_of(record.key())?));
-        let creation = match latest.and_then(|key| self.shown.get(key.packed())) {
-            Some(shown) if shown.0.cast_signed() == former => SHOWN.0.cast_signed(),
-            // Negative, in the former order of admission.
-            _ => former.saturating_sub_unsigned(self.last.0).saturating_sub(1),
-        };
+        let shown = latest.and_then(|key| self.shown.get(key.packed())).is_some_and(|it| shows(*it, former));
+        // Even and negative, in the former order of admission. A row from an earlier restore is even already, but for its flag.
+        let even = if former < 0 { former & !1 } else { former.saturating_mul(2) };
+        let creation =
+            even.saturating_sub_unsigned(self.last.0.saturating_add(1).saturating_mul(2)) | i64::from(shown);
         // Under the schema that the row has: a later one would say that it was written after columns were added.
         let schema =
             map.map.schemas().iter().find(|schema| schema.id() == row.schema_id()).unwrap_or(&plan.schema);

@@ -7,7 +7,10 @@ use embergrid_base::{
     types::{Error, MapId, PartitionId, Result},
 };
 
-use super::results::{Stored, outdated};
+use super::{
+    renumber::stamp,
+    results::{Stored, outdated},
+};
 use crate::{
     partition::{
         Change, MapView, WindowChange,
@@ -66,10 +69,10 @@ impl WritePath<'_> {
         }
         let restore = |new: Record| match table == table.marks() && is_high_water_mark(&new) {
             true => Some(Positions(log).raise(table, id_of(&new)?, &u64::of(Some(&new)))?.0),
-            false => log.latest_by_key(table, new.key()).is_none().then_some(Change::Put {
+            false => log.latest_by_key(table, new.key()).is_none().then(|| Change::Put {
                 map: table,
                 old: None,
-                new,
+                new: stamp(self.view, known, table, new, log.next_seq()),
             }),
         };
         Ok(Stored::new(rows.into_iter().filter_map(restore).collect()))

@@ -6,12 +6,12 @@
 use embergrid_base::{
     mutant::Mutant,
     row::{RowRef, Scalar},
-    types::{Key, KeyRef, MapId, RowVersion, Timestamp, affinity_of},
+    types::{Key, KeyRef, MapId, Timestamp, affinity_of},
 };
 
 use super::{entities::AdmittedEvent, log_writer::LogWriter};
 use crate::{
-    partition::{Change, Changes, LatestPlan, MapView, created},
+    partition::{Change, Changes, LatestPlan, MapView, created, jobs::renumber::shows},
     store::{Parts, Record},
 };
 
@@ -87,8 +87,7 @@ impl LogWriter<'_> {
 
     fn latest_showing<'v>(&self, parent: &'v MapView, row: &Record) -> Option<(&'v LatestPlan, Record)> {
         let (plan, latest) = self.latest_of(parent, affinity_of(row.key())?)?;
-        let version = RowVersion(created(parent.rolling.as_ref()?, row).cast_unsigned());
-        (latest.row_version() == version).then_some((plan, latest))
+        shows(latest.row_version(), created(parent.rolling.as_ref()?, row)).then_some((plan, latest))
     }
 }
 
