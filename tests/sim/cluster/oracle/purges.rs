@@ -1,36 +1,57 @@
 //! "After a purge, no file has a row that was replaced or removed before it", and only the answers from before it change (rule 96).
 
-use std::collections::BTreeSet;
+use std::{
+    collections::BTreeSet,
+    ops::Bound::{Included, Unbounded},
+};
 
 use embergrid_base::row::RowRef;
 use embergrid_base::types::{CatalogVersion, Error, MapId, RequestId};
 use embergrid_core::partition::{Answer, Change, Outcome};
+use embergrid_core::store::Record;
 
-use super::{History, Timeline};
+use super::{History, Timeline, sources::retained_in};
 use crate::cluster::draft::{Done, What};
 
 const PURGED: &str = "an erasure has purged";
 
 /// The packed rows that entries have replaced or removed, by the entries' maps and catalog versions. Its version makes each unique.
+/// A row that a tombstone retains (rule 97) lives until an entry drops it from there.
 pub(crate) fn dead_rows(
     of: &Timeline,
     is_purged: impl Fn(MapId, CatalogVersion) -> bool,
-) -> impl Iterator<Item = &[u8]> {
-    let changes = of.entries.iter().flat_map(|entry| entry.changes.iter().map(|change| (entry.view, change)));
-    changes.filter_map(move |(view, change)| match change {
-        Change::Put { map, old: Some(old), .. }
-        | Change::Remove { map, old }
-        | Change::Evict { map, old }
-        | Change::Expire { map, old } => (*map < MapId::HIDDEN && is_purged(*map, view)).then(|| old.bytes()),
-        _ => None,
-    })
+) -> BTreeSet<Vec<u8>> {
+    let retained = |table: MapId, mark: &Record| (table == table.marks()).then(|| retained_in(mark))?;
+    let mut dead = BTreeSet::new();
+    for entry in &of.entries {
+        for change in entry.changes.iter() {
+            if let Change::Put { map, old: Some(old), .. }
+            | Change::Remove { map, old }
+            | Change::Evict { map, old }
+            | Change::Expire { map, old } = change
+            {
+                let row = if *map < MapId::HIDDEN { Some(old.clone()) } else { retained(*map, old) };
+                dead.extend(
+                    row.filter(|_| is_purged(map.owner(), entry.view)).map(|row| row.bytes().to_vec()),
+                );
+            }
+        }
+        for (table, _, new) in entry.changes.iter().filter_map(Change::row) {
+            if let Some(row) = new.and_then(|new| retained(table, new)) {
+                dead.remove(row.bytes());
+            }
+        }
+    }
+    dead
 }
 
 /// The offset of the first of these rows in a file. No row is a prefix of another.
-pub(crate) fn find(rows: &BTreeSet<&[u8]>, file: &[u8]) -> Option<usize> {
+pub(crate) fn find(rows: &BTreeSet<Vec<u8>>, file: &[u8]) -> Option<usize> {
     (0..file.len()).find(|at| {
         let rest = &file[*at..];
-        rows.range::<&[u8], _>(..=rest).next_back().is_some_and(|row| rest.starts_with(row))
+        rows.range::<[u8], _>((Unbounded, Included(rest)))
+            .next_back()
+            .is_some_and(|row| rest.starts_with(row))
     })
 }
 

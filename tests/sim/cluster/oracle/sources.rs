@@ -166,7 +166,7 @@ impl Ledger {
 }
 
 /// The record after the event time of a tombstone. Other marks have no negative ids.
-fn retained_in(mark: &Record) -> Option<Record> {
+pub(super) fn retained_in(mark: &Record) -> Option<Record> {
     let is_tombstone = matches!(KeyRef::from_packed(mark.key()), Ok(KeyRef::I64(..0)));
     Record::from_packed(mark.value().get(8..).filter(|_| is_tombstone)?).ok()
 }
