@@ -206,13 +206,17 @@ impl World {
                 self.say(|| format!("partition {partition}: {is:?}"));
             }
             let machines = &self.machines;
+            // A reset may choose a copy in the memory of a node whose disk has failed. The disk gets it before the first commit.
+            let last = self.oracles.of(partition).timeline().entries.last();
+            let is_unwritten = was.start.inherited.is_some()
+                && last.is_none_or(|entry| entry.position.generation < was.generation);
             let is_alive = |replica: &embergrid_core::catalog::Replica| {
                 let machine = &machines[replica.node.0 as usize - 1];
                 let core = machine.process.as_ref().and_then(|process| process.core(partition));
-                let is_on_disk = self.plan.durable
-                    && !machine.is_unsynced
-                    && !machine.is_behind
-                    && !machine.disk.0.lock().was_damaged;
+                let lacks_generation =
+                    is_unwritten && before.member(replica.node).is_some_and(|member| member.has_disk_fault);
+                let is_incomplete = machine.is_unsynced || machine.is_behind || lacks_generation;
+                let is_on_disk = self.plan.durable && !is_incomplete && !machine.disk.0.lock().was_damaged;
                 is_on_disk || core.is_some_and(|core| core.reader().join() == replica.join)
             };
             losses::follows(&mut self.oracles, self.now_us, partition, was, is, is_alive)?;
