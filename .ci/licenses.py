@@ -13,6 +13,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 ROOT = Path(__file__).resolve().parent.parent
+VENDOR = ROOT / "src/server/console/assets/vendor"
 LICENSE_FILE = re.compile(r"(licen[cs]es?|unlicense|copying|copyright|notice)([-._].*)?(?<!\.rs|\.pm)", re.IGNORECASE)
 #: Parts of bundled C libraries that are not compiled, and Zstandard's GPL, to which its BSD licence is the alternative.
 NOT_USED = re.compile(r"(^|/)(contrib|debian|external|packaging|zlib-ng)/|^zstd/COPYING$")
@@ -58,17 +59,22 @@ def crates(features):
     files = {name: license_files(Path(it["manifest_path"]).parent) for name, it in by_name.items()}
     for name, package in sorted(by_name.items()):
         siblings = [other for other, it in by_name.items() if it["repository"] == package["repository"] is not None]
-        texts = files[name] or substitute(name, package["license"], {other: files[other] for other in siblings})
+        texts = files[name] or substitute(name, package, {other: files[other] for other in siblings})
         yield Component(name, package["license"], texts)
 
 
-def substitute(name, license, siblings):
-    """The texts for a crate that was published without any: those of a crate from its repository, or the Apache licence."""
+def substitute(name, package, siblings):
+    """The texts for a crate that was published without any: those of a crate from its repository, or the standard text."""
+    license = package["license"]
     for sibling, texts in siblings.items():
         if texts:
             return {f"{path} of {sibling}": text for path, text in texts.items()}
     if "Apache-2.0" in re.split(" OR |/", license):
         return {"no file; the standard text of Apache-2.0": (ROOT / "LICENSE").read_text("utf-8")}
+    if license == "MIT" and package["authors"]:
+        sample = min(VENDOR.glob("preact*/LICENSE")).read_text("utf-8")
+        terms = sample[sample.index("Permission is hereby granted") :]
+        return {"no file; the standard text of MIT": f"Authors: {', '.join(package['authors'])}\n\n{terms}"}
     raise SystemExit(f"{name} ({license}) has no licence file: give `substitute` in .ci/licenses.py its text")
 
 
@@ -79,7 +85,7 @@ def standard_library():
 
 
 def vendored():
-    for directory in sorted((ROOT / "src/server/console/assets/vendor").iterdir()):
+    for directory in sorted(VENDOR.iterdir()):
         yield Component(f"{directory.name} (JavaScript)", "see its text", {"LICENSE": (directory / "LICENSE").read_text("utf-8")})
     yield Component("Example data", "CC-BY-4.0", {"models/NOTICE": (ROOT / "models/NOTICE").read_text("utf-8")})
 
