@@ -8,7 +8,7 @@
 //! | `host`, `preview` | checks, dry runs and task reports for the service |
 //! | `source`, `sink` | the part of a task that is the same for all systems |
 //! | `dead_letters` | stores the records that a task gives up, and sends them again |
-//! | `backups` | takes scheduled backups, and keeps the files of any backup in S3 |
+//! | `backups`, `backup_names` | takes scheduled backups, and keeps the files of any backup in S3 |
 //! | `decode` | from the bytes of a record to its row |
 //! | `adapter` | the one place that chooses among the systems below |
 //! | `files`, `parquet`, `kafka`, `postgres`, `mqtt` | the systems |
@@ -16,6 +16,7 @@
 //! No error, status or log line here may show a record or a secret: those who see them may not be allowed to read the map.
 
 mod adapter;
+mod backup_names;
 mod backups;
 mod dead_letters;
 mod decode;

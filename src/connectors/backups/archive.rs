@@ -4,13 +4,14 @@ use std::{env, sync::Arc};
 
 use bytes::Bytes;
 
-use super::retention;
-use crate::{Options, files::Store};
+use crate::{Options, backup_names, files::Store};
 use embergrid_api::resource::connection::{ConnectionSpec, S3Connection, Serves};
-use embergrid_base::types::{Class, Error, Result};
+use embergrid_base::types::{Class, Error, Result, check_local_path};
 use embergrid_client::BackupStore;
 
 const S3_SCHEME: &str = "s3://";
+const LOCATIONS: &str =
+    "or write `s3://BUCKET/PREFIX`; for another store with the API of S3, also set AWS_ENDPOINT_URL";
 const ENVIRONMENT: &str = "the command reads AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY and AWS_REGION, and for another store than \
                            Amazon's also AWS_ENDPOINT_URL";
 
@@ -45,11 +46,7 @@ impl Archive {
     /// `invalid` if the URL has another scheme or no prefix, or this build lacks the feature `s3`.
     pub fn at_url(location: &str) -> Result<Option<Self>> {
         let Some(rest) = location.strip_prefix(S3_SCHEME) else {
-            return match location.contains("://") {
-                true => Err(Error::invalid("a backup is in a directory, or at `s3://BUCKET/PREFIX`")
-                    .hint("for another store with the API of S3, set AWS_ENDPOINT_URL")),
-                false => Ok(None),
-            };
+            return check_local_path(location.as_ref()).map(|()| None).map_err(|error| error.hint(LOCATIONS));
         };
         let (bucket, prefix) = rest.trim_end_matches('/').split_once('/').ok_or_else(|| {
             Error::invalid("expected `s3://BUCKET/PREFIX`").hint("give each backup a prefix of its own")
@@ -94,7 +91,7 @@ impl Archive {
 
     /// The newest complete backup that a schedule has written into its directory.
     pub async fn newest_scheduled(&self) -> Result<Option<Archive>> {
-        for name in self.names().await?.iter().rev().filter(|name| retention::is_name(name)) {
+        for name in self.names().await?.iter().rev().filter(|name| backup_names::is_name(name)) {
             let inner = self.within(name);
             if inner.is_complete().await? {
                 return Ok(Some(inner));

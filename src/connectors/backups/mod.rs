@@ -3,14 +3,13 @@
 //! It keeps no state. After a failover, the next node finds in the catalog that a backup is still due.
 
 mod archive;
-mod retention;
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use tokio::{task::JoinSet, time::sleep};
 
 pub use self::archive::Archive;
-use crate::{Options, files::Store};
+use crate::{Options, backup_names, files::Store};
 use embergrid_api::resource::{backup::BackupSpec, connection::ConnectionSpec};
 use embergrid_base::types::{Backoff, Error, Result};
 use embergrid_client::{BackupStore, BackupWriter};
@@ -98,7 +97,7 @@ impl Task {
             self.grid.time_of_day(),
             Archive::new(&self.options, &self.connection, schedule.directory().to_owned())?,
         );
-        let name = retention::name(at, self.grid.cluster());
+        let name = backup_names::name(at, self.grid.cluster());
         let new = all.within(&name);
         let bytes = match self.write(&new).await {
             Ok(bytes) => bytes,
@@ -151,7 +150,7 @@ impl Task {
 /// Deletes the incomplete backups before `newest`, and the complete ones beyond `keep`, which counts `newest`.
 async fn delete_surplus(all: &Archive, newest: &str, keep: u32) -> Result<()> {
     let mut kept = 1;
-    for name in retention::earlier(all.names().await?, newest) {
+    for name in backup_names::earlier(all.names().await?, newest) {
         let backup = all.within(&name);
         match kept < keep && backup.is_complete().await? {
             true => kept += 1,

@@ -12,7 +12,7 @@ use std::{
 
 use rustix::fs::{Mode, OFlags, openat};
 
-use crate::Options;
+use crate::{Options, backup_names};
 use embergrid_base::types::{Error, Result};
 
 /// Without `NONBLOCK`, opening a FIFO would wait for a writer.
@@ -23,6 +23,7 @@ pub(super) struct Confinement {
     roots: Vec<PathBuf>,
     private: Vec<PathBuf>,
     scope: Option<Scope>,
+    allows_backups: bool,
 }
 
 /// The limit for links in the directory of a connection.
@@ -52,7 +53,13 @@ impl Confinement {
             roots: options.roots.iter().map(resolve).collect(),
             private: options.data_dir.iter().chain(&options.secrets_dir).map(resolve).collect(),
             scope: None,
+            allows_backups: false,
         }
+    }
+
+    /// Sets whether the files of scheduled backups may be used.
+    pub(super) fn with_backups(self, allows_backups: bool) -> Self {
+        Confinement { allows_backups, ..self }
     }
 
     /// Narrows it to `directory`, in which links may lead only into the relative directories `targets`.
@@ -104,6 +111,17 @@ impl Confinement {
             return Err(Error::invalid(message).hint(
                 "a source follows links only within the `directory` and the `paths` of its connection, \
                  and a sink follows none",
+            ));
+        }
+        // The catalog keeps other connections away from the directory of a schedule, but it sees no links or mounts.
+        if !self.allows_backups && existing.iter().filter_map(|name| name.to_str()).any(backup_names::is_name)
+        {
+            return Err(Error::invalid(format!(
+                "{} is in a directory with the name of a scheduled backup",
+                path.display()
+            ))
+            .hint(
+                "only a connection with `serves = \"backups\"` may use it; if it is no backup, rename it",
             ));
         }
         resolved.map_err(|error| failed("open", path, error))

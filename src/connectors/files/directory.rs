@@ -38,8 +38,7 @@ pub(super) struct Directory {
     path: Arc<Path>,
     /// The relative directories that the connection allows; the empty path stands for all.
     allowed: Arc<[PathBuf]>,
-    /// The permissions of new subdirectories. Those of backups are private.
-    mode: Mode,
+    serves_backups: bool,
 }
 
 impl Directory {
@@ -48,17 +47,26 @@ impl Directory {
             Some(paths) => paths.iter().map(PathBuf::from).collect(),
             None => Arc::from([PathBuf::new()]),
         };
-        let mode = Mode::from_raw_mode(if connection.serves == Serves::Backups { 0o700 } else { 0o777 });
-        Directory { options: options.clone(), path: Path::new(&connection.directory).into(), allowed, mode }
+        let serves_backups = connection.serves == Serves::Backups;
+        Directory {
+            options: options.clone(),
+            path: Path::new(&connection.directory).into(),
+            allowed,
+            serves_backups,
+        }
+    }
+
+    fn confinement(&self) -> Confinement {
+        Confinement::new(&self.options).with_backups(self.serves_backups)
     }
 
     pub(super) fn for_reading(&self) -> Result<Confinement> {
-        Confinement::new(&self.options).within(&self.path, &self.allowed)
+        self.confinement().within(&self.path, &self.allowed)
     }
 
     /// Writes follow no link, because the catalog tells the files of connectors apart by their paths.
     fn for_writing(&self) -> Result<Confinement> {
-        Confinement::new(&self.options).within(&self.path, &[])
+        self.confinement().within(&self.path, &[])
     }
 
     /// Runs blocking calls off the runtime's threads.
@@ -72,7 +80,7 @@ impl Directory {
 
     /// Checks that it exists and may be read.
     pub(super) fn check(&self) -> Result<()> {
-        let resolved = Confinement::new(&self.options).resolve(&self.path)?;
+        let resolved = self.confinement().resolve(&self.path)?;
         fs::read_dir(resolved).map(drop).map_err(|error| failed("list", &self.path, error))
     }
 
@@ -82,7 +90,7 @@ impl Directory {
 
     /// A table in one of these relative directories, or above them within `connectors.roots`.
     pub(super) fn find_table(&self, directories: &[String]) -> Result<Option<Table>> {
-        let (within, roots) = (self.for_reading()?, Confinement::new(&self.options));
+        let (within, roots) = (self.for_reading()?, self.confinement());
         let resolved: Vec<_> =
             directories.iter().filter_map(|path| within.resolve(&self.path.join(path)).ok()).collect();
         let all: BTreeSet<_> = resolved.iter().flat_map(|path| path.ancestors()).collect();
@@ -165,9 +173,10 @@ impl Directory {
     fn create_directories(&self, path: &str) -> Result<OwnedFd> {
         let (confinement, mut full) = (self.for_writing()?, self.path.to_path_buf());
         let mut directory = confinement.open(&full)?;
+        let mode = Mode::from_raw_mode(if self.serves_backups { 0o700 } else { 0o777 });
         for name in path.split('/').filter(|name| !name.is_empty()) {
             full.push(name);
-            match mkdirat(&directory, name, self.mode) {
+            match mkdirat(&directory, name, mode) {
                 Err(Errno::EXIST) => {}
                 made => {
                     made.and_then(|()| fsync(&directory)).map_err(|error| failed("create", &full, error))?
@@ -302,6 +311,36 @@ mod tests {
         ] {
             assert!(refused.unwrap_err().message.contains("symbolic link"));
         }
+    }
+
+    #[test]
+    fn a_link_leads_no_other_connection_into_a_backup() {
+        let top = tempfile::tempdir().unwrap();
+        let (vault, link) = (top.path().join("vault"), top.path().join("link"));
+        fs::create_dir(&vault).unwrap();
+        std::os::unix::fs::symlink(&vault, &link).unwrap();
+        let options = Arc::new(Options { roots: vec![top.path().into()], ..Options::default() });
+        let own = Directory::new(
+            &options,
+            &FilesConnection { serves: Serves::Backups, ..connection(&vault, None) },
+        );
+        let other = Directory::new(&options, &connection(&link, None));
+        let [metadata, rows, new] = ["metadata.json", "0000-0000.rows", "new"]
+            .map(|name| format!("daily/20250301T023000.005Z-1a2b3c4d/{name}"));
+        assert!(
+            own.create(&metadata, b"x").unwrap()
+                && own.create(&rows, b"x").unwrap()
+                && own.open(&rows).is_ok()
+        );
+        for refused in [
+            other.open(&rows).map(drop),
+            other.create(&new, b"x").map(drop),
+            other.unlink(&rows, false),
+            options.read_file(vault.join(&metadata).to_str().unwrap(), 1).map(drop),
+        ] {
+            assert!(refused.unwrap_err().message.contains("scheduled backup"));
+        }
+        assert!(other.create("20250301T023000.005Z-export/1.csv", b"x").unwrap());
     }
 
     #[test]

@@ -3,32 +3,28 @@
 use embergrid_base::types::Timestamp;
 
 /// The name of a backup's directory, such as `20250301T023000.000Z-1a2b3c4d`. Names sort by time.
-pub(super) fn name(at: Timestamp, cluster: u64) -> String {
+pub(crate) fn name(at: Timestamp, cluster: u64) -> String {
     let second = Timestamp(at.0 - at.0.rem_euclid(1_000)).to_string().replace(['-', ':', 'Z'], "");
-    format!("{second}.{:03}Z{}", at.0.rem_euclid(1_000), suffix(cluster))
-}
-
-fn suffix(cluster: u64) -> String {
-    format!("-{:08x}", cluster >> 32)
+    format!("{second}.{:03}Z-{:08x}", at.0.rem_euclid(1_000), cluster >> 32)
 }
 
 /// Whether a name has the form of a [`name`].
-pub(super) fn is_name(name: &str) -> bool {
+pub(crate) fn is_name(name: &str) -> bool {
     cluster_of(name).is_some()
 }
 
-fn cluster_of(text: &str) -> Option<&str> {
-    let form = |time: &str| time.replace(|letter: char| letter.is_ascii_digit(), "0");
-    let (time, cluster) = text.split_once('-')?;
-    form(&name(Timestamp(0), 0)).starts_with(&format!("{}-", form(time))).then_some(cluster)
+fn cluster_of(name: &str) -> Option<&str> {
+    let (time, cluster) = name.split_once('-')?;
+    let form = time.bytes().map(|byte| if byte.is_ascii_digit() { b'0' } else { byte });
+    let is_id = cluster.len() == 8 && cluster.bytes().all(|byte| byte.is_ascii_hexdigit());
+    (is_id && form.eq(*b"00000000T000000.000Z")).then_some(cluster)
 }
 
 /// The names in a directory that are earlier backups of the cluster which has taken the backup `newest`, from the newest on. Nothing
 /// else is ever deleted: not the backups of another cluster, nor one that began later and may still be written.
-pub(super) fn earlier(mut names: Vec<String>, newest: &str) -> Vec<String> {
-    names.retain(|name| {
-        cluster_of(name).is_some_and(|cluster| Some(cluster) == cluster_of(newest)) && name.as_str() < newest
-    });
+pub(crate) fn earlier(mut names: Vec<String>, newest: &str) -> Vec<String> {
+    let Some(cluster) = cluster_of(newest) else { return Vec::new() };
+    names.retain(|name| cluster_of(name) == Some(cluster) && name.as_str() < newest);
     names.sort_unstable_by(|a, b| b.cmp(a));
     names
 }
