@@ -21,7 +21,8 @@ pub struct SecondOfTraffic {
     pub writes: u64,
     /// Successful reads of single rows.
     pub reads: u64,
-    /// Attempts at an operation that a node has refused, or has forwarded without a reply. Calls that reach no node are missing.
+    /// Attempts at an operation that a node has refused, or has forwarded without a reply. Conflicts, such as a failed condition, do
+    /// not count, nor do calls that reach no node.
     pub errors: u64,
     /// Rows that bindings have scored.
     pub scores: u64,

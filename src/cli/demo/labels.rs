@@ -8,8 +8,8 @@ use embergrid_client::Map;
 
 /// The number of payments that follow a fraud before it is reported.
 pub(super) const DELAY: u64 = 3 * PAYMENTS_PER_DAY;
-/// Payments that are held for review are left to the user. With `WHERE`, the console would count each of them as an error.
-const REPORT: &str = "SET is_fraud = CASE WHEN decision = 'review' THEN is_fraud ELSE true END";
+/// Payments that are held for review are left to the user.
+const REPORT: &str = "SET is_fraud = true WHERE decision IS DISTINCT FROM 'review'";
 
 /// Follows a stream of payments, and labels its frauds.
 pub(super) struct Labels(Peekable<Box<dyn Iterator<Item = Payment> + Send>>);

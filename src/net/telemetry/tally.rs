@@ -8,6 +8,7 @@ use super::{
     series::DURATION,
     traffic::TrafficCounters,
 };
+use embergrid_types::Class;
 
 /// The most pairs of map and kind that a tally holds. It searches them linearly.
 const MAX_TALLIES: usize = 16;
@@ -116,7 +117,12 @@ impl Counts {
     fn add_to_traffic(&self, kind: Kind, traffic: &TrafficCounters) {
         let succeeded = if kind == Kind::Get { &traffic.reads } else { &traffic.writes };
         for (outcome, count) in nonzero(&self.outcomes) {
-            if outcome == Outcome::Ok.index() { succeeded } else { &traffic.errors }.add(count);
+            match Outcome::ALL[outcome] {
+                Outcome::Ok => succeeded.add(count),
+                // The expected answer to a conditional write that loses.
+                Outcome::Refused(Class::Conflict) => {}
+                Outcome::Refused(_) => traffic.errors.add(count),
+            }
         }
         if kind != Kind::Get {
             nonzero(&self.buckets).for_each(|(bucket, count)| traffic.write_durations.add(bucket, count, 0));
@@ -132,7 +138,7 @@ fn nonzero(counts: &[u64]) -> impl Iterator<Item = (usize, u64)> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use embergrid_types::{Class, MapId};
+    use embergrid_types::MapId;
 
     #[test]
     fn a_flush_hands_over_once() {
@@ -153,6 +159,16 @@ mod tests {
         ] {
             assert!(text.lines().any(|found| found == line), "{line} is not in\n{text}");
         }
+    }
+
+    #[test]
+    fn a_conflict_has_its_series_but_is_no_error() {
+        let metrics = Arc::new(Metrics::new());
+        let mut tally = Tally::new(&metrics);
+        tally.count(Some((MapId(1), "m")), Kind::Execute, Outcome::Refused(Class::Conflict), 1);
+        tally.flush();
+        assert_eq!((metrics.traffic().writes, metrics.traffic().errors), (0, 0));
+        assert!(metrics.render().contains("outcome=\"conflict\"} 1\n"));
     }
 
     #[test]
