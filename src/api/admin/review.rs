@@ -20,7 +20,7 @@ pub struct SetLabel {
     pub affinity: Option<String>,
     /// The label's column.
     pub label: String,
-    /// The new value. Null takes the label back.
+    /// The new value, as in a row; a text has at most 2,048 bytes. Null takes the label back.
     #[serde(deserialize_with = "Parameter::deserialize")]
     pub value: Parameter,
     /// The value that it has now; by default null, so that only a row without this label gets one.

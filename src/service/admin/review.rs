@@ -1,12 +1,13 @@
 //! The calls of an analyst: labels, and drafts of rules.
 
 use futures_util::FutureExt;
+use serde_json::json;
 
 use super::rollouts::check_stable;
 use crate::{Caller, Context, Handle, Service, WriteOptions, offload::always_offload};
 use embergrid_api::admin::{DraftRules, Labelled, RulesDraft, SetLabel};
 use embergrid_base::{
-    row::{Parameter, Parameters, RowRef},
+    row::{Builder, Parameter, Parameters, RowRef, Scalar, Schema, set_json},
     types::{Class, Digest, Error, Key, Result, shown_name},
 };
 use embergrid_core::{
@@ -16,6 +17,10 @@ use embergrid_core::{
     filter::RowFilter,
     store::Record,
 };
+
+/// The longest value of a label. Three of them, escaped, must fit into the text of an update.
+const MAX_VALUE_BYTES: usize = 2_048;
+const BY_UPDATE: &str = "write it with `embergrid map update`";
 
 impl Handle<SetLabel> for Service {
     async fn handle(&self, cx: &mut Context, request: SetLabel) -> Result<Labelled> {
@@ -27,7 +32,6 @@ impl Handle<SetLabel> for Service {
         cx.act.add_details([format!("row {row_hash}: {}", change.describe())]);
         // The grant `label` allows no operation on rows.
         let (node, update) = (cx.caller.elevated(), change.update()?);
-        map.map.parse_update(&update, self.grid.time_of_day()).map_err(|_| change.misfit(&map.map))?;
         match self.execute(&node, &map, &key, update, WriteOptions::default()).boxed().await {
             Ok(_) => return Ok(Labelled { changed: true, row_hash }),
             Err(error) if error.class == Class::Conflict => {}
@@ -69,6 +73,10 @@ impl LabelChange {
             ))
             .hint(hint));
         }
+        let schema = map.schema().ok_or_else(|| Error::internal("a plain map has a label"))?;
+        let at = schema.require(&label)?;
+        let value = as_stored(schema, at, &value)?;
+        let previous = as_stored(schema, at, &previous).map_err(|error| error.within("previous"))?;
         let shown = match value {
             Parameter::Null => "null",
             Parameter::Bool(true) => "true",
@@ -92,16 +100,6 @@ impl LabelChange {
         ))
     }
 
-    /// The refusal of values of another type.
-    fn misfit(&self, map: &Map) -> Error {
-        let kind = map
-            .schema()
-            .and_then(|schema| schema.named(&self.label))
-            .map_or(String::new(), |column| column.kind.to_string());
-        Error::invalid(format!("the label `{}` has the type {kind}", self.label))
-            .hint("give `value` and `previous` that type, or null")
-    }
-
     fn sql(&self, text: &str) -> Result<String> {
         Ok(bind(text, &self.parameters)?.into_owned())
     }
@@ -123,6 +121,32 @@ impl LabelChange {
         Error::new(Class::Conflict, format!("the label `{}` of this row has {present} by now", self.label))
             .hint("nothing was changed; to correct it, give that value as `previous`, or `--previous`")
     }
+}
+
+/// Converts a value as a put does for the column `at`, so that it compares equal to the stored one.
+fn as_stored(schema: &Schema, at: usize, value: &Parameter) -> Result<Parameter> {
+    let mut builder = Builder::new(schema);
+    match value {
+        Parameter::Float(number) => builder.set(at, Scalar::F64(*number)),
+        Parameter::Bytes(bytes) => builder.set(at, Scalar::Bytes(bytes)),
+        Parameter::Timestamp(time) => builder.set(at, Scalar::Timestamp(*time)),
+        plain => set_json(&mut builder, at, &json!(plain)),
+    }?;
+    let row = builder.finish_partial()?;
+    let stored = RowRef::trusted(schema, &row)?.value(at);
+    let bytes = match stored {
+        Scalar::Str(text) => text.len(),
+        Scalar::Bytes(bytes) => bytes.len(),
+        Scalar::Vector(_) => {
+            return Err(Error::invalid("a label that is a vector cannot be compared").hint(BY_UPDATE));
+        }
+        _ => 0,
+    };
+    if bytes > MAX_VALUE_BYTES {
+        let message = format!("the value has {bytes} bytes, but this call takes at most {MAX_VALUE_BYTES}");
+        return Err(Error::invalid(message).hint(BY_UPDATE));
+    }
+    Ok(stored.into())
 }
 
 impl Handle<DraftRules> for Service {

@@ -62,7 +62,7 @@ async fn of_two_labels_one_wins_and_only_a_label_can_be_set() {
     let answers = join_all([true; 6].map(|value| set("fraud", json!(value), Value::Null))).await;
     assert!(answers.iter().all(|(status, _)| *status == 200), "{answers:?}");
     assert_eq!(answers.iter().filter(|(_, answer)| answer["changed"] == true).count(), 1);
-    assert!(set("fraud", json!("yes"), Value::Null).await.1.to_string().contains("has the type bool"));
+    assert!(set("fraud", json!("yes"), Value::Null).await.1.to_string().contains("`fraud` is bool"));
     for column in ["amount", "decision", "fraud_at"] {
         assert_eq!(set(column, Value::Null, Value::Null).await.0, 400, "{column}");
     }
@@ -72,6 +72,53 @@ async fn of_two_labels_one_wins_and_only_a_label_can_be_set() {
         line["user"] == "ann" && line["outcome"] == "done" && line.to_string().contains(&detail)
     };
     assert!(lines.iter().any(is_hers), "{lines:?}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_label_is_converted_as_in_a_put_before_it_is_compared() {
+    let guarded = Guarded::start().await;
+    let labels = ["f32", "i32", "str", "bytes", "timestamp"]
+        .map(|kind| format!("{{ name = 'a_{kind}', type = '{kind}', nullable = true, label = true }}"));
+    let map = format!(
+        "[map.m]\nkey = {{ name = 'id', type = 'i64' }}\ncolumns = [{{ name = 'x', type = 'i64' }}, {}]",
+        labels.join(", ")
+    );
+    assert_eq!(guarded.http(&admin(), "POST", "/v1/apply", &map).await.0, 200);
+    let map = guarded.client(&admin()).await.map("m").await.unwrap();
+    map.put(1, &json!({ "x": 1 })).await.unwrap();
+    let set = async |label: &str, value: &Value, previous: &Value| {
+        let body = json!({ "key": "1", "label": label, "value": value, "previous": previous });
+        post(&guarded, &admin(), "maps/m/label", body).await.1
+    };
+    for (label, value) in [
+        ("a_f32", json!(16_777_217)),
+        ("a_f32", json!(0.1)),
+        ("a_f32", json!("Infinity")),
+        ("a_i32", json!(2.0)),
+        ("a_str", json!("'".repeat(2_048))),
+        ("a_bytes", json!("AP8=")),
+        ("a_timestamp", json!(1_740_796_200_000_i64)),
+    ] {
+        let null = &Value::Null;
+        for (new, previous, changed) in
+            [(&value, null, true), (&value, null, false), (&value, &value, false), (null, &value, true)]
+        {
+            let answer = set(label, new, previous).await;
+            assert_eq!(answer["changed"], changed, "{label} from {previous} to {new}: {answer}");
+        }
+    }
+    for (label, value, refusal) in [
+        ("a_f32", json!(9_007_199_254_740_993_i64), "would be rounded"),
+        ("a_i32", json!(1.5), "is not an integer"),
+        ("a_str", json!("x".repeat(20_000)), "takes at most 2048"),
+    ] {
+        let answer = set(label, &value, &Value::Null).await;
+        assert!(answer.to_string().contains(refusal), "{answer}");
+    }
+    for (update, is_label) in [("SET x = 2", false), ("SET a_i32 = 2", true)] {
+        let absent = map.execute_on_key(2, update).await.unwrap_err();
+        assert_eq!(absent.to_string().contains("a label without a row"), is_label, "{absent}");
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -93,9 +93,17 @@ pub(super) fn choose_action<'a>(op: &'a Operation, current: Option<&Record>, map
         },
         Op::Update(update) => match current {
             Some(record) => RowAction::Update(record.clone(), update.clone()),
-            None => RowAction::Answer(Err(Box::new(
-                map.explain_missing_row(Error::not_found("there is no row to update")),
-            ))),
+            None => {
+                let error = Error::not_found("there is no row to update");
+                let mut labels =
+                    map.map.enrichment.labels.iter().filter_map(|label| map.map.schema()?.column(label));
+                let sets_label = labels.any(|at| update.assigns(at));
+                RowAction::Answer(Err(Box::new(if sets_label {
+                    map.explain_missing_row(error)
+                } else {
+                    error
+                })))
+            }
         },
         Op::Patch(patch) => match current {
             Some(record) => RowAction::Patch(record.clone(), patch),
