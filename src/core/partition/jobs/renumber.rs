@@ -17,18 +17,10 @@ use crate::{
     partition::{
         MapView, View, created,
         producers::{positions::id_of, tombstones::LAST_REBUILD},
+        replica::creation::{Creation, RESTORED},
     },
     store::{Lineage, Parts, Record},
 };
-
-/// The version of the first entry of a log. That is a cut-over, so no written row has it.
-const RESTORED: RowVersion = RowVersion(1);
-
-/// Whether the latest row of an entity shows its event with this creation (protocol rule 101). Restored events have negative
-/// creations, which no version can equal, so the one that is shown has an odd one.
-pub(crate) fn shows(latest: RowVersion, creation: i64) -> bool {
-    if creation < 0 { latest == RESTORED && creation % 2 != 0 } else { latest.0 == creation.cast_unsigned() }
-}
 
 /// Gives a renumbered row the version of the entry that stores it. Other records, and those of a whole cluster, stay as they are.
 pub(super) fn stamp(view: &View, map: &MapView, table: MapId, record: Record, seq: Seq) -> Record {
@@ -104,13 +96,9 @@ impl Renumbering {
         if row.is_null(plan.created) {
             return Ok(None);
         }
-        let former = created(plan, record);
         let latest = map.latest.as_ref().and_then(|latest| latest.key_of(affinity_of(record.key())?));
-        let shown = latest.and_then(|key| self.shown.get(key.packed())).is_some_and(|it| shows(*it, former));
-        // Even and negative, in the former order of admission. A row from an earlier restore is even already, but for its flag.
-        let even = if former < 0 { former & !1 } else { former.saturating_mul(2) };
-        let creation =
-            even.saturating_sub_unsigned(self.last.0.saturating_add(1).saturating_mul(2)) | i64::from(shown);
+        let latest = latest.and_then(|key| self.shown.get(key.packed()).copied());
+        let creation = Creation::decode(created(plan, record)).restored(self.last, latest).encode();
         // Under the schema that the row has: a later one would say that it was written after columns were added.
         let schema =
             map.map.schemas().iter().find(|schema| schema.id() == row.schema_id()).unwrap_or(&plan.schema);

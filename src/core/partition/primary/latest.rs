@@ -11,7 +11,7 @@ use embergrid_base::{
 
 use super::{entities::AdmittedEvent, log_writer::LogWriter};
 use crate::{
-    partition::{Change, Changes, LatestPlan, MapView, created, jobs::renumber::shows},
+    partition::{Change, Changes, LatestPlan, MapView, created, replica::creation::Creation},
     store::{Parts, Record},
 };
 
@@ -87,7 +87,8 @@ impl LogWriter<'_> {
 
     fn latest_showing<'v>(&self, parent: &'v MapView, row: &Record) -> Option<(&'v LatestPlan, Record)> {
         let (plan, latest) = self.latest_of(parent, affinity_of(row.key())?)?;
-        shows(latest.row_version(), created(parent.rolling.as_ref()?, row)).then_some((plan, latest))
+        let creation = Creation::decode(created(parent.rolling.as_ref()?, row));
+        creation.is_shown_by(latest.row_version()).then_some((plan, latest))
     }
 }
 

@@ -2,6 +2,7 @@
 
 pub(super) mod account;
 pub(super) mod core;
+pub(super) mod creation;
 pub(super) mod dormant;
 pub(super) mod entry;
 pub(super) mod env;
