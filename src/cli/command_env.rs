@@ -34,11 +34,16 @@ impl CommandEnv {
 
     /// Connects with several connections, which the callers share.
     pub(super) async fn connect_by(&self, connections: usize) -> Result<Client> {
+        Ok(Client::with_options(embergrid_client::Options { connections, ..self.client_options()? }).await?)
+    }
+
+    /// The addresses, the token and the trusted certificates of a client.
+    pub(super) fn client_options(&self) -> Result<embergrid_client::Options> {
         let options = embergrid_client::Options::new(self.addresses.iter().cloned());
         let (token, token_file) = token::find(|name| std::env::var_os(name))?;
         let token = token.map(TokenSource::Fixed).or(token_file.map(TokenSource::File));
         let tls = self.tls()?;
-        Ok(Client::with_options(embergrid_client::Options { connections, token, tls, ..options }).await?)
+        Ok(embergrid_client::Options { token, tls, ..options })
     }
 
     fn tls(&self) -> types::Result<Option<Tls>> {

@@ -1,15 +1,18 @@
 //! `embergrid map list`
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, time::Duration};
 
 use clap::Args;
 use futures_util::{StreamExt, stream};
 
 use crate::{command_env::CommandEnv, failure::Result, figures::count, table::Table};
 use embergrid_base::types::{Class, Error};
+use embergrid_client::{Client, Options};
 
 /// The number of maps that are counted at once.
 const CONCURRENT_COUNTS: usize = 16;
+/// How long a refused count is retried: through a failover, but not through a restore.
+const RETRY_FOR: Duration = Duration::from_secs(3);
 
 /// List the maps with their kind and size.
 #[derive(Debug, Args)]
@@ -18,7 +21,7 @@ pub(super) struct List {}
 
 impl List {
     pub(super) async fn run(self, env: &CommandEnv) -> Result {
-        let client = env.connect().await?;
+        let client = Client::with_options(Options { timeout: RETRY_FOR, ..env.client_options()? }).await?;
         let mut table = Table::new(["MAP", "KIND", "KEY", "COLUMNS", "BINDINGS", "EXPIRY", "ROWS"]);
         let maps = client.maps().await?;
         // The JSON has no sizes: counting takes the grant `read`, and every partition.
