@@ -18,6 +18,8 @@ use crate::wire::{from_status, v1};
 
 /// The chunk size: below the lowest message limit that a node can be configured with.
 const PIECE_BYTES: usize = 60 << 10;
+const RESUME: &str =
+    "run it again when the cluster is healthy, or give it up with `embergrid restore --abort`";
 
 /// The part of a backup that is restored.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -105,9 +107,11 @@ impl Client {
         };
         match tokio::try_join!(restored, send(backup, scope, sender, progress)) {
             Ok((restored, ())) => Ok(restored),
-            Err(error) if matches!(error.class, Class::Unavailable | Class::Deadline) => Err(error
-                .within("the restore has not finished")
-                .hint("run it again when the cluster is healthy, or give it up with `embergrid restore --abort`")),
+            Err(error) if matches!(error.class, Class::Unavailable | Class::Deadline) => {
+                let hint =
+                    error.hint.as_ref().map_or(RESUME.to_owned(), |first| format!("{first}; {RESUME}"));
+                Err(error.within("the restore has not finished").hint(hint))
+            }
             Err(error) => Err(error),
         }
     }
