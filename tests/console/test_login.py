@@ -67,6 +67,20 @@ def test_only_a_token_that_is_right_in_every_part_is_accepted(guarded):
     assert {what: get(guarded, "whoami", one).status for what, one in refused.items()} == dict.fromkeys(refused, 401)
 
 
+def test_the_newest_token_takes_back_a_group_that_an_older_one_has_stated(guarded):
+    provider, now = guarded.provider, int(time.time())
+
+    def may_write(age, *groups):
+        claims = {"iss": provider.issuer, "aud": "console", "sub": "mover", "groups": groups, "iat": now - age, "exp": now + 3600}
+        text = f"{encode({'alg': 'RS256', 'kid': 'first'})}.{encode(claims)}"
+        return "write:notes" in json.load(get(guarded, "whoami", f"{text}.{provider.request('/sign', text)}"))["grants"]
+
+    assert not may_write(30, "readers") and not may_write(10, "readers")
+    may_write(20, "readers", "applications")
+    assert not may_write(10, "readers")
+    assert not may_write(20, "readers", "applications")
+
+
 def test_a_stream_ends_when_its_token_does(guarded):
     def open_streams():
         token = guarded.provider.access_token(seconds=3)

@@ -1,8 +1,9 @@
 //! Rule 92: a read counts the pending events.
 
-use embergrid_base::types::Epoch;
+use embergrid_base::types::{Epoch, JoinId, NodeId};
 
 use super::*;
+use crate::catalog::{Configuration, Replica};
 use crate::partition::{JobBatch, JobWork, Origin, Read, RowId};
 
 impl Payments {
@@ -117,6 +118,17 @@ fn a_retry_that_arrives_after_a_third_primary_has_delivered_the_first_attempt_is
     let mut retry = Payments::void_read("a1", &[]);
     let event = retry.announcement.as_mut().unwrap();
     (event.tenure, event.earliest.epoch) = (Epoch(9), Epoch(9));
+    assert_eq!((map.answer_to(*retry.clone()), map.counted()), (None, Some(1)));
+
+    // The target steps down and is promoted again, which drops its soft state.
+    let sole = Configuration::clone(map.bench.core.configuration());
+    let other = Replica { join: JoinId(2), node: NodeId(2) };
+    let mut demoted = Configuration::sole(sole.generation, Epoch(2), other);
+    demoted.in_sync.extend(sole.in_sync.iter().copied());
+    map.input(Input::Configuration(Arc::new(demoted)));
+    assert!(!map.bench.core.is_serving());
+    map.input(Input::Configuration(Arc::new(Configuration { epoch: Epoch(3), ..sole })));
+    map.wait_until(2_000);
     assert_eq!((map.answer_to(*retry), map.counted()), (None, Some(1)));
 }
 
