@@ -140,7 +140,7 @@ impl Decider {
 fn compile(catalog: &Catalog, binding: &Binding, spec: &DecisionSpec) -> Result<Decider> {
     let (map, schema) = map_of(catalog, binding)?;
     let condition = |rule: &RuleSpec| {
-        compile_rule(catalog, binding, rule)
+        compile_rule(catalog, map, schema, rule)
             .map_err(|error| error.within(format_args!("rule `{}`", rule.name)))
     };
     let conditions = spec.rules.iter().map(condition).collect::<Result<Vec<_>>>()?;
@@ -172,13 +172,17 @@ fn compile(catalog: &Catalog, binding: &Binding, spec: &DecisionSpec) -> Result<
     })
 }
 
-/// Compiles the condition of one rule for a binding. An error does not name the rule.
-pub(super) fn compile_rule(catalog: &Catalog, binding: &Binding, rule: &RuleSpec) -> Result<Predicate> {
-    let (map, schema) = map_of(catalog, binding)?;
+/// Compiles the condition of one rule. An error does not name the rule.
+pub(super) fn compile_rule(
+    catalog: &Catalog,
+    map: &Map,
+    schema: &Schema,
+    rule: &RuleSpec,
+) -> Result<Predicate> {
     condition(map, schema, &rule.when, |score| check_awaited(catalog, map, score))
 }
 
-fn map_of<'c>(catalog: &'c Catalog, binding: &Binding) -> Result<(&'c Map, &'c Schema)> {
+pub(super) fn map_of<'c>(catalog: &'c Catalog, binding: &Binding) -> Result<(&'c Map, &'c Schema)> {
     let map = catalog.map(&binding.spec.map)?;
     Ok((map, map.schema().ok_or_else(|| Error::internal("a plain map has a binding"))?))
 }

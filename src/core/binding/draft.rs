@@ -1,6 +1,9 @@
 //! Drafts of rules: an editor needs the error of each rule, where an apply stops at the first.
 
-use super::{decider::compile_rule, preview};
+use super::{
+    decider::{compile_rule, map_of},
+    preview,
+};
 use crate::catalog::{Binding, BindingSpec, Catalog};
 use embergrid_api::{
     admin::{Done, DraftError, DraftRules, RulesDraft},
@@ -56,7 +59,8 @@ fn check_rule(catalog: &Catalog, stable: &Binding, present: &DecisionSpec, rules
     let alone =
         DecisionSpec { rules: namesake.into_iter().chain([rule]).cloned().collect(), ..present.clone() };
     alone.check()?;
-    compile_rule(catalog, stable, rule).map(drop)
+    let (map, schema) = map_of(catalog, stable)?;
+    compile_rule(catalog, map, schema, rule).map(drop)
 }
 
 fn located(rule: Option<usize>, error: Error) -> DraftError {

@@ -23,7 +23,7 @@ impl Caller {
         Caller { login, address, audit }
     }
 
-    /// The same user with all grants, for a request that the node makes once it has authorized this one.
+    /// Returns this caller with all grants, for a request that the node makes once it has authorized this one.
     pub(crate) fn elevated(&self) -> Caller {
         let user =
             self.user().map(|user| Arc::new(User { grants: [Grant::All].into(), ..User::clone(user) }));

@@ -33,7 +33,7 @@ const COPIED_PER_BYTE: usize = 256;
 #[derive(Debug, Default)]
 pub(crate) struct Inbox {
     /// The deliveries of this tick, sorted by map and source.
-    arrived: Vec<((MapId, PartitionId), Delivery)>,
+    arrived: Vec<(PartitionId, Delivery)>,
     /// The bytes of their events.
     bytes: usize,
     /// The acknowledgements that wait for the commit of an entry, oldest first.
@@ -81,10 +81,9 @@ impl Exchanges<'_> {
             }
         }
         // Every delivery begins with the oldest unacknowledged event, so the one that ends last has all that are new.
-        let (source, last) =
-            ((delivery.map, from), |it: &Delivery| it.events.last().map(OutboxEvent::number));
-        match inbox.arrived.binary_search_by_key(&source, |(source, _)| *source) {
-            Err(at) => inbox.arrived.insert(at, (source, delivery)),
+        let last = |it: &Delivery| it.events.last().map(OutboxEvent::number);
+        match inbox.arrived.binary_search_by_key(&(delivery.map, from), |(from, it)| (it.map, *from)) {
+            Err(at) => inbox.arrived.insert(at, (from, delivery)),
             Ok(at) if last(&delivery) > last(&inbox.arrived[at].1) => inbox.arrived[at].1 = delivery,
             Ok(_) => {}
         }
@@ -100,7 +99,7 @@ impl Exchanges<'_> {
         }
         let maps = &self.view.maps;
         let (mut folds, mut changes) = (FoldedEvents::new(), SmallVec::with_capacity(2 * arrived.len()));
-        for ((_, from), delivery) in arrived.iter().filter(|((map, _), _)| maps.contains_key(map)) {
+        for (from, delivery) in arrived.iter().filter(|(_, it)| maps.contains_key(&it.map)) {
             if let Some(mark) = self.take_new(*from, delivery, &mut folds) {
                 changes.push(mark);
             }
@@ -122,7 +121,7 @@ impl Exchanges<'_> {
         }
         // A repeat waits too: the entry that has its events may not be committed yet.
         let inbox = &mut self.log.maintenance.inbox;
-        for ((map, from), Delivery { events, .. }) in arrived.drain(..) {
+        for (from, Delivery { map, events, .. }) in arrived.drain(..) {
             let delivered = events.last().map(|last| Exchange::Delivered { map, upto: last.number() });
             inbox.acknowledgements.extend(delivered.map(|message| (self.log.head.seq, from, message)));
         }

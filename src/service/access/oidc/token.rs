@@ -215,7 +215,7 @@ impl Claims {
             .filter(|text| (1..=MAX_NAME_BYTES).contains(&text.len()) && !text.contains(char::is_control))
     }
 
-    /// A token without the claim says nothing about the groups, and must not take them away.
+    /// The groups of the user. A token without that claim is refused: it says nothing about the groups, and must not take them away.
     fn groups(&self, spec: &ProviderSpec) -> Result<impl Iterator<Item = &str>> {
         let groups = self.list(spec.groups_claim()).ok_or_else(|| {
             lacks(spec.groups_claim())

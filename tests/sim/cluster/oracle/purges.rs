@@ -21,28 +21,41 @@ pub(crate) fn dead_rows(
     of: &Timeline,
     is_purged: impl Fn(MapId, CatalogVersion) -> bool,
 ) -> BTreeSet<Vec<u8>> {
-    let retained = |table: MapId, mark: &Record| (table == table.marks()).then(|| retained_in(mark))?;
     let mut dead = BTreeSet::new();
     for entry in &of.entries {
-        for change in entry.changes.iter() {
-            if let Change::Put { map, old: Some(old), .. }
-            | Change::Remove { map, old }
-            | Change::Evict { map, old }
-            | Change::Expire { map, old } = change
-            {
-                let row = if *map < MapId::HIDDEN { Some(old.clone()) } else { retained(*map, old) };
-                dead.extend(
-                    row.filter(|_| is_purged(map.owner(), entry.view)).map(|row| row.bytes().to_vec()),
-                );
-            }
-        }
-        for (table, _, new) in entry.changes.iter().filter_map(Change::row) {
-            if let Some(row) = new.and_then(|new| retained(table, new)) {
-                dead.remove(row.bytes());
-            }
+        let purged = entry
+            .changes
+            .iter()
+            .filter_map(replaced)
+            .filter(|(table, _)| is_purged(table.owner(), entry.view));
+        let rows =
+            purged.filter_map(
+                |(table, old)| if table < MapId::HIDDEN { Some(old.clone()) } else { retained(table, old) },
+            );
+        dead.extend(rows.map(|row| row.bytes().to_vec()));
+        for row in
+            entry.changes.iter().filter_map(Change::row).filter_map(|(table, _, new)| retained(table, new?))
+        {
+            dead.remove(row.bytes());
         }
     }
     dead
+}
+
+/// The record that a change replaces or removes, with its table.
+fn replaced(change: &Change) -> Option<(MapId, &Record)> {
+    match change {
+        Change::Put { map, old: Some(old), .. }
+        | Change::Remove { map, old }
+        | Change::Evict { map, old }
+        | Change::Expire { map, old } => Some((*map, old)),
+        _ => None,
+    }
+}
+
+/// The row that a record retains, if it is a tombstone.
+fn retained(table: MapId, record: &Record) -> Option<Record> {
+    (table == table.marks()).then(|| retained_in(record))?
 }
 
 /// The offset of the first of these rows in a file. No row is a prefix of another.

@@ -108,7 +108,7 @@ function useChoices(map, { name, type }, typed) {
   // The list only grows, so a key keeps its meaning for as long as the tab is open.
   const [assigned, assign] = useStored(`classes.${map.name}.${name}.${type}`);
   const frequent = (data?.rows ?? []).map(([value]) => value).sort((a, b) => (a < b ? -1 : 1));
-  const classes = [...new Set([...(assigned ?? []), ...[...frequent, ...typed].filter((value) => type !== "bool" && value != null).map((value) => stringify(value))])].slice(0, MAX_CLASSES);
+  const classes = [...new Set([...(assigned ?? []), ...[...frequent, ...typed].filter((value) => value != null).map((value) => stringify(value))])].slice(0, MAX_CLASSES);
   useEffect(() => void (classes.length > 0 && assign(classes)), [classes.length]);
   if (type === "bool") return [{ key: "y", value: true }, { key: "n", value: false }];
   return classes.map((text, at) => ({ key: String(at + 1), value: parse(text) }));
