@@ -206,7 +206,7 @@ impl World {
                 self.say(|| format!("partition {partition}: {is:?}"));
             }
             let machines = &self.machines;
-            // A reset may choose a copy in the memory of a node whose disk has failed. The disk gets it before the first commit.
+            // A reset or a recovery may choose a copy in the memory of a node whose disk has failed. The disk gets it before the first commit.
             let last = self.oracles.of(partition).timeline().entries.last();
             let is_unwritten = was.start.inherited.is_some()
                 && last.is_none_or(|entry| entry.position.generation < was.generation);

@@ -35,6 +35,10 @@ impl World {
     /// Searches the files of the nodes that report the last enforced purge as done.
     pub(super) fn check_purged(&mut self) -> Verdict {
         let purge = &self.control.latest().purge;
+        // The catalog lists the map of a purge from its beginning, but the idempotency keys of that map keep their rows until it is enforced.
+        if self.plan.keyed && purge.is_pending() {
+            return Ok(());
+        }
         // A loss may bring a removed row back.
         let intact = (0..PARTITIONS).map(|at| self.oracles.of(PartitionId(at))).filter(|of| !of.is_waived());
         let is_purged = |map, view| purge.covers(self.plan.keyed.then_some(map), view);
