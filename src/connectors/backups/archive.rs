@@ -10,8 +10,7 @@ use embergrid_base::types::{Class, Error, Result, check_local_path};
 use embergrid_client::BackupStore;
 
 const S3_SCHEME: &str = "s3://";
-const LOCATIONS: &str =
-    "or write `s3://BUCKET/PREFIX`; for another store with the API of S3, also set AWS_ENDPOINT_URL";
+const LOCATIONS: &str = "name a directory, or write `s3://BUCKET/PREFIX`; for another store with the API of S3, also set AWS_ENDPOINT_URL";
 const ENVIRONMENT: &str = "the command reads AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY and AWS_REGION, and for another store than \
                            Amazon's also AWS_ENDPOINT_URL";
 

@@ -97,7 +97,7 @@ impl Task {
             self.grid.time_of_day(),
             Archive::new(&self.options, &self.connection, schedule.directory().to_owned())?,
         );
-        let name = backup_names::name(at, self.grid.cluster());
+        let name = backup_names::name(at, self.grid.cluster(), &self.name);
         let new = all.within(&name);
         let bytes = match self.write(&new).await {
             Ok(bytes) => bytes,
