@@ -25,16 +25,36 @@ pub struct Metadata {
     pub(super) next_schema: u32,
     pub(super) next_binding: u32,
     /// Above the job in any lineage, so a backup takes it after its rows.
-    pub next_job: u32,
+    pub(super) next_job: u32,
 }
 
 impl Metadata {
     /// Whether both define the same resources. The states and positions of connectors may differ, and so may jobs and backup schedules.
-    pub fn has_same_definitions(&self, other: &Metadata) -> bool {
+    pub(crate) fn has_same_definitions(&self, other: &Metadata) -> bool {
         let mut aligned = Metadata { next_job: self.next_job, ..other.clone() };
         aligned.stored.connectors.clone_from(&self.stored.connectors);
         aligned.stored.schedules.clone_from(&self.stored.schedules);
         *self == aligned && self.stored.connectors.has_same_specs(&other.stored.connectors)
+    }
+
+    /// The metadata of a backup that has begun with this, and has read its last rows under `last`. None if their definitions differ.
+    ///
+    /// Bindings may have new revisions: rows of several revisions also lie side by side in a running cluster. So no rollout fails a backup.
+    pub fn up_to(&self, last: &Metadata) -> Option<Metadata> {
+        let mut next = Metadata { next_binding: last.next_binding, next_job: last.next_job, ..self.clone() };
+        next.stored.bindings.clone_from(&last.stored.bindings);
+        next.stored.revision_logs.clone_from(&last.stored.revision_logs);
+        next.stored.reference_shares.clone_from(&last.stored.reference_shares);
+        if !self.stored.bindings.keys().eq(last.stored.bindings.keys()) || !next.has_same_definitions(last) {
+            return None;
+        }
+        // The first rows may name revisions that were forgotten since.
+        let logs = Arc::make_mut(&mut next.stored.revision_logs);
+        for (name, first) in self.stored.revision_logs.iter() {
+            let log = logs.entry(name.clone()).or_default();
+            *log = first.clone().into_iter().chain(std::mem::take(log)).collect();
+        }
+        Some(next)
     }
 
     /// The maps, by id.

@@ -236,11 +236,10 @@ impl Backup {
     fn summarize(&mut self) -> Result<BackupFile> {
         self.is_over = true;
         let catalog = self.grid.catalog();
-        if !catalog.metadata().has_same_definitions(&self.summary.metadata.0) {
-            return Err(Error::conflict("maps, models or bindings have changed during the backup")
-                .hint("run the backup again"));
-        }
-        self.summary.metadata.0.next_job = catalog.metadata().next_job;
+        self.summary.metadata.0 = self.summary.metadata.0.up_to(&catalog.metadata()).ok_or_else(|| {
+            Error::conflict("maps, models or bindings have changed during the backup")
+                .hint("run the backup again")
+        })?;
         self.summary.partly_erased.extend(partly_erased(&catalog));
         let json = serde_json::to_vec(&self.summary)
             .map_err(|error| Error::internal(format!("{METADATA}: {error}")))?;
