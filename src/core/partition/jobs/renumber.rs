@@ -6,7 +6,7 @@
 use std::collections::HashMap;
 
 use embergrid_base::{
-    row::{Editor, RowRef},
+    row::{CREATED, Editor, RowRef},
     types::{Error, MapId, Result, RowVersion, Seq, affinity_of},
 };
 
@@ -89,20 +89,17 @@ impl Renumbering {
         }))
     }
 
-    /// The packed row with a creation before every entry of this cluster; none if it states no creation.
+    /// The packed row with a creation before every entry of this cluster; none if the map has no rolling features.
     fn with_creation(&self, map: &MapView, record: &Record) -> Result<Option<Vec<u8>>> {
         let Some(plan) = &map.rolling else { return Ok(None) };
         let row = RowRef::trusted(&plan.schema, record.value())?;
-        if row.is_null(plan.created) {
-            return Ok(None);
-        }
         let latest = map.latest.as_ref().and_then(|latest| latest.key_of(affinity_of(record.key())?));
         let latest = latest.and_then(|key| self.shown.get(key.packed()).copied());
         let creation = Creation::decode(created(plan, record)).restored(self.last, latest).encode();
-        // Under the schema that the row has: a later one would say that it was written after columns were added.
-        let schema =
-            map.map.schemas().iter().find(|schema| schema.id() == row.schema_id()).unwrap_or(&plan.schema);
-        let column = schema.require(&plan.schema.columns()[plan.created].name)?;
+        // Under the schema that the row has, unless that is from before the map had rolling features.
+        let own = map.map.schemas().iter().find(|schema| schema.id() == row.schema_id());
+        let (schema, column) =
+            own.and_then(|own| Some((own, own.column(CREATED)?))).unwrap_or((&plan.schema, plan.created));
         let mut editor = Editor::new(schema, record.value())?;
         set_created(&mut editor, column, creation, is_windowless(row, plan.created))?;
         editor.finish().map(Some)
