@@ -5,11 +5,13 @@ use std::{fs, path::Path, time::Duration};
 use embergrid_api::resource::map::MapSpec;
 use embergrid_base::types::Class;
 use embergrid_client::{
-    BackupDirectory, BackupReader, Client, Options, RestoreScope,
+    BackupDirectory, BackupReader, BackupWriter, Client, Options, RestoreScope,
     admin::AbortRestore,
     wire::v1::{BackupPiece, RestoreRequest, admin_client::AdminClient},
 };
 use embergrid_core::catalog::Command;
+use embergrid_node::budget::Tenant;
+use embergrid_service::backup::Backup;
 use serde_json::json;
 use tempfile::TempDir;
 
@@ -214,15 +216,7 @@ async fn a_map_that_is_restored_twice_keeps_its_order_and_the_links_of_its_lates
         let backup = BackupReader::open(BackupDirectory::open(folder.path()).unwrap()).await.unwrap();
         client.restore_from(&backup, RestoreScope::Map { map, name }, drop).await.unwrap();
     };
-    let column = async |statement: &str| {
-        let body = json!({ "statement": statement }).to_string();
-        request(&cluster.nodes[0].address, "POST", "/v1/sql", &body)
-            .await
-            .1
-            .parse::<serde_json::Value>()
-            .unwrap()["rows"]
-            .clone()
-    };
+    let column = async |statement| select(&cluster, statement).await;
     for (id, pump) in [(2, "e"), (1, "e"), (3, "e"), (4, "f"), (0, "f")] {
         put("a", id, pump, 0).await;
     }
@@ -238,4 +232,113 @@ async fn a_map_that_is_restored_twice_keeps_its_order_and_the_links_of_its_lates
         json!([[2], [1], [3], [5]])
     );
     assert_eq!(column("SELECT id FROM c WHERE pump = 'f' ORDER BY __created").await, json!([[4], [0]]));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn rows_from_before_the_first_rolling_feature_keep_their_order_and_can_be_backfilled() {
+    const MAP: &str = "[map.a]
+        key = { name = 'id', type = 'i64', affinity = 'pump' }
+        columns = [{ name = 'pump', type = 'str' }, { name = 'at', type = 'timestamp' }]\n";
+    const ROLLING: &str =
+        "rolling = { entity = 'pump', time = 'at', features = [{ name = 'n', agg = 'count', over = '1d' }] }";
+    let (cluster, folder) = (Cluster::found(1).await, tempfile::tempdir().unwrap());
+    let (client, now) = (cluster.client(0).await, cluster.grid(0).time_of_day());
+    for (rolling, ids) in [("", &[3_i64, 1, 2][..]), (ROLLING, &[4])] {
+        call(&cluster, "POST", "apply", &format!("{MAP}{rolling}")).await;
+        for id in ids {
+            let row = json!({ "pump": "e", "at": now.0 });
+            client.map("a").await.unwrap().put(("e", *id), &row).await.unwrap();
+        }
+    }
+    client.backup(folder.path(), drop).await.unwrap();
+    let backup = BackupReader::open(BackupDirectory::open(folder.path()).unwrap()).await.unwrap();
+    client.restore_from(&backup, RestoreScope::Map { map: "a", name: "b" }, drop).await.unwrap();
+    for map in ["a", "b"] {
+        let job = client.map(map).await.unwrap().start_backfill().await.unwrap();
+        over(&client, job.job).await;
+        // A replay orders the events of one time by their keys.
+        let rows = select(&cluster, &format!("SELECT id, n FROM {map} ORDER BY __created")).await;
+        assert_eq!(rows, json!([[3, 2], [1, 0], [2, 1], [4, 3]]), "{map}");
+    }
+}
+
+/// A map, and the binding `limit` on it.
+fn with_rule(map: &str, limit: u32) -> String {
+    format!(
+        "[map.{map}]
+        key = {{ name = 'id', type = 'i64' }}
+        columns = [{{ name = 'x', type = 'i64' }}]
+        scores = [{{ name = 'outcome', type = 'str' }}, {{ name = 'rule', type = 'str' }}]
+        {}",
+        rule(map, limit)
+    )
+}
+
+fn rule(map: &str, limit: u32) -> String {
+    format!(
+        "[binding.limit]
+        map = '{map}'
+        decision = {{ column = 'outcome', rule_column = 'rule', rules = [{{ name = 'big', when = 'x > {limit}', then = 'no' }}], otherwise = 'ok', fallback = 'no' }}"
+    )
+}
+
+/// Makes a request that must succeed. An empty answer is null.
+async fn call(cluster: &Cluster, method: &str, path: &str, body: &str) -> serde_json::Value {
+    let (status, answer) = request(&cluster.nodes[0].address, method, &format!("/v1/{path}"), body).await;
+    assert!(status < 300, "{path}: {answer}");
+    answer.parse().unwrap_or_default()
+}
+
+async fn select(cluster: &Cluster, statement: &str) -> serde_json::Value {
+    call(cluster, "POST", "sql", &json!({ "statement": statement }).to_string()).await["rows"].take()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_rollout_during_a_backup_is_part_of_it() {
+    let (cluster, folder) = (Cluster::found(1).await, tempfile::tempdir().unwrap());
+    call(&cluster, "POST", "apply", &with_rule("a", 5)).await;
+    call(&cluster, "PUT", "maps/a/rows/1", r#"{"x": 3}"#).await;
+    let mut backup = Backup::begin(cluster.grid(0).clone(), Tenant::ANONYMOUS, false).await.unwrap();
+    call(&cluster, "POST", "bindings/limit/shadow", &json!({ "file": rule("a", 1) }).to_string()).await;
+    call(&cluster, "POST", "bindings/limit/promote", "{}").await;
+    call(&cluster, "PUT", "maps/a/rows/2", r#"{"x": 3}"#).await;
+    let directory = BackupDirectory::create(folder.path()).await.unwrap();
+    let mut writer = BackupWriter::new(&directory);
+    while let Some(file) = backup.next_file().await.unwrap() {
+        writer.write(file.name, file.content).await.unwrap();
+    }
+    writer.finish().await.unwrap();
+
+    let target = Cluster::found(1).await;
+    target.client(0).await.restore(folder.path(), drop).await.unwrap();
+    call(&target, "PUT", "maps/a/rows/3", r#"{"x": 3}"#).await;
+    assert_eq!(
+        select(&target, "SELECT rule FROM a ORDER BY id").await,
+        json!([["otherwise@1"], ["big@2"], ["big@2"]])
+    );
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_map_is_restored_although_the_name_of_its_binding_has_served_another() {
+    let (cluster, folder) = (Cluster::found(1).await, tempfile::tempdir().unwrap());
+    let client = cluster.client(0).await;
+    let unbind = async || call(&cluster, "DELETE", "resources/binding/limit", "").await;
+    call(&cluster, "POST", "apply", &with_rule("old", 1)).await;
+    unbind().await;
+    call(&cluster, "POST", "apply", &with_rule("new", 1)).await;
+    client.backup(folder.path(), drop).await.unwrap();
+    let backup = BackupReader::open(BackupDirectory::open(folder.path()).unwrap()).await.unwrap();
+    let restore = async |map| client.restore_from(&backup, RestoreScope::Map { map, name: map }, drop).await;
+    unbind().await;
+    for map in ["new", "old"] {
+        client.drop_map(map).await.unwrap();
+        restore(map).await.unwrap();
+    }
+
+    unbind().await;
+    client.drop_map("new").await.unwrap();
+    call(&cluster, "POST", "apply", &rule("old", 2)).await;
+    assert!(restore("new").await.unwrap_err().message.contains("has a binding `limit`"));
+    unbind().await;
+    assert!(restore("new").await.unwrap_err().message.contains("has a revision 2"));
 }

@@ -38,8 +38,8 @@ pub struct MapMetadata {
     pub metadata: Metadata,
     /// All ids that the lineage of its rows can be resolved with.
     pub(crate) binding_ids: BTreeSet<BindingId>,
-    /// The names of its bindings, and of the deleted ones whose revisions it keeps.
-    pub(crate) binding_names: BTreeSet<String>,
+    /// The numbers of its revisions, by the name of their binding, which may have been deleted.
+    pub(crate) revisions: BTreeMap<String, BTreeSet<u32>>,
 }
 
 /// The ids that a cluster has given to a map which is being restored.
@@ -78,14 +78,15 @@ impl Metadata {
         stored.maps.extend(family.map(|one| (one.id, Arc::new(renamed_map(one, &names)))));
         self.copy_bindings(map.id, &target, &mut stored);
         self.copy_models(&target, &mut stored);
-        let binding_names =
-            BTreeSet::from_iter(stored.bindings.keys().chain(stored.revision_logs.keys()).cloned());
+        let revisions = BTreeMap::from_iter(
+            stored.revision_logs.iter().map(|(name, log)| (name.clone(), log.keys().copied().collect())),
+        );
         names.values().try_for_each(|name| check_name("map", name))?;
-        binding_names.iter().try_for_each(|name| check_name("binding", name))?;
+        stored.bindings.keys().chain(revisions.keys()).try_for_each(|name| check_name("binding", name))?;
         let logged = stored.revision_logs.values().flat_map(BTreeMap::values).map(|revision| revision.id());
         let binding_ids =
             stored.bindings.values().flat_map(|binding| ids_of(binding)).chain(logged).collect();
-        Ok(MapMetadata { target, metadata: Metadata { stored, ..*self }, binding_ids, binding_names })
+        Ok(MapMetadata { target, metadata: Metadata { stored, ..*self }, binding_ids, revisions })
     }
 
     fn copy_bindings(&self, map: MapId, target: &MapTarget, to: &mut Stored) {

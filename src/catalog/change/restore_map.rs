@@ -43,13 +43,19 @@ pub(super) fn begin(
 fn check_names(catalog: &Catalog, part: &MapMetadata) -> Result<()> {
     let maps =
         part.metadata.stored.maps.values().map(|map| &map.name).filter(|name| catalog.map(name).is_ok());
-    let bindings = part.binding_names.iter().filter(|name| catalog.maps_of_revisions(name).next().is_some());
+    let bindings = part.metadata.stored.bindings.keys().filter(|name| catalog.binding(name).is_ok());
+    // The numbers of revisions continue over all maps that a binding's name has had.
+    let revisions = part.revisions.iter().filter_map(|(name, numbers)| {
+        let number = catalog.stored.revision_logs.get(name)?.keys().find(|it| numbers.contains(it))?;
+        Some(format!("a revision {number} of a binding `{name}`, on another map"))
+    });
     let mut taken = maps
         .map(|name| format!("a map `{name}`"))
-        .chain(bindings.map(|name| format!("revisions of a binding `{name}`")));
+        .chain(bindings.map(|name| format!("a binding `{name}`")))
+        .chain(revisions);
     taken.next().map_or(Ok(()), |what| {
         Err(Error::conflict(format!("the cluster has {what}, and a restore replaces nothing"))
-            .hint("restore the map under another name with `--as`, or delete the present map first"))
+            .hint("restore the map under another name with `--as`, or first delete what has that name"))
     })
 }
 
