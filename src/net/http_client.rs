@@ -68,7 +68,10 @@ impl Http {
         url: &str,
         form: Option<String>,
     ) -> std::result::Result<(StatusCode, serde_json::Value), AnyError> {
-        let mut request = Request::builder().uri(url);
+        // The firewalls in front of some providers refuse a request without a user agent.
+        let mut request = Request::builder()
+            .uri(url)
+            .header(header::USER_AGENT, concat!("embergrid/", env!("CARGO_PKG_VERSION")));
         if form.is_some() {
             request = request
                 .method(Method::POST)
