@@ -30,7 +30,7 @@ pub(super) struct Label {
     previous: Option<String>,
 }
 
-/// Reads a value as JSON, or else as a text. For a label of the type `str`, `12` and `true` are texts too.
+/// Reads a value as JSON, or else as a text. For a label of the type `str` or `bytes`, `12` and `true` are texts too.
 fn parse_value(text: String, is_text: bool) -> Parameter {
     match serde_json::from_str(&text) {
         Ok(value) if !is_text || matches!(value, Parameter::Null | Parameter::Str(_)) => value,
@@ -45,8 +45,9 @@ impl Label {
             (format!("set {label} of {key}"), format!("{label} of {key} has that value already"));
         let client = env.connect().await?;
         let schema = client.map(&map).await?.description().schema.clone();
-        let is_text =
-            schema.is_some_and(|schema| schema.named(&label).is_some_and(|it| it.kind == Kind::Str));
+        let is_text = schema.is_some_and(|schema| {
+            schema.named(&label).is_some_and(|it| matches!(it.kind, Kind::Str | Kind::Bytes))
+        });
         let (value, previous) =
             (parse_value(value, is_text), previous.map(|text| parse_value(text, is_text)));
         let reply = client.call(SetLabel { map, key, affinity, label, value, previous }).await?;

@@ -7,7 +7,7 @@ use super::rollouts::check_stable;
 use crate::{Caller, Context, Handle, Service, WriteOptions, offload::always_offload};
 use embergrid_api::admin::{DraftRules, Labelled, RulesDraft, SetLabel};
 use embergrid_base::{
-    row::{Builder, Parameter, Parameters, RowRef, Scalar, Schema, set_json},
+    row::{Builder, Kind, Parameter, Parameters, RowRef, Scalar, Schema, set_json},
     types::{Class, Digest, Error, Key, Result, shown_name},
 };
 use embergrid_core::{
@@ -75,7 +75,13 @@ impl LabelChange {
         }
         let schema = map.schema().ok_or_else(|| Error::internal("a plain map has a label"))?;
         let at = schema.require(&label)?;
+        if matches!(schema.columns()[at].kind, Kind::Vector(_)) {
+            return Err(Error::invalid("a label that is a vector cannot be compared").hint(BY_UPDATE));
+        }
         let value = as_stored(schema, at, &value)?;
+        if matches!(value, Parameter::Float(number) if number.is_nan()) {
+            return Err(Error::invalid("a label cannot be NaN").hint("null takes a label back"));
+        }
         let previous = as_stored(schema, at, &previous).map_err(|error| error.within("previous"))?;
         let shown = match value {
             Parameter::Null => "null",
@@ -137,9 +143,6 @@ fn as_stored(schema: &Schema, at: usize, value: &Parameter) -> Result<Parameter>
     let bytes = match stored {
         Scalar::Str(text) => text.len(),
         Scalar::Bytes(bytes) => bytes.len(),
-        Scalar::Vector(_) => {
-            return Err(Error::invalid("a label that is a vector cannot be compared").hint(BY_UPDATE));
-        }
         _ => 0,
     };
     if bytes > MAX_VALUE_BYTES {

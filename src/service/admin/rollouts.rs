@@ -173,8 +173,16 @@ impl Caller {
         if denied.class == Class::Denied && other.is_some_and(|other| stable.differs_only_in_rules(&other)) {
             return Ok(());
         }
-        Err(denied
-            .within("the grant `rules` covers only the shadow, guarded rollout and rollback of other rules"))
+        let denied = denied
+            .within("the grant `rules` covers only the shadow, guarded rollout and rollback of other rules");
+        Err(match action {
+            RolloutAction::Shadow(CandidateSource::File(_)) if denied.class == Class::Denied => denied.hint(format!(
+                "begin with the file that `embergrid get binding {}` prints, and change only `rules`, `otherwise` and `fallback`; \
+                 other changes take the grant `admin:{}`",
+                stable.name, stable.spec.map
+            )),
+            _ => denied,
+        })
     }
 
     /// Checks the grant `predict` for a candidate whose model the binding does not run yet, and returns that model.

@@ -109,6 +109,7 @@ async fn a_label_is_converted_as_in_a_put_before_it_is_compared() {
     }
     for (label, value, refusal) in [
         ("a_f32", json!(9_007_199_254_740_993_i64), "would be rounded"),
+        ("a_f32", json!("NaN"), "cannot be NaN"),
         ("a_i32", json!(1.5), "is not an integer"),
         ("a_str", json!("x".repeat(20_000)), "takes at most 2048"),
     ] {
