@@ -312,6 +312,8 @@ fn a_backup_brings_its_models_and_scores() {
     node.run(&["binding", "apply", &folder.path("binding")]).json();
     let load = |node: &Node| node.run(&["map", "load", "screening", "models/breast-cancer/data.csv"]).json();
     load(&node);
+    assert!(node.run(&["backup", "list"]).stderr.contains("write `./list`"));
+    assert!(node.run(&["backup", "verify", &backup]).stderr.contains("there is no directory"));
     node.run(&["backup", &backup]).json();
     assert_eq!(node.run(&["backup", &backup]).refusal(1)["class"], "conflict");
     assert_eq!(node.run(&["restore", &backup]).refusal(1)["class"], "conflict");

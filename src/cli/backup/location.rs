@@ -18,6 +18,12 @@ impl Location {
     /// A location for a new backup.
     pub(super) async fn create(location: &str) -> Result<Self> {
         match Archive::at_url(location)? {
+            // A guess at a command, such as `backup list`, must not leave all rows in a new directory.
+            None if location.chars().all(char::is_alphabetic) => {
+                Err(Error::invalid(format!("`embergrid backup` has no command `{location}`")).hint(format!(
+                    "to back up into that directory, write `./{location}`; `embergrid get backup` shows the scheduled backups"
+                )))
+            }
             None => BackupDirectory::create(Path::new(location)).await.map(Location::Directory),
             Some(archive) if archive.names().await?.is_empty() => Ok(Location::Bucket(archive)),
             Some(archive) => Err(Error::conflict(format!("`{}` is not empty", archive.location()))
@@ -28,8 +34,12 @@ impl Location {
     /// Opens the backup at a location. If that is the prefix of a schedule, the error names its newest complete backup.
     pub(crate) async fn open(location: &str) -> Result<BackupReader<Self>> {
         let Some(archive) = Archive::at_url(location)? else {
-            return BackupReader::open(Location::Directory(BackupDirectory::open(Path::new(location))?))
-                .await;
+            let path = Path::new(location);
+            if path.try_exists().is_ok_and(|exists| !exists) {
+                return Err(Error::invalid(format!("there is no directory `{location}` on this machine"))
+                    .hint("`embergrid get backup` shows where the last backup of each schedule is"));
+            }
+            return BackupReader::open(Location::Directory(BackupDirectory::open(path)?)).await;
         };
         if !archive.is_complete().await?
             && let Some(newest) = archive.newest_scheduled().await?

@@ -18,7 +18,7 @@ use embergrid_client::{BackupStore, BackupSummary};
 #[command(args_conflicts_with_subcommands = true, subcommand_negates_reqs = true)]
 #[command(after_help = "Example:\n  embergrid backup ./backups/monday")]
 pub(super) struct Backup {
-    /// A directory on this machine: new, empty, or left over from a failed backup. Or s3://BUCKET/PREFIX, with the credentials in
+    /// A directory on this machine, such as ./monday: new, empty, or left over from a failed backup. Or s3://BUCKET/PREFIX, with the credentials in
     /// the environment variables of AWS.
     #[arg(required = true)]
     location: Option<String>,

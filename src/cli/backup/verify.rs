@@ -4,11 +4,8 @@ use clap::Args;
 use serde_json::json;
 
 use super::{Location, answer};
-use crate::{
-    command_env::CommandEnv,
-    failure::Result,
-    figures::{bytes, count},
-};
+use crate::{command_env::CommandEnv, failure::Result, figures::bytes};
+use embergrid_base::types::counted;
 use embergrid_service::backup::{Contents, Verification};
 
 /// Read a backup through, and count its rows. It needs no cluster.
@@ -33,9 +30,12 @@ impl Verify {
         }
         bar.finish_and_clear();
         let Contents { taken_at, rows, users } = verification.finish()?;
-        let mut text =
-            format!("the backup is intact: {}, taken at {taken_at}, with {users} users", bytes(total));
-        text.extend(rows.iter().map(|(map, rows)| format!("\n{map}: {} rows", count(*rows))));
+        let mut text = format!(
+            "the backup is intact: {}, taken at {taken_at}, with {}",
+            bytes(total),
+            counted(users as u64, "user")
+        );
+        text.extend(rows.iter().map(|(map, rows)| format!("\n{map}: {}", counted(*rows, "row"))));
         let object =
             json!({ "bytes": total, "taken_at": taken_at.to_string(), "users": users, "rows": rows });
         answer(env, backup.summary(), object, text)
