@@ -170,13 +170,24 @@ def test_a_class_of_a_text_label_keeps_its_key(shop, open_console):
     assert dict(shop.sql("SELECT id, kind FROM pay WHERE kind IS NOT NULL")) == {1: "50", 91: "50", 92: "3-D Secure", 93: "3-D Secure"}
 
 
-def test_a_backtest_warns_of_more_changes_than_a_guard_allows(shop, open_console):
+def test_a_backtest_warns_of_the_guards_and_the_page_shows_their_rollback(shop, open_console):
     console = open_console(shop.nodes[0].address, shop.token)
     console.go("rules")
     console.main.get_by_label("When").fill("amount > 30")
     console.shows("Start shadow")
     console.main.get_by_role("button", name="Run backtest").click()
-    console.shows("60 of 100 compared rows", "rolled back if more than 50 %")
+    console.shows("60 of 100 compared rows", "rolled back if more than 50 %", "factor of 1.5, as those of approve do")
+
+    console.excuse("status of 409")
+    shop.apply(PAYMENTS.replace("max_changed = 0.5", "max_changed = 0.9"))
+    console.shows("It has the same rules")
+    console.main.get_by_role("button", name="Continue from revision 2").click()
+    console.act(console.main, "Start shadow")
+    console.act(console.main, "Start rollout")
+    console.shows("is being rolled out")
+    batches = iter(range(100, 10**6, 100))
+    eventually(lambda: pay(shop, next(batches)) or console.main.get_by_text("rolled back by a guard").is_visible())
+    console.check_accessibility()
 
 
 def test_any_entity_has_a_timeline_and_an_export_holds_no_formula(shop, open_console):

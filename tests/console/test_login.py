@@ -109,7 +109,19 @@ def test_a_login_returns_to_its_page_and_one_with_another_state_is_refused(guard
     expect(console.page.get_by_role("banner")).to_contain_text("corp:reader@example.com")
     assert console.page.url == f"{console.origin}/ui/#/maps/notes"
 
+    console.page.evaluate("sessionStorage.setItem('embergrid.draft.limits.reader', '{}')")
     console.page.get_by_role("button", name="Log out").click()
+    assert console.page.evaluate("sessionStorage.length") == 0
+    console.page.get_by_role("button", name="Log in with corp").click()
+    expect(console.page.get_by_placeholder("and password")).to_be_visible()
+
+
+def test_a_refused_login_can_be_repeated_with_another_account(guarded, open_console):
+    console = open_console(guarded.nodes[0].address)
+    console.go("maps/notes")
+    console.excuse("status of 401")
+    guarded.provider.log_in(console, "stranger")
+    console.shows("no group that has grants")
     console.page.get_by_role("button", name="Log in with corp").click()
     expect(console.page.get_by_placeholder("and password")).to_be_visible()
 

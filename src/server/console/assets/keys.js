@@ -7,7 +7,7 @@ export function useKeys(actions) {
   useLayoutEffect(() => {
     function onKey(event) {
       const isTyping = event.target.closest?.("input, textarea, select, dialog");
-      if (event.key === "Escape" && !event.target.closest?.("dialog")) event.target.blur?.();
+      if (isTyping && event.key === "Escape" && !event.target.closest("dialog")) event.target.blur();
       if (isTyping || event.repeat || event.ctrlKey || event.metaKey || event.altKey || !actions[event.key]) return;
       event.preventDefault();
       actions[event.key]();

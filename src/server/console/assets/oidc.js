@@ -45,6 +45,8 @@ export async function finishLogin() {
   history.replaceState(null, "", location.pathname + (attempt?.route ?? ""));
   check(answer, attempt);
   const body = { provider: attempt.provider, code: answer.get("code"), code_verifier: attempt.verifier, redirect_uri: redirectUri(), nonce: attempt.nonce };
+  // If the node refuses this account, the next login must let the user choose another.
+  noteLogout();
   const { token } = await request("POST", "login", { body, bearer: null });
   localStorage.removeItem(HAS_LOGGED_OUT);
   return token;

@@ -26,7 +26,7 @@ export const Session = createContext(null);
  */
 export const useSession = () => useContext(Session);
 
-/** State in the storage of the tab, so that it outlasts a visit to another page, and a new login of the same user. */
+/** State in the storage of the tab, so that it outlasts a visit to another page, and the expiry of a token, but no logout. */
 export function useStored(name) {
   const key = `embergrid.${name}.${useSession().identity.user ?? ""}`;
   const [value, setValue] = useState(() => JSON.parse(sessionStorage.getItem(key)));
@@ -43,7 +43,8 @@ export function useSessionState() {
       return JSON.stringify(after) === JSON.stringify(before) ? before : after;
     });
   const restart = (changes) => (update({ wasRevoked: false, ...changes }), setGeneration((before) => before + 1));
-  const forget = () => (token.forget(), restart({ identity: null, needsToken: true }));
+  // Beside the token, the storage has drafts and values of labels.
+  const forget = () => (sessionStorage.clear(), restart({ identity: null, needsToken: true }));
 
   useEffect(() => {
     const beat = async (signal) => {

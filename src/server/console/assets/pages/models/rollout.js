@@ -9,7 +9,7 @@ import { cli } from "../../quote.js";
 import { useSession } from "../../session.js";
 import { Action } from "../../ui/action.js";
 import { html } from "../../ui/html.js";
-import { Badge, Card, Empty, Facts, Message } from "../../ui/layout.js";
+import { Badge, Card, Empty, Facts, Message, Notice } from "../../ui/layout.js";
 import { Outcome } from "../../ui/table.js";
 
 /** The defaults of `[rollout]`. A test compares them with the node's. */
@@ -27,6 +27,7 @@ export function Rollout({ binding, revisions, models }) {
   const { spec, status } = binding;
   const [previous, candidate] = ["previous", "candidate"].map((state) => revisions.find((one) => one.state === state));
   const tried = candidate && candidate.revision === status.candidate?.revision ? { ...candidate, ...status.candidate } : null;
+  const newest = revisions.at(-1);
   const grant = `admin:${spec.map}`;
   const stable = revisions.find((one) => one.state === "stable");
   // The node decides; this only disables the buttons that it would refuse.
@@ -41,6 +42,7 @@ export function Rollout({ binding, revisions, models }) {
         ${!status.candidate && previous && html`<div class="tools"><${RollBackStable} binding=${binding} previous=${previous} grant=${grantFor(previous)} /></div>`}
       <//>
       <${Card} title=${html`Candidate ${tried && html`<${Badge} tone="warn">revision ${tried.revision}<//>`}`}>
+        ${newest?.state === "rolled_back" && html`<${Notice} tone="warn">Revision ${newest.revision}, at ${time(newest.at)} UTC: <${Message} text=${newest.event} /><//>`}
         ${tried ? html`<${Candidate} binding=${binding} candidate=${tried} grant=${grant} guardedGrant=${grantFor(tried)} />` : html`<${NoCandidate} binding=${binding} models=${models} grant=${grant} />`}
         <${MissingGrant} map=${spec.map} />
       <//>

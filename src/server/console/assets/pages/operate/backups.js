@@ -16,9 +16,10 @@ const COLUMNS = [
   { title: "Schedule", cell: ({ name }) => html`<strong>${name}</strong>` },
   { title: "State", cell: (schedule) => html`<${Badge} tone=${stateOf(schedule)[1]}>${stateOf(schedule)[0]}<//>` },
   { title: "Every", cell: ({ spec }) => spec.every },
+  { title: "Keeps", kind: "number", cell: ({ spec }) => spec.keep },
   { title: "Age of the last", kind: "number", cell: ({ status }) => seconds(status.age_s) },
   { title: "Size", kind: "number", cell: ({ status }) => bytes(status.bytes) },
-  { title: "Next (UTC)", cell: ({ status }) => time(status.next_at) },
+  { title: "Next due (UTC)", cell: ({ status }) => time(status.next_at) },
   { title: "Last backup", kind: "text", cell: ({ status }) => (status.last ? html`<code>${status.last}</code>` : UNKNOWN) },
 ];
 

@@ -56,10 +56,19 @@ export function Backtest({ map, binding: { name: binding, spec }, file }) {
     <//>`;
 }
 
-function BeyondGuard({ spec, changed, compared }) {
-  const limit = limitsOf(spec).max_changed;
-  return changed > limit * compared && html`
-    <${Notice} tone="warn">A guarded rollout is rolled back if more than ${percent(limit)} of the decisions change. Change the rules in smaller steps, or ask for a higher <code>max_changed</code>.<//>`;
+/** Warns of each guard that would roll the draft back, if live writes are like the stored rows. */
+function BeyondGuard({ spec, changed, compared, decisions }) {
+  const { max_changed: maxChanged, max_ratio: maxRatio, exempt } = limitsOf(spec);
+  const rowsOf = (matches) => decisions.filter(matches).reduce((sum, { rows }) => sum + rows, 0);
+  const isBeyond = (outcome) => {
+    const [before, after, kept] = [["baseline"], ["candidate"], ["baseline", "candidate"]].map((sides) => rowsOf((pair) => sides.every((side) => pair[side] === outcome)));
+    return Math.max(before, after) > maxRatio * Math.min(before, after) || before - kept > maxRatio * kept;
+  };
+  const outcomes = [...new Set(decisions.flatMap(({ baseline, candidate }) => [baseline, candidate]))].filter((outcome) => !exempt.includes(outcome) && isBeyond(outcome));
+  const warn = (condition, setting) => html`<${Notice} tone="warn">A guarded rollout is rolled back if ${condition}. Change the rules in smaller steps, or ask for a higher <code>${setting}</code>.<//>`;
+  return html`
+    ${changed > maxChanged * compared && warn(`more than ${percent(maxChanged)} of the decisions change`, "max_changed")}
+    ${outcomes.length > 0 && warn(`the rows of an outcome change by more than a factor of ${maxRatio}, as those of ${outcomes.join(" and ")} do`, "max_ratio")}`;
 }
 
 function Quality({ labelled, positives, unlabelled, outcomes }) {

@@ -9,7 +9,7 @@ import { useStored } from "../../session.js";
 const TYPING_MS = 300;
 
 const rulesOf = ({ rules, otherwise, fallback }) => ({ rules: rules.map(({ name, when, then }) => ({ name, when, then })), otherwise, fallback });
-const areEqual = (one, other) => JSON.stringify(rulesOf(one)) === JSON.stringify(rulesOf(other));
+export const areEqual = (one, other) => JSON.stringify(rulesOf(one)) === JSON.stringify(rulesOf(other));
 
 /**
  * - `draft`: `rules`, `otherwise`, `fallback`, and the stable `revision` that it began with. Without edits it follows the binding.

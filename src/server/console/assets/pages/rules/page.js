@@ -13,7 +13,7 @@ import { useRevisionLog } from "../models/binding.js";
 import { Comparison } from "../models/comparison.js";
 import { Rollout, Rules } from "../models/rollout.js";
 import { Backtest } from "./backtest.js";
-import { useCheck, useDraft } from "./draft.js";
+import { areEqual, useCheck, useDraft } from "./draft.js";
 import { Editor } from "./editor.js";
 
 export function RulesPage({ params }) {
@@ -40,8 +40,7 @@ function Workbench({ map, binding, models }) {
     <${Card} title=${title} note="The first rule that is true decides. A condition is SQL over the row's columns and scores."
       tools=${isEdited && html`<button class="small" onClick=${discard}>Discard the draft</button>`}>
       ${isOutdated && html`
-        <${Notice} tone="bad">Conflict: revision ${revision} has become stable since you began. A rollout of your draft would replace its rules, which are:<//>
-        <${Rules} decision=${spec.decision} other=${draft} />
+        <${Conflict} binding=${binding} draft=${draft} revisions=${revisionLog.data?.revisions ?? []} />
         <div><button onClick=${() => edit({ revision })}>Continue from revision ${revision}, with my rules</button></div>`}
       <${Editor} draft=${draft} errors=${result?.errors ?? []} edit=${edit} />
       ${error && html`<${Problem} error=${error} />`}
@@ -55,8 +54,19 @@ function Workbench({ map, binding, models }) {
     ${candidate && html`<${Comparison} binding=${binding} />`}`;
 }
 
+function Conflict({ binding: { spec, status: { revision } }, draft, revisions }) {
+  const former = revisions.find((one) => one.revision === draft.revision)?.spec.decision;
+  if (former && areEqual(former, spec.decision)) {
+    return html`<${Notice} tone="warn">Revision ${revision} has become stable since you began. It has the same rules, but another model or other settings.<//>`;
+  }
+  return html`
+    <${Notice} tone="bad">Conflict: revision ${revision} has become stable since you began. A rollout of your draft would replace its rules, which are:<//>
+    <${Rules} decision=${spec.decision} other=${draft} />`;
+}
+
 /** `file` is the draft, unless it has errors or no changes. */
 function StartShadow({ binding: { name, spec, status: { candidate } }, revision, file }) {
+  if (candidate?.guarded) return html`<p>Revision ${candidate.revision} is being rolled out. Its progress is below.</p>`;
   if (candidate) return html`<p>Revision ${candidate.revision} is the candidate. Roll it out below, or roll it back to try another draft.</p>`;
   if (!file) return html`<p class="muted">A changed draft without errors can be compared on live writes, and then rolled out.</p>`;
   return html`
