@@ -342,3 +342,22 @@ async fn a_map_is_restored_although_the_name_of_its_binding_has_served_another()
     unbind().await;
     assert!(restore("new").await.unwrap_err().message.contains("has a revision 2"));
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_restored_binding_shows_its_own_revisions_although_another_map_has_later_ones() {
+    let (cluster, folder) = (Cluster::found(1).await, tempfile::tempdir().unwrap());
+    let client = cluster.client(0).await;
+    for map in ["old", "new"] {
+        call(&cluster, "POST", "apply", &with_rule(map, 1)).await;
+        client.backup(&folder.path().join(map), drop).await.unwrap();
+        call(&cluster, "DELETE", "resources/binding/limit", "").await;
+    }
+    client.drop_map("old").await.unwrap();
+    let backup =
+        BackupReader::open(BackupDirectory::open(&folder.path().join("old")).unwrap()).await.unwrap();
+    client.restore_from(&backup, RestoreScope::Map { map: "old", name: "old" }, drop).await.unwrap();
+    assert_eq!(
+        call(&cluster, "GET", "bindings/limit/revisions", "").await["revisions"][0]["state"],
+        "stable"
+    );
+}

@@ -39,7 +39,7 @@ impl Metadata {
 
     /// The metadata of a backup that has begun with this, and has read its last rows under `last`. None if their definitions differ.
     ///
-    /// Bindings may have new revisions: rows of several revisions also lie side by side in a running cluster. So no rollout fails a backup.
+    /// Bindings may have new revisions: rows of several revisions also lie side by side in a running cluster.
     pub fn up_to(&self, last: &Metadata) -> Option<Metadata> {
         let mut next = Metadata { next_binding: last.next_binding, next_job: last.next_job, ..self.clone() };
         next.stored.bindings.clone_from(&last.stored.bindings);

@@ -57,14 +57,15 @@ impl RevisionBatch {
         batches.into_values().collect()
     }
 
-    /// Adds the revisions to the logs, under new ids if one map is `restored`.
+    /// Adds the revisions to the logs, under new ids if one map is `restored`. A number that another map has taken since the restore
+    /// began stays that map's.
     pub(crate) fn add_to(&self, logs: &mut RevisionLogs, restored: Option<&RestoredMap>) {
         for (name, number, revision) in &self.0 {
             let mut revision = Revision::clone(revision);
             if let Some(restored) = restored {
                 (revision.id, revision.map) = (restored.binding(revision.id), restored.map(revision.map));
             }
-            logs.entry(name.clone()).or_default().insert(*number, Arc::new(revision));
+            logs.entry(name.clone()).or_default().entry(*number).or_insert(Arc::new(revision));
         }
     }
 }
@@ -222,10 +223,15 @@ impl Catalog {
         self.stored.revision_logs.values().flat_map(BTreeMap::values).map(|revision| revision.bytes).sum()
     }
 
-    /// The map of each revision under a binding's name, from the newest.
+    /// The map of each revision under a binding's name, from the newest. The binding's present map comes first: after the restore of
+    /// a map, another may have later revisions.
     pub fn maps_of_revisions(&self, name: &str) -> impl Iterator<Item = &Arc<Map>> {
         let all = self.stored.revision_logs.get(name).into_iter().flat_map(|all| all.values().rev());
-        all.filter_map(|revision| self.stored.maps.get(&revision.map))
+        let present = self.stored.bindings.get(name).map(|binding| binding.map);
+        present
+            .into_iter()
+            .chain(all.map(|revision| revision.map))
+            .filter_map(|map| self.stored.maps.get(&map))
     }
 
     /// The revisions of a map's binding, which may have been deleted.

@@ -100,8 +100,11 @@ impl Renumbering {
         let own = map.map.schemas().iter().find(|schema| schema.id() == row.schema_id());
         let (schema, column) =
             own.and_then(|own| Some((own, own.column(CREATED)?))).unwrap_or((&plan.schema, plan.created));
-        let mut editor = Editor::new(schema, record.value())?;
-        set_created(&mut editor, column, creation, is_windowless(row, plan.created))?;
-        editor.finish().map(Some)
+        let edited = Editor::new(schema, record.value()).and_then(|mut editor| {
+            set_created(&mut editor, column, creation, is_windowless(row, plan.created))?;
+            editor.finish()
+        });
+        // A row at the size limit has no room for the column. It loses its place in the order, but is restored.
+        if row.is_null(plan.created) { Ok(edited.ok()) } else { edited.map(Some) }
     }
 }
