@@ -1,7 +1,7 @@
-//! Backup schedules, and the connections that they use.
+//! Backup schedules, the connections that they use, and restored resources.
 
-use super::connector_tests::{apply, founded};
-use crate::{Catalog, Command, CompleteBackup, RestoreStep};
+use super::connector_tests::{apply, founded, parse};
+use crate::{Catalog, Command, CompleteBackup, MapTarget, RestoreStep};
 use embergrid_base::types::Timestamp;
 
 const SCHEDULE: &str = "
@@ -73,4 +73,31 @@ fn a_restored_cluster_does_not_write_among_the_backups_of_the_original() {
         .unwrap();
     catalog.apply(&Command::Restore(catalog.end_of_restore())).unwrap();
     assert_eq!(catalog.backup_schedules()["hourly"].due_at(Timestamp(0)), None);
+}
+
+#[test]
+fn an_apply_during_the_restore_of_a_map_does_not_replace_the_event_of_its_revision() {
+    const RULES: &str = "
+        [map.m]
+        key = { name = 'id', type = 'i64' }
+        columns = [{ name = 'x', type = 'i64' }]
+        scores = [{ name = 'outcome', type = 'str' }]
+        [binding.b]
+        map = 'm'
+        decision = { column = 'outcome', rules = [{ name = 'big', when = 'x > 1', then = 'no' }], otherwise = 'ok', fallback = 'no' }";
+    let (mut original, mut catalog) = (founded(1), founded(1));
+    apply(&mut original, RULES).unwrap();
+    let target = MapTarget { map: "m".into(), name: "m".into() };
+    let mut map = Box::new(original.metadata().of_map(target).unwrap());
+    let revisions = map.metadata.split_off_revisions(1);
+    let begin = RestoreStep::BeginMap { backup: 1, map, ready_series: [].into() };
+    catalog.apply(&Command::Restore(begin)).unwrap();
+
+    let mut other = parse(SCHEDULE).unwrap();
+    other.at = Timestamp(HOUR_MS);
+    catalog.apply(&Command::Apply(other)).unwrap();
+    for step in revisions {
+        catalog.apply(&Command::Restore(step)).unwrap();
+    }
+    assert_eq!(catalog.stored.revision_logs, original.stored.revision_logs);
 }

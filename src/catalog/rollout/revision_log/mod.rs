@@ -65,7 +65,10 @@ impl RevisionBatch {
             if let Some(restored) = restored {
                 (revision.id, revision.map) = (restored.binding(revision.id), restored.map(revision.map));
             }
-            logs.entry(name.clone()).or_default().entry(*number).or_insert(Arc::new(revision));
+            let log = logs.entry(name.clone()).or_default();
+            if log.get(number).is_none_or(|present| present.map == revision.map) {
+                log.insert(*number, Arc::new(revision));
+            }
         }
     }
 }
