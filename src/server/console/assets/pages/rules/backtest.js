@@ -65,10 +65,10 @@ function BeyondGuard({ spec, changed, compared, decisions }) {
     return Math.max(before, after) > maxRatio * Math.min(before, after) || before - kept > maxRatio * kept;
   };
   const outcomes = [...new Set(decisions.flatMap(({ baseline, candidate }) => [baseline, candidate]))].filter((outcome) => !exempt.includes(outcome) && isBeyond(outcome));
-  const warn = (condition, setting) => html`<${Notice} tone="warn">A guarded rollout is rolled back if ${condition}. Change the rules in smaller steps, or ask for a higher <code>${setting}</code>.<//>`;
+  const warn = (condition, setting) => html`<${Notice} tone="warn">A guarded rollout is rolled back if ${condition}. Change the rules in smaller steps, or ask for ${setting}.<//>`;
   return html`
-    ${changed > maxChanged * compared && warn(`more than ${percent(maxChanged)} of the decisions change`, "max_changed")}
-    ${outcomes.length > 0 && warn(`the rows of an outcome change by more than a factor of ${maxRatio}, as those of ${outcomes.join(" and ")} do`, "max_ratio")}`;
+    ${changed > maxChanged * compared && warn(`more than ${percent(maxChanged)} of the decisions change`, html`a higher <code>max_changed</code>`)}
+    ${outcomes.length > 0 && warn(`the rows of an outcome change by more than a factor of ${maxRatio}, as those of ${outcomes.join(" and ")} do`, html`a higher <code>max_ratio</code>; an outcome that is new or abolished must be in <code>exempt</code>`)}`;
 }
 
 function Quality({ labelled, positives, unlabelled, outcomes }) {
