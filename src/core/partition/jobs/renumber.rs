@@ -104,7 +104,7 @@ impl Renumbering {
             set_created(&mut editor, column, creation, is_windowless(row, plan.created))?;
             editor.finish()
         });
-        // A row at the size limit has no room for the column. It loses its place in the order, but is restored.
+        // The column does not fit into a row at the size limit. That row loses its place in the order, but is restored.
         if row.is_null(plan.created) { Ok(edited.ok()) } else { edited.map(Some) }
     }
 }
