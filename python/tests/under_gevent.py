@@ -4,6 +4,7 @@ A call to a stopped node ends only if another greenlet acts, so no test depends 
 """
 
 import contextlib
+import itertools
 import os
 import signal
 
@@ -57,6 +58,8 @@ def deploy_malformed(grid, _):
         grid.deploy_processor("malformed", b"\0asm")
 
 
+#: An interrupted call may still start its job, and a node refuses an update that a running job makes already.
+BOUNDS = itertools.count(1)
 CALLS = {
     "connect": lambda grid, _: embergrid.connect(grid.address, timeout=PATIENCE_S).maps(),
     "put": lambda _, rows: rows.put(1, {"n": 1}),
@@ -65,7 +68,7 @@ CALLS = {
     "query": lambda _, rows: rows.query("n = 0"),
     "sql": lambda grid, _: list(grid.sql("SELECT n FROM counters")),
     "subscribe": lambda _, rows: next(rows.subscribe()),
-    "job": lambda _, rows: rows.execute_where("id = 0", "SET n = 0"),
+    "job": lambda _, rows: rows.execute_where(f"id = 0 AND n < {next(BOUNDS)}", "SET n = 0"),
     "apply": lambda grid, _: grid.apply({"map": {"other": SCHEMA}}),
     "deploy": deploy_malformed,
 }
