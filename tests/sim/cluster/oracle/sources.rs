@@ -132,8 +132,14 @@ impl Ledger {
         }
     }
 
-    /// A sweep has ended, after a snapshot with these keys.
-    fn check_sweep(&self, topic: &Topic, source: &Source, snapshot: &BTreeSet<Key>) -> Verdict {
+    /// A sweep has ended, after a snapshot with these keys in the split `resync`.
+    fn check_sweep(
+        &self,
+        topic: &Topic,
+        source: &Source,
+        resync: &Split,
+        snapshot: &BTreeSet<Key>,
+    ) -> Verdict {
         let is_put = |(split, offset): &(SplitId, Offset)| {
             let record = topic.log(&source.splits[split]).at(*offset).unwrap();
             matches!(&record.content, Content::Valid(write) if write.op.row().is_some())
@@ -143,7 +149,13 @@ impl Ledger {
         let left = self.writers.iter().find(|(key, writers)| is_stale(key, writers));
         ensure(left.is_none(), || format!("a sweep leaves a row that its origin lacks: {left:?}"))?;
         let is_swept = |row: &Record| self.swept.contains_key(&Key::from_packed(row.key()).unwrap());
-        let kept = self.retained.values().find(|row| row.parts().source_mark.is_some() && !is_swept(row));
+        // A record of which only the key can be read renews the mark of that key's retained row.
+        let is_renewed = |row: &Record| {
+            let mut records = topic.log(resync).after(Offset::ZERO).iter();
+            records.any(|it| matches!(&it.content, Content::Kept(write) if write.key.packed() == row.key()))
+        };
+        let mut marked = self.retained.values().filter(|row| row.parts().source_mark.is_some());
+        let kept = marked.find(|row| !is_swept(row) && !is_renewed(row));
         ensure(kept.is_none(), || format!("a sweep leaves a withdrawn row: {kept:?}"))?;
         let lost = self.swept.iter().find(|(key, writers)| !is_stale(key, writers));
         ensure(lost.is_none(), || format!("a sweep removes a row of its snapshot or of a client: {lost:?}"))
@@ -272,7 +284,7 @@ impl Oracles {
                     Content::Valid(_) | Content::Kept(_) | Content::Marker => false,
                     Content::Sweep(snapshot) => {
                         let timeline = self.of(partition).of(entry.position.generation).unwrap();
-                        timeline.sources.check_sweep(topic, source, snapshot)?;
+                        timeline.sources.check_sweep(topic, source, split, snapshot)?;
                         false
                     }
                 };
