@@ -33,6 +33,8 @@ pub(crate) struct Ledger {
     removed: BTreeSet<Vec<u8>>,
     /// The rows in tombstones, by key.
     retained: BTreeMap<Vec<u8>, Record>,
+    /// By key: the last split that has given the retained row another mark.
+    renewed: BTreeMap<Vec<u8>, SplitId>,
     letters: BTreeSet<Letter>,
     /// For each row, the records that have written it since a client last did.
     writers: BTreeMap<Key, Vec<(SplitId, Offset)>>,
@@ -99,6 +101,9 @@ impl Ledger {
             let [old, new] = [old, new].map(|mark| mark.and_then(retained_in));
             if let Some(old) = old {
                 self.retained.remove(old.key());
+                if new.as_ref().is_some_and(|new| new.parts().source_mark != old.parts().source_mark) {
+                    self.renewed.extend(watermarks(entry).map(|(split, ..)| (old.key().to_vec(), split)));
+                }
             }
             self.removed.extend(new.as_ref().map(|row| row.key().to_vec()));
             self.retained.extend(new.map(|row| (row.key().to_vec(), row)));
@@ -137,7 +142,7 @@ impl Ledger {
         &self,
         topic: &Topic,
         source: &Source,
-        resync: &Split,
+        resync: SplitId,
         snapshot: &BTreeSet<Key>,
     ) -> Verdict {
         let is_put = |(split, offset): &(SplitId, Offset)| {
@@ -151,8 +156,8 @@ impl Ledger {
         let is_swept = |row: &Record| self.swept.contains_key(&Key::from_packed(row.key()).unwrap());
         // A record of which only the key can be read renews the mark of that key's retained row.
         let is_renewed = |row: &Record| {
-            let mut records = topic.log(resync).after(Offset::ZERO).iter();
-            records.any(|it| matches!(&it.content, Content::Kept(write) if write.key.packed() == row.key()))
+            self.renewed.get(row.key()) == Some(&resync)
+                && snapshot.contains(&Key::from_packed(row.key()).unwrap())
         };
         let mut marked = self.retained.values().filter(|row| row.parts().source_mark.is_some());
         let kept = marked.find(|row| !is_swept(row) && !is_renewed(row));
@@ -284,7 +289,7 @@ impl Oracles {
                     Content::Valid(_) | Content::Kept(_) | Content::Marker => false,
                     Content::Sweep(snapshot) => {
                         let timeline = self.of(partition).of(entry.position.generation).unwrap();
-                        timeline.sources.check_sweep(topic, source, split, snapshot)?;
+                        timeline.sources.check_sweep(topic, source, id, snapshot)?;
                         false
                     }
                 };
