@@ -190,6 +190,37 @@ def test_a_backtest_warns_of_the_guards_and_the_page_shows_their_rollback(shop, 
     console.check_accessibility()
 
 
+TWO_DECISIONS = """
+[map.cash]
+key = { name = "id", type = "i64" }
+columns = [{ name = "cents", type = "f64" }, { name = "share_of_balance", type = "f64" }]
+scores = [{ name = "risk", type = "f32" }, { name = "decision", type = "str" }, { name = "advice", type = "str" }]
+[binding.takeover]
+map = "cash"
+model = "withdrawals@1"
+deadline_ms = 60000
+outputs = { risk = "probabilities.takeover" }
+rollout = { exempt = ["review"] }
+decision = { column = "decision", rules = [{ name = "large", when = "cents > 90", then = "review" }], otherwise = "approve", fallback = "review" }
+[binding.adviser]
+map = "cash"
+decision = { column = "advice", rules = [{ name = "never", when = "risk > 1", then = "review" }], otherwise = "approve", fallback = "review" }
+"""
+
+
+def test_the_outcomes_of_another_decision_hide_no_warning(shop, open_console):
+    shop.run("model", "deploy", "withdrawals", "models/withdrawals/1")
+    shop.apply(TWO_DECISIONS)
+    shop.http("maps/cash/rows", [{"id": n, "cents": n, "share_of_balance": 0.1} for n in range(1, 101)])
+    console = open_console(shop.nodes[0].address, shop.token)
+    console.go("rules", binding="takeover")
+    # The approvals fall from 90 to 50, but those of both columns only from 190 to 150.
+    console.main.get_by_label("When").fill("cents > 50")
+    console.shows("Start shadow")
+    console.main.get_by_role("button", name="Run backtest").click()
+    console.shows("40 of 100 compared rows", "factor of 1.5, as those of approve do")
+
+
 def test_any_entity_has_a_timeline_and_an_export_holds_no_formula(shop, open_console):
     console = open_console(shop.nodes[0].address, shop.token)
     console.go("review")

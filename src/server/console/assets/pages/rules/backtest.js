@@ -59,11 +59,14 @@ export function Backtest({ map, binding: { name: binding, spec }, file }) {
 /** Warns of each guard that would roll the draft back, if live writes are like the stored rows. */
 function BeyondGuard({ spec, changed, compared, decisions }) {
   const { max_changed: maxChanged, max_ratio: maxRatio, exempt } = limitsOf(spec);
-  const rowsOf = (matches) => decisions.filter(matches).reduce((sum, { rows }) => sum + rows, 0);
-  const isBeyond = (outcome) => {
-    const [before, after, kept] = [["baseline"], ["candidate"], ["baseline", "candidate"]].map((sides) => rowsOf((pair) => sides.every((side) => pair[side] === outcome)));
+  const isBeyondIn = (pairs, outcome) => {
+    const rowsOf = (sides) => pairs.filter((pair) => sides.every((side) => pair[side] === outcome)).reduce((sum, { rows }) => sum + rows, 0);
+    const [before, after, kept] = [["baseline"], ["candidate"], ["baseline", "candidate"]].map(rowsOf);
     return Math.max(before, after) > maxRatio * Math.min(before, after) || before - kept > maxRatio * kept;
   };
+  // The guards judge each decision column by itself.
+  const columns = [...Map.groupBy(decisions, ({ column }) => column).values()];
+  const isBeyond = (outcome) => columns.some((pairs) => isBeyondIn(pairs, outcome));
   const outcomes = [...new Set(decisions.flatMap(({ baseline, candidate }) => [baseline, candidate]))].filter((outcome) => !exempt.includes(outcome) && isBeyond(outcome));
   const warn = (condition, setting) => html`<${Notice} tone="warn">A guarded rollout is rolled back if ${condition}. Change the rules in smaller steps, or ask for ${setting}.<//>`;
   return html`
