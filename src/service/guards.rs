@@ -5,7 +5,7 @@ use std::{collections::BTreeSet, time::Duration};
 use futures_util::future::join_all;
 use serde::{Deserialize, Serialize};
 
-use crate::audit::{Audit, Record};
+use crate::audit::{Actor, Audit, Record};
 use embergrid_core::catalog::{Candidate, Catalog, Command, GuardCounts, GuardVerdict, Response};
 use embergrid_net::{Call, Net};
 use embergrid_node::runtime::Grid;
@@ -78,7 +78,7 @@ async fn end_step(grid: &Grid, audit: &Audit, candidate: &Candidate) {
         Ok(_) => tracing::info!("{subject}"),
         Err(error) => tracing::warn!(%error, "failed to end a step of the {subject}"),
     }
-    audit.note(Record::new(None, None, "rollout guard", Some(subject), outcome.as_ref().err())).await;
+    audit.note(Record::by(Actor::Cluster, "rollout guard", subject, outcome.as_ref().err())).await;
 }
 
 /// Judges the present step by the counts of all nodes; none without a guarded rollout.

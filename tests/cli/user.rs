@@ -80,7 +80,7 @@ fn a_lost_token_is_replaced_through_the_data_folder() {
     let audit = fs::read_to_string(folder.path().join("audit.log")).unwrap();
     let lines = audit.lines().map(|line| serde_json::from_str::<Value>(line).unwrap());
     let noted: Value = lines
-        .filter(|line| line["call"] == "user recover")
+        .filter(|line| line["call"] == "user recover" && line["user"] == "(data directory)")
         .map(|line| json!([line["on"], line["outcome"]]))
         .collect();
     assert_eq!(noted, json!([["ops", "done"], ["admin", "done"], ["reader", "conflict"]]));

@@ -188,6 +188,8 @@ def test_a_backtest_warns_of_the_guards_and_the_page_shows_their_rollback(shop, 
     batches = iter(range(100, 10**6, 100))
     eventually(lambda: pay(shop, next(batches)) or console.main.get_by_text("rolled back by a guard").is_visible())
     console.check_accessibility()
+    console.go("operate/audit")
+    expect(console.row("Audit lines", "rollout guard")).to_contain_text("(cluster)")
 
 
 TWO_DECISIONS = """

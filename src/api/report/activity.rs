@@ -57,7 +57,7 @@ pub struct NodeAuditLine {
 pub struct AuditLine {
     /// The time at which it was written, in RFC 3339.
     pub at: String,
-    /// Null if the cluster had no users, or the client had no valid token.
+    /// Null if the cluster had no users, or the client had no valid token. `(cluster)` or `(data directory)` if no client asked.
     pub user: Option<String>,
     /// The client's address.
     pub from: Option<String>,

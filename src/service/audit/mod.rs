@@ -14,7 +14,10 @@ use std::{net::IpAddr, path::Path, sync::Arc, time::Duration};
 
 use parking_lot::Mutex;
 
-pub(super) use self::{recent::serve, record::Record};
+pub(super) use self::{
+    recent::serve,
+    record::{Actor, Record},
+};
 
 use self::{file::RotatingFile, pending::Pending};
 use embergrid_base::types::{Error, Result, Timestamp};
@@ -96,7 +99,7 @@ impl Audit {
 
     /// Records a token request made through the data directory, and waits until it is written.
     pub(super) async fn note_token_request(self, request: TokenRequest, error: Option<Error>) {
-        self.note(Record::new(None, None, "user recover", Some(request.user), error.as_ref())).await;
+        self.note(Record::by(Actor::DataDirectory, "user recover", request.user, error.as_ref())).await;
     }
 
     /// Writes the pending records.

@@ -10,10 +10,28 @@ use embergrid_base::types::{Error, Timestamp};
 const MAX_CHARS: usize = 64 << 10;
 const DONE: &str = "done";
 
+/// The author of an action that no client has requested.
+#[derive(Clone, Copy)]
+pub(crate) enum Actor {
+    Cluster,
+    /// Whoever can write to a node's data directory.
+    DataDirectory,
+}
+
+impl Actor {
+    /// The text that stands for the user. No user's name has parentheses around it.
+    fn name(self) -> &'static str {
+        match self {
+            Actor::Cluster => "(cluster)",
+            Actor::DataDirectory => "(data directory)",
+        }
+    }
+}
+
 /// An audit event, without its timestamp.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Record {
-    /// `None` if the cluster has no users, or the client presented no valid token.
+    /// A user or an [`Actor`]. `None` if the cluster has no users, or the client presented no valid token.
     user: Option<String>,
     from: Option<IpAddr>,
     /// A call such as `Admin/Delete`, or an operation such as `put`.
@@ -45,6 +63,11 @@ impl Record {
             outcome: error.map_or(DONE, |error| error.class.name()),
             is_scan: false,
         }
+    }
+
+    /// The record of an action that no client has requested.
+    pub(crate) fn by(actor: Actor, call: &'static str, on: String, error: Option<&Error>) -> Self {
+        Record::new(Some(actor.name()), None, call, Some(on), error)
     }
 
     /// The record of a call that reads rows of a map without naming their keys.

@@ -15,7 +15,7 @@ const withShortDigests = (text) => text.replace(/\b([0-9a-f]{12})[0-9a-f]{52}\b/
 
 const COLUMNS = [
   { title: "Time (UTC)", cell: ({ at }) => time(at) },
-  { title: "User", cell: ({ user, call }) => user ?? html`<span class="null">${call === "rollout guard" ? "the cluster" : "anonymous"}</span>` },
+  { title: "User", cell: ({ user }) => user ?? html`<span class="null">anonymous</span>` },
   { title: "Call", cell: ({ call }) => call },
   { title: "On", kind: "text", cell: ({ on, detail }) => html`${on ?? UNKNOWN}${detail && html` <span class="muted" title=${detail}>${withShortDigests(detail)}</span>`}` },
   { title: "Outcome", cell: (line) => html`<${Badge} tone=${line.outcome === "done" ? "good" : "bad"}>${line.outcome}<//>${line.count > 1 && ` × ${count(line.count)}`}` },
