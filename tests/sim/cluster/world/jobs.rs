@@ -321,6 +321,9 @@ impl World {
                 scores::check_finished(self.oracles.timeline_mut(part.partition, *generation), job, barrier)?;
                 self.seen.rescored_rows += part.tally.done;
             }
+            if job.is_backfill() {
+                self.oracles.timeline_mut(part.partition, *generation).ledger.finish_pass();
+            }
             let at = clock::elapsed(self.now_us);
             self.order(Command::Job(job.id, JobChange::Progress(job.round, vec![part]), at));
         }

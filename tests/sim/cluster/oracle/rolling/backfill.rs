@@ -48,6 +48,11 @@ impl Ledger {
         (self.snapshot, self.settled) = (snapshot, self.ready);
     }
 
+    /// The pass that has read the snapshot reports its partition as finished.
+    pub(crate) fn finish_pass(&mut self) {
+        self.backfilled_up_to = self.snapshot.as_of;
+    }
+
     pub(super) fn rebuild(&mut self, entry: &Entry, id: i64) -> Verdict {
         let rows = self.snapshot.rows.get(&id).ok_or("a window state is rebuilt from no rows")?;
         let since = self.versions(id).iter().filter(|version| version.seq > self.snapshot.as_of);
@@ -87,10 +92,11 @@ impl Ledger {
         self.check_filled(old, new)
     }
 
-    /// The last job is done: all features are ready, and no row lacks one.
+    /// The last job is done: all features are ready, and no row that a finished pass has read lacks one.
     pub(crate) fn check_backfilled(&self, rows: &[Record]) -> Verdict {
         ensure(self.ready == self.defined, || "the backfill is done, and features are not ready".into())?;
-        rows.iter().try_for_each(|row| self.check_filled(row, row))
+        let mut owed = rows.iter().filter(|row| created(self.row(row.value())) <= self.backfilled_up_to);
+        owed.try_for_each(|row| self.check_filled(row, row))
     }
 
     fn check_filled(&self, old: &Record, new: &Record) -> Verdict {

@@ -35,6 +35,8 @@ pub(crate) struct Ledger {
     cards: BTreeMap<i64, Vec<Version>>,
     /// What a backfill has read last.
     snapshot: Snapshot,
+    /// The barrier of the last finished pass. Another pass may begin while that one's report is in flight, and need not finish.
+    backfilled_up_to: Seq,
     pub(crate) seen: Seen,
 }
 
