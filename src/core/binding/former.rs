@@ -11,7 +11,7 @@ use embergrid_base::{
 };
 
 /// A former definition, with its columns by index.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Former {
     id: BindingId,
     model: String,
@@ -58,6 +58,11 @@ impl Compiled {
     #[inline]
     pub fn has_had(&self, id: BindingId) -> bool {
         self.id == id || self.former(id).is_some()
+    }
+
+    /// Whether both own the same stored scores, and know the same inputs of them. A canary adds its own without a new revision.
+    pub(crate) fn owns_like(&self, other: &Compiled) -> bool {
+        self.former == other.former && self.reads == other.reads
     }
 
     /// The name of the model under an id that it [has had](Self::has_had).

@@ -7,7 +7,7 @@ use crate::catalog::Binding;
 use embergrid_base::row::Schema;
 
 /// The columns that a binding reads, each with the versions of the model that read it.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct ReadSet(Vec<(usize, RangeInclusive<u32>)>);
 
 impl ReadSet {

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use super::bench::*;
-use crate::partition::{Op, PutMode};
+use crate::partition::{Input, Op, PutMode};
 use embergrid_api::resource::rollout::RolloutAction;
 use embergrid_base::types::{Error, JoinId, Key, KeyRef, SchemaId, Timestamp};
 
@@ -161,6 +161,25 @@ fn no_score_of_a_candidate_commits_after_its_rollback() {
     bench.act(RolloutAction::Rollback { only_candidate: false });
     assert!(bench.scored(1, 0.9).is_empty());
     bench.scored(2, 0.1);
+    assert_eq!(bench.revisions("a"), [1]);
+}
+
+/// Such a job would not recognise the candidate's lineage, and would drop the reasons that it owes.
+#[test]
+fn a_job_from_before_a_canary_starts_over_also_after_the_rollback() {
+    let mut bench = Bench::with_canary("", 0.0);
+    let before = bench.core.view().maps[&SCORED].clone();
+    bench.canary(100.0);
+    bench.request(card(1, "a", 1.0));
+    bench.scored(1, 0.1);
+    bench.act(RolloutAction::Rollback { only_candidate: false });
+    let batch = job_batch(7, &before, "risk", [(bench.read(SCORED, "a").unwrap(), 0.2)]);
+    assert_eq!(
+        bench.input(Input::Job(batch)),
+        ["reply 100 conflict: the map or its bindings have changed since the rows were read"]
+    );
+    let batch = bench.scored_by_job(7, "risk", &[("a", 0.2)]);
+    bench.input(Input::Job(batch));
     assert_eq!(bench.revisions("a"), [1]);
 }
 

@@ -357,10 +357,10 @@ impl MapView {
         self.deciders.iter().map(identity).eq(other.deciders.iter().map(identity))
     }
 
-    /// Whether both score rows with the same bindings and models.
+    /// Whether both score rows with the same bindings and models, and read the lineage of stored scores alike.
     pub fn scores_like(&self, other: &MapView) -> bool {
         let alike = |(a, b): (&Arc<Compiled>, &Arc<Compiled>)| {
-            a.id == b.id && a.revision == b.revision && a.schema == b.schema
+            a.id == b.id && a.revision == b.revision && a.schema == b.schema && a.owns_like(b)
         };
         self.bindings.len() == other.bindings.len() && self.bindings.iter().zip(&other.bindings).all(alike)
     }
