@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use embergrid_base::row::{Builder, Scalar, Schema};
 use embergrid_base::types::{Key, Result, Timestamp};
-use embergrid_client::{IntoKey, LoadMode, LoadOptions, Map, Put};
+use embergrid_client::{IntoKey, LoadInput, LoadMode, LoadOptions, LoadValue, Loader, Map, Put};
 
 use crate::cards::{Payment, Samples};
 use crate::windows;
@@ -55,7 +55,10 @@ pub(crate) async fn put(map: &Map, rows: &[(Key, Bytes)]) -> Vec<Put> {
         return vec![map.set_raw(key, row.clone()).await.expect("stored")];
     }
     let live = LoadOptions { mode: LoadMode::Live, ..Default::default() };
-    let puts = map.load_raw(rows.iter().map(|(key, row)| (key, row.clone())), live).await;
+    // `load_raw` would first fetch the map's description: a round trip for each call, in which calls overtake each other.
+    let plan = map.description().plan_load(live).expect("a live load");
+    let mut rows = rows.iter().map(|(key, row)| Ok((key.clone(), LoadValue::Row(row.clone()))));
+    let puts = Loader::new(map.clone(), plan, LoadInput::Rows).run(&mut rows).await;
     puts.expect("the node answers")
         .results
         .into_iter()
