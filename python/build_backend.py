@@ -16,7 +16,7 @@ HERE = Path(__file__).resolve().parent
 #: Where maturin looks for the wheel's data directory.
 DATA = HERE / "embergrid._native.data"
 #: Those of the container image. OpenSSL and zlib are linked statically, so the wheel needs neither.
-FEATURES = "media,jemalloc,full,ssl-vendored"
+FEATURES = "jemalloc,full,ssl-vendored"
 
 
 def binary():

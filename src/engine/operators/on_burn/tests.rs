@@ -333,6 +333,6 @@ fn the_slow_loops_of_burn_ndarray_are_charged_on_ndarray_only() {
 #[test]
 fn an_operator_that_the_build_lacks_names_its_feature() {
     let error = model("DFT", &[floats(&[1, 4, 1])], &[], &Options::default()).unwrap_err().to_string();
-    let reason = "DFT: it needs the feature `media`; build with `cargo build --release --features media`";
+    let reason = "DFT: it needs the feature `media`; build without `--no-default-features`";
     assert!(error.contains(reason), "{error}");
 }

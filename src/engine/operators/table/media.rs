@@ -26,7 +26,7 @@ macro_rules! gated {
 }
 
 pub(super) fn refusal() -> Refusal {
-    Refusal::unsupported("it needs the feature `media`; build with `cargo build --release --features media`")
+    Refusal::unsupported("it needs the feature `media`; build without `--no-default-features`")
 }
 
 const fn media(names: &'static [&'static str], types: InferTypes, kernel: Compile) -> Operator {

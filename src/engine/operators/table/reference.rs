@@ -19,7 +19,7 @@ These are the ONNX operators that Embergrid runs. A model with any other is refu
 On every backend, native kernels handle strings, 16-bit floats, empty tensors, most operations on more than six dimensions, and nodes whose inputs
 are all constant, which are computed at load. With `wgpu`, 64-bit floats and the integer types that the GPU lacks stay on the CPU.
 
-Operators marked *(media)* need the cargo feature `media`. The container image and the Python wheel have it.
+Operators marked *(media)* need the cargo feature `media`, which is on by default.
 ";
 
 fn on_burn(operator: &Operator) -> String {
