@@ -1,6 +1,6 @@
 """The latency of a steady client beside a flood of scored writes from another one, on one node.
 
-    python3 benches/flood.py target/dist/embergrid [BASELINE_BINARY ..] [--rounds 5]
+    python3 benches/flood.py target/release/embergrid [BASELINE_BINARY ..] [--rounds 5]
 
 The flood is 50 callers with batches of 64 payments, over one connection and over 50.
 The steady client sends 500 writes a second, whatever the replies do: scored

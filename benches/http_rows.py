@@ -1,6 +1,6 @@
 """Scored rows over HTTP: one a request from `wrk`, and 10,000 in one request from Python.
 
-    python3 benches/http_rows.py target/dist/embergrid [--map screening] [--rounds 5] [--seconds 5]
+    python3 benches/http_rows.py target/release/embergrid [--map screening] [--rounds 5] [--seconds 5]
 
 It starts a node of each given binary on loopback, and prints the medians of the rounds. It needs Linux and `wrk`.
 """

@@ -4,7 +4,7 @@
 
 It downloads the networks from Hugging Face, and keeps their ONNX files in DIRECTORY. It needs Linux, `onnx` and `onnxruntime`, and
 for the first run `torch`, `onnxscript`, `transformers` and `timm`. Without `--program`, it builds benches/network.rs with the
-profile `dist`. The sides take turns on the same input, and a figure is the median of the rounds. Tokenizing and decoding are left out.
+profile `release`. The sides take turns on the same input, and a figure is the median of the rounds. Tokenizing and decoding are left out.
 """
 
 import argparse
@@ -121,7 +121,7 @@ def compare(title, engine, session, inputs, arguments):
 
 
 def build():
-    command = "cargo build --locked --profile dist --package embergrid-engine --bench network --message-format json"
+    command = "cargo build --locked --release --package embergrid-engine --bench network --message-format json"
     messages = subprocess.run(command.split(), check=True, stdout=subprocess.PIPE).stdout.splitlines()
     return next(path for message in reversed(messages) if (path := loads(message).get("executable")))
 

@@ -1,6 +1,6 @@
 """The work that a write costs the nodes and the client: CPU time, context switches, system calls and packets.
 
-    python3 benches/work.py target/dist/embergrid [BASELINE_BINARY ..] [--rounds 15] [--only REGEX] [--syscalls] [--redis]
+    python3 benches/work.py target/release/embergrid [BASELINE_BINARY ..] [--rounds 15] [--only REGEX] [--syscalls] [--redis]
 
 The counts vary by a few percent between runs, and are taken once, with the nodes of one binary at a time. CPU time varies
 nearly as much as throughput, so for these two the nodes of all binaries stay up, and take turns in short runs. The result is the

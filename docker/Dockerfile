@@ -43,13 +43,12 @@ FROM runtime AS binary
 COPY LICENSE bin/embergri[d] ./
 
 FROM ${BUILDER} AS build
-ARG PROFILE=dist
 # Besides Rust and a C compiler, these need make, g++ and Perl, which the default builder has. OpenSSL and zlib are linked statically.
-ARG FEATURES=media,jemalloc,full,ssl-vendored
+ARG FEATURES=jemalloc,full,ssl-vendored
 WORKDIR /src
 COPY . .
-RUN cargo build --locked --profile "$PROFILE" --features "$FEATURES" --bin embergrid \
- && mv "target/$PROFILE/embergrid" /embergrid
+RUN cargo build --locked --release --features "$FEATURES" --bin embergrid \
+ && mv target/release/embergrid /embergrid
 
 FROM runtime AS source
 COPY --from=build /embergrid ./
