@@ -10,6 +10,7 @@ mod apply;
 mod backup;
 mod bench;
 mod binding;
+mod build_kind;
 mod clock;
 mod cluster;
 mod command_env;
@@ -74,7 +75,7 @@ pub use usage::Usage;
     version,
     arg_required_else_help = true,
     disable_help_subcommand = true,
-    after_help = "Example:\n  embergrid demo --seconds 10"
+    after_help = "Example:\n  embergrid demo"
 )]
 pub struct Cli {
     #[command(flatten)]

@@ -6,6 +6,7 @@ use clap::Args;
 use serde_json::json;
 
 use super::{
+    build_kind::BuildKind,
     command_env::CommandEnv,
     failure::{Failure, Result},
     interrupt::Interrupt,
@@ -36,8 +37,13 @@ impl Node {
         if self.flags.print_config {
             return Ok(env.output.answer(&settings.config, settings.to_toml()?.trim_end())?);
         }
+
         start_logging(&settings.telemetry)?;
         unread_variables(std::env::vars_os()).for_each(|warning| tracing::warn!("{warning}"));
+        if let Some(warning) = BuildKind::CURRENT.warning() {
+            tracing::warn!("{warning}");
+        }
+
         runtime::runtime()?.block_on(serve(env, settings))
     }
 }

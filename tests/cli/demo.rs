@@ -6,7 +6,8 @@ use crate::process::{Node, run};
 
 #[test]
 fn a_short_demo_loses_nothing() {
-    let report = prove(&["demo", "--seconds", "1", "--nodes", "1", "--json"]);
+    // One of two nodes is no majority, so neither may be killed.
+    let report = prove(&["demo", "--seconds", "1", "--nodes", "2", "--json"]);
     assert!(report["failover_ms"].is_null());
 }
 
@@ -14,6 +15,23 @@ fn a_short_demo_loses_nothing() {
 fn a_demo_whose_busiest_node_is_killed_loses_nothing() {
     let report = prove(&["demo", "--seconds", "4", "--json"]);
     assert!(report["failover_ms"].as_f64().unwrap() > 0.0);
+}
+
+#[test]
+#[cfg(debug_assertions)]
+fn a_debug_build_writes_a_fixed_number_of_payments_and_shows_no_speed() {
+    let ended = run(&["demo", "--seconds", "1", "--nodes", "1"]);
+    let printed = format!("{}{}", ended.stderr, ended.stdout);
+
+    assert_eq!(ended.code, Some(0), "{printed}");
+    assert!(printed.contains(" 120  written"), "{printed}");
+    assert!(
+        printed.contains("debug build") && printed.contains("`cargo run --release -- demo`"),
+        "{printed}"
+    );
+    for figure in ["payments/s", "throughput", "latency", "shared CPU"] {
+        assert!(!printed.contains(figure), "{printed}");
+    }
 }
 
 #[test]
@@ -30,15 +48,15 @@ fn prove(arguments: &[&str]) -> serde_json::Value {
     assert_eq!(number("acknowledged"), number("sent"));
     assert!(number("scored") > 0);
     assert_eq!((number("lost"), number("wrong_scores"), number("wrong_features")), (0, 0, 0));
-    let (throughput, rate) = (report["scored_per_s"].as_f64().unwrap(), report["rate"].as_f64().unwrap());
-    assert!(0.0 < rate && rate <= throughput, "{report}");
-    assert!(number("p50_us") <= number("p99_us"));
     let decided = |outcome: &str| {
         ["frauds", "honest"].map(|of| report[of][outcome].as_u64().unwrap()).iter().sum::<u64>()
     };
     assert_eq!(decided("declined") + decided("reviewed"), number("alerts"));
     assert_eq!(decided("approved") + number("alerts"), number("sent"));
-    assert_eq!(report.as_object().unwrap().len(), 15);
+
+    // A release build has five more fields, for its speed. A unit test of the demo checks their values.
+    assert_eq!(report["debug_build"], cfg!(debug_assertions));
+    assert_eq!(report.as_object().unwrap().len(), if cfg!(debug_assertions) { 11 } else { 16 });
     report
 }
 

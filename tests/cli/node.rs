@@ -4,11 +4,12 @@ use std::{
     fs,
     io::{Read, Write},
     net::TcpStream,
+    process::Stdio,
 };
 
 use serde_json::json;
 
-use crate::process::{Node, run};
+use crate::process::{Ended, Node, run};
 
 #[test]
 fn a_node_ends_cleanly_at_either_signal() {
@@ -17,6 +18,25 @@ fn a_node_ends_cleanly_at_either_signal() {
         assert_eq!(node.run(&["cluster", "status"]).json()["partitions"]["healthy"], 271);
         node.running.signal(signal);
         assert_eq!(node.running.wait(), Some(0), "{signal}");
+    }
+}
+
+#[test]
+fn the_commands_whose_speed_matters_warn_in_a_debug_build_only() {
+    const WARNING: &str = "this is a debug build";
+
+    let mut process = Node::command(&[]).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
+    // The node prints its address once it serves, and so after its warnings.
+    process.stdout.as_mut().unwrap().read_exact(&mut [0]).unwrap();
+    process.kill().unwrap();
+    let log = Ended::from(process.wait_with_output().unwrap()).stderr;
+    assert_eq!(log.contains(WARNING), cfg!(debug_assertions), "{log}");
+
+    let bench = Node::start(&[]).run(&["bench", "set", "--requests", "10"]);
+    let model_bench = run(&["--json", "model", "bench", "models/breast-cancer/1/model.onnx", "--batch", "1"]);
+    for ended in [bench, model_bench] {
+        ended.json();
+        assert_eq!(ended.stderr.contains(WARNING), cfg!(debug_assertions), "{ended:?}");
     }
 }
 

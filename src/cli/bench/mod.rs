@@ -4,7 +4,9 @@ use std::sync::Arc;
 
 use clap::{Args, Subcommand};
 
-use super::{command_env::CommandEnv, failure::Result, figures::count, interrupt::Interrupt};
+use super::{
+    build_kind::warn_if_debug, command_env::CommandEnv, failure::Result, figures::count, interrupt::Interrupt,
+};
 use drive::{Work, drive};
 use load::Load;
 use report::Report;
@@ -34,6 +36,8 @@ enum Command {
 
 impl Bench {
     pub(super) fn run(self, env: &CommandEnv) -> Result {
+        warn_if_debug(env.output);
+
         match self.command {
             Command::Set(command) => env.block_on_threads(command.load.threads()?, command.run(env)),
             Command::Get(command) => env.block_on_threads(command.load.threads()?, command.run(env)),

@@ -22,8 +22,8 @@ use embergrid_client::{Event, EventKind, Map, Row, Subscribe, Subscription};
 
 /// The minimum interval between printed alerts.
 const SHOWN_EVERY: Duration = Duration::from_secs(3);
-/// The most alerts that are printed, so that the demo fits one screen however long it takes.
-const MAX_SHOWN: usize = 4;
+/// The most alerts that are printed, so that a long demo does not scroll its other steps away.
+const MAX_SHOWN: usize = 8;
 
 /// The alerts received through the subscription.
 #[derive(Debug)]
@@ -96,7 +96,12 @@ fn describe(row: &Row) -> Option<[String; 2]> {
     let columns = row.columns().ok()?;
     let text = |name: &str| check::value(columns, name).as_str();
     let number = |name: &str| check::value(columns, name).as_f64();
-    let (amount, percent) = (whole(number("amount")?), 100.0 * number(SCORE)?);
+    let amount = match number("amount")? {
+        // Thieves test a card with a few cents, which would be rounded to 0.
+        small if small < 10.0 => format!("{small:.2}"),
+        large => whole(large),
+    };
+    let percent = 100.0 * number(SCORE)?;
     let (card, country, rule) = (text("card")?, text("country")?, wording::matched_rule(text(RULE)?)?);
     Some([
         format!("{card} pays {amount} in {country}, {percent:.0} % fraud (rule {rule})"),

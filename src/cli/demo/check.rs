@@ -134,12 +134,13 @@ impl Proof {
     }
 }
 
-/// Reads back every payment, and checks the received alerts against the decisions.
-pub(super) async fn prove(map: &Map, seed: u64, stream: &Stream, alerts: &Alerts) -> Result<Proof> {
+/// Reads back every payment, and checks the received alerts against the decisions. `payments` is the simulation of
+/// `stream`, at its start.
+pub(super) async fn prove(map: &Map, payments: Simulator, stream: &Stream, alerts: &Alerts) -> Result<Proof> {
     let mut proof = Proof::default();
     let expected = Marks::below(MAX_PAYMENTS + 1);
     let scorer = Scorer::load()?;
-    let (mut cards, mut batch) = (by_card(seed, &stream.sent), Vec::new());
+    let (mut cards, mut batch) = (by_card(payments, &stream.sent), Vec::new());
     while let Some((_, payments)) = cards.pop_first() {
         batch.extend(payments);
         if batch.len() >= BATCH || cards.is_empty() {
@@ -163,10 +164,10 @@ pub(super) async fn prove(map: &Map, seed: u64, stream: &Stream, alerts: &Alerts
     Ok(proof)
 }
 
-/// Regenerates the sent payments from the seed, grouped by card.
-fn by_card(seed: u64, sent: &Marks) -> BTreeMap<String, Vec<Payment>> {
+/// Regenerates the sent payments, grouped by card.
+fn by_card(payments: Simulator, sent: &Marks) -> BTreeMap<String, Vec<Payment>> {
     let mut cards: BTreeMap<_, Vec<_>> = BTreeMap::new();
-    let payments = Simulator::new(seed).filter(|payment| sent.has(payment.id));
+    let payments = payments.filter(|payment| sent.has(payment.id));
     for payment in payments.take(sent.count() as usize) {
         cards.entry(payment.card.clone()).or_default().push(payment);
     }
@@ -282,9 +283,9 @@ mod tests {
             map.put_raw(payment.key().unwrap(), row.into()).await.unwrap();
         }
         stream.acknowledged.mark(payments[1].id);
-        prove(&map, SEED, &stream, &alerts).await.unwrap().verdict().unwrap();
+        prove(&map, Simulator::new(SEED), &stream, &alerts).await.unwrap().verdict().unwrap();
 
         stream.acknowledged.mark(payments[2].id);
-        assert_eq!(prove(&map, SEED, &stream, &alerts).await.unwrap().lost, 1);
+        assert_eq!(prove(&map, Simulator::new(SEED), &stream, &alerts).await.unwrap().lost, 1);
     }
 }

@@ -3,11 +3,8 @@
 
 use std::collections::HashMap;
 
-use super::{bundle, check::Scorer, nodes::Nodes, serve::REFERENCE};
-use crate::payments::{
-    Inputs, Ledger, Simulator,
-    renewals::{PAYMENTS_PER_DAY, with_renewals},
-};
+use super::{bundle, check::Scorer, nodes::Nodes, serve::reference_week};
+use crate::payments::{Inputs, Ledger, Population, Simulator, renewals::with_renewals};
 use embergrid_api::report::drift::{DriftReport, MAJOR_FOLD_CHANGE, MAJOR_PSI};
 use embergrid_client::Client;
 use embergrid_core::{
@@ -145,10 +142,14 @@ async fn an_ordinary_week_raises_no_alert_but_no_or_tenfold_declines_do() {
 async fn the_payments_of_a_serving_demo_raise_no_alert_at_first_or_weeks_later() {
     let nodes = Nodes::start(1, 0).await.unwrap();
     bundle::deploy(&Client::connect(&nodes.addresses()).await.unwrap()).await.unwrap();
-    let days = |first: u64, count: u64| first * PAYMENTS_PER_DAY..(first + count) * PAYMENTS_PER_DAY;
-    let (periods, mut ledgers) = ([REFERENCE, days(24, 4), days(35, 1)], HashMap::<String, Ledger>::new());
+    let population = Population::FULL;
+    let days = |first: u64, count: u64| {
+        population.payments_in_days(first)..population.payments_in_days(first + count)
+    };
+    let periods = [reference_week(population), days(24, 4), days(35, 1)];
+    let mut ledgers = HashMap::<String, Ledger>::new();
     let mut inputs = vec![Vec::new(); periods.len()];
-    for payment in with_renewals(1).take(periods[2].end as usize) {
+    for payment in with_renewals(population, 1).take(periods[2].end as usize) {
         let ledger = ledgers.entry(payment.card.clone()).or_default();
         let period = periods.iter().position(|period| period.contains(&payment.id.unsigned_abs()));
         if let Some(at) = period.filter(|at| *at > 0 || payment.id % 10 == 0) {

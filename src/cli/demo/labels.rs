@@ -2,29 +2,36 @@
 
 use std::iter::{self, Peekable};
 
-use crate::payments::{Payment, renewals::PAYMENTS_PER_DAY};
+use crate::payments::{Payment, Population};
 use embergrid_base::types::Result;
 use embergrid_client::Map;
 
-/// The number of payments that follow a fraud before it is reported.
-pub(super) const DELAY: u64 = 3 * PAYMENTS_PER_DAY;
+/// The simulated days after which a fraud is reported.
+pub(super) const DELAY_DAYS: u64 = 3;
 /// Payments that are held for review are left to the user.
 const REPORT: &str = "SET is_fraud = true WHERE decision IS DISTINCT FROM 'review'";
 
 /// Follows a stream of payments, and labels its frauds.
-pub(super) struct Labels(Peekable<Box<dyn Iterator<Item = Payment> + Send>>);
+pub(super) struct Labels {
+    frauds: Peekable<Box<dyn Iterator<Item = Payment> + Send>>,
+    /// The number of payments that follow a fraud before it is reported.
+    delay: u64,
+}
 
 impl Labels {
     /// `payments` are the same as those of the stream.
-    pub(super) fn new(payments: impl Iterator<Item = Payment> + Send + 'static) -> Self {
+    pub(super) fn new(
+        population: Population,
+        payments: impl Iterator<Item = Payment> + Send + 'static,
+    ) -> Self {
         let frauds: Box<dyn Iterator<Item = Payment> + Send> =
             Box::new(payments.filter(|payment| payment.is_fraud));
-        Labels(frauds.peekable())
+        Labels { frauds: frauds.peekable(), delay: population.payments_in_days(DELAY_DAYS) }
     }
 
     /// Labels the frauds that are due once `sent` payments have been sent. One that has expired or was refused stays without.
     pub(super) async fn report(&mut self, map: &Map, sent: u64) -> Result<()> {
-        let due = iter::from_fn(|| self.0.next_if(|fraud| fraud.id.unsigned_abs() + DELAY <= sent));
+        let due = iter::from_fn(|| self.frauds.next_if(|fraud| fraud.id.unsigned_abs() + self.delay <= sent));
         let keys = due.map(|fraud| fraud.key()).collect::<Result<Vec<_>>>()?;
         map.execute_on_keys(keys, REPORT).await.map(drop)
     }
@@ -47,17 +54,19 @@ mod tests {
         let nodes = Nodes::start(1, 0).await.unwrap();
         let client = Client::connect(&nodes.addresses()).await.unwrap();
         let map = bundle::deploy_for_analysts(&client, Duration::from_secs(3600)).await.unwrap();
-        let frauds = Vec::from_iter(with_renewals(1).filter(|payment| payment.is_fraud).take(20));
+        let payments = || with_renewals(Population::FULL, 1);
+        let frauds = Vec::from_iter(payments().filter(|payment| payment.is_fraud).take(20));
         for fraud in &frauds {
             let row = fraud.pack(map.description().require_schema().unwrap()).unwrap();
             map.put_raw(fraud.key().unwrap(), row.into()).await.unwrap();
         }
         let count =
             async |condition: &str| map.query(condition, None).await.unwrap().all().await.unwrap().len();
-        let mut labels = Labels::new(with_renewals(1));
-        labels.report(&map, DELAY).await.unwrap();
+        let mut labels = Labels::new(Population::FULL, payments());
+        let delay = Population::FULL.payments_in_days(DELAY_DAYS);
+        labels.report(&map, delay).await.unwrap();
         assert_eq!(count("is_fraud").await, 0);
-        labels.report(&map, DELAY + frauds[19].id.unsigned_abs()).await.unwrap();
+        labels.report(&map, delay + frauds[19].id.unsigned_abs()).await.unwrap();
         assert_eq!(count("(is_fraud IS NULL) <> (decision = 'review')").await, 0);
         assert_ne!(count("is_fraud").await, 0);
     }

@@ -1,13 +1,25 @@
 //! The demo's progress display, on stderr.
 
-use std::{fmt::Display, time::Duration};
+use std::{fmt::Display, pin::pin, time::Duration};
 
 use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
 
 use super::stream::Stream;
-use crate::{figures::whole, output::Output};
+use crate::{
+    figures::{count, whole},
+    output::Output,
+};
 
-/// Prints the demo's steps above a status line with the current payment rate.
+/// The figure in the status line.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Progress {
+    /// The current payments per second.
+    Rate,
+    /// The payments that are written so far, out of a total.
+    Count { total: u64 },
+}
+
+/// Prints the demo's steps above a status line.
 #[derive(Clone, Debug)]
 pub(super) struct Live {
     output: Output,
@@ -33,19 +45,39 @@ impl Live {
         }
     }
 
-    /// Reports the payment rate until dropped: in the status line on a terminal, otherwise as one line per second.
-    pub(super) async fn follow(&self, stream: &Stream) -> ! {
-        let every =
-            if self.output.is_watched() { Duration::from_millis(250) } else { Duration::from_secs(1) };
+    /// Reports the progress of `stream` until `work` completes: in the status line on a terminal, otherwise in lines of their own.
+    pub(super) async fn follow<T>(
+        &self,
+        stream: &Stream,
+        progress: Progress,
+        work: impl Future<Output = T>,
+    ) -> T {
+        let every = match progress {
+            _ if self.output.is_watched() => Duration::from_millis(250),
+            Progress::Rate => Duration::from_secs(1),
+            Progress::Count { .. } => Duration::from_secs(5),
+        };
         let mut ticks = tokio::time::interval(every);
+        // The first tick is immediate.
         ticks.tick().await;
+
+        let mut work = pin!(work);
         let mut before = 0;
         loop {
-            ticks.tick().await;
+            tokio::select! {
+                result = &mut work => return result,
+                _ = ticks.tick() => {}
+            }
+
             let written = stream.acknowledged.count();
-            let per_s = (written - before) as f64 / every.as_secs_f64();
+            let text = match progress {
+                Progress::Rate => {
+                    format!("{} payments/s", whole((written - before) as f64 / every.as_secs_f64()))
+                }
+                Progress::Count { total } => format!("{} of {} payments", count(written), count(total)),
+            };
             before = written;
-            let text = format!("{} payments/s", whole(per_s));
+
             if self.output.is_watched() {
                 self.line.set_message(text);
                 self.line.tick();

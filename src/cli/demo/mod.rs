@@ -14,6 +14,7 @@ mod next;
 mod nodes;
 mod phase;
 mod report;
+mod scale;
 mod script;
 mod serve;
 mod stream;
@@ -22,13 +23,13 @@ mod wording;
 use std::{
     io::BufWriter,
     path::{Path, PathBuf},
-    time::Duration,
 };
 
 use clap::Args;
 use serde_json::json;
 
 use super::{
+    build_kind::BuildKind,
     command_env::CommandEnv,
     failure::Result,
     figures::count,
@@ -37,11 +38,14 @@ use super::{
     payments::{Chargebacks, Simulator},
 };
 use alerts::Alerts;
+use check::Proof;
 use embergrid_base::types::Error;
 use embergrid_client::Client;
 use live::Live;
 use nodes::Nodes;
 use report::Report;
+use scale::Scale;
+use script::{Measured, Script};
 use serve::Serve;
 use stream::Stream;
 
@@ -61,14 +65,18 @@ const MAX_CARDS: i64 = 100_000;
 /// measure latency. Under that load it kills the busiest node, and the others take over. Finally a new client
 /// reads back every acknowledged payment, and the demo recomputes its rolling features and its score offline.
 ///
+/// A debug build measures no speed. It writes a fixed number of payments, of fewer cards and with more fraud, and
+/// does the rest in the same way.
+///
 /// With `--serve` it keeps the cluster and the payments running instead, for the console in a browser.
 #[derive(Debug, Args)]
-#[command(after_help = "Example:\n  embergrid demo --seconds 10")]
+#[command(after_help = "Example:\n  embergrid demo --seconds 20")]
 pub(super) struct Demo {
-    /// Duration of the payment stream, in seconds.
-    #[arg(long, value_name = "N", default_value_t = 10, value_parser = clap::value_parser!(u64).range(1..=MAX_SECONDS))]
-    seconds: u64,
-    /// Number of nodes. With a single node there is no failover, so none is killed.
+    /// Duration of the payment stream, in seconds: by default 10. A debug build writes 120 payments for each
+    /// second, by default for 25.
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..=MAX_SECONDS))]
+    seconds: Option<u64>,
+    /// Number of nodes. A failover needs a majority, so with fewer than three none is killed.
     #[arg(long, value_name = "N", default_value_t = 3, value_parser = clap::value_parser!(u32).range(1..=MAX_NODES))]
     nodes: u32,
     /// Keep the cluster and the payments running until Ctrl-C, and print the address of the console.
@@ -77,9 +85,9 @@ pub(super) struct Demo {
     /// Port of the first node on 127.0.0.1 with `--serve`; 0 chooses a free one.
     #[arg(long, value_name = "PORT", default_value_t = 7700, requires = "serve")]
     port: u16,
-    /// Payments per second with `--serve`.
-    #[arg(long, value_name = "N", default_value_t = 200, requires = "serve", value_parser = clap::value_parser!(u32).range(1..=MAX_RATE))]
-    rate: u32,
+    /// Payments per second with `--serve`: by default 200, and 30 in a debug build.
+    #[arg(long, value_name = "N", requires = "serve", value_parser = clap::value_parser!(u32).range(1..=MAX_RATE))]
+    rate: Option<u32>,
     /// Write simulated payments to this CSV file instead of running the demo.
     #[arg(long, value_name = "FILE")]
     write_payments: Option<PathBuf>,
@@ -102,10 +110,15 @@ pub(super) struct Demo {
 
 impl Demo {
     pub(super) fn run(self, env: &CommandEnv) -> Result {
-        let Demo { nodes, port, rate, seed, .. } = self;
         match &self.write_payments {
             Some(file) => self.write(env, file),
-            None if self.serve => env.block_on(Serve { nodes, port, rate, seed }.run(env)),
+            None if self.serve => {
+                let scale = Scale::of(BuildKind::CURRENT);
+                let rate = self.rate.unwrap_or(scale.serve_rate);
+                env.block_on(
+                    Serve { nodes: self.nodes, port: self.port, rate, seed: self.seed, scale }.run(env),
+                )
+            }
             None => env.block_on(self.play(env)),
         }
     }
@@ -136,8 +149,26 @@ impl Demo {
     }
 
     async fn play(self, env: &CommandEnv) -> Result {
+        let (measured, proof) = self.play_and_check(BuildKind::CURRENT, Live::new(env.output)).await?;
+
+        let report = Report::new(&measured, &proof);
+        env.output.answer(&report, format_args!("\n{report}"))?;
+        proof.verdict()?;
+        measured.verdict()?;
+
+        if !env.output.json() {
+            env.output.note(next::steps());
+        }
+        Ok(())
+    }
+
+    async fn play_and_check(&self, build: BuildKind, live: Live) -> Result<(Measured, Proof)> {
         let interrupt = Interrupt::listen()?;
-        let live = Live::new(env.output);
+        let scale = Scale::of(build);
+        if build == BuildKind::Debug {
+            live.say("debug build", "the whole job, but slowly: nothing here is optimised");
+        }
+
         let mut nodes = Nodes::start(self.nodes, 0).await?;
         nodes.replicated().await;
         live.say(
@@ -147,25 +178,45 @@ impl Demo {
                 many => format!("{many} nodes in this process; each payment is on two of them"),
             },
         );
+
         let map = bundle::deploy(&Client::connect(&nodes.addresses()).await?).await?;
         let alerts = Alerts::listen(&map, live.clone()).await?;
-        let stream = Stream::new(map, Simulator::new(self.seed));
-        let length = Duration::from_secs(self.seconds);
-        let measured = tokio::select! {
-            measured = script::play(length, &mut nodes, &stream, &live, &interrupt) => measured?,
-            never = live.follow(&stream) => never,
-        };
-        live.finish();
+        let payments = Simulator::of(scale.population, self.seed);
+        let stream = Stream::new(map, payments.clone());
+        let script = Script { nodes: &mut nodes, stream: &stream, live: &live, interrupt: &interrupt };
+        let measured = script.play(build, self.seconds.unwrap_or(scale.seconds)).await?;
+
         live.say("check", "a new client reads all back, and recomputes features and scores");
         let fresh = Client::connect(&nodes.addresses()).await?.map(bundle::MAP).await?;
-        let proof = check::prove(&fresh, self.seed, &stream, &alerts).await?;
+        let proof = check::prove(&fresh, payments, &stream, &alerts).await?;
+        Ok((measured, proof))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use clap::Parser;
+
+    use super::*;
+    use crate::{Cli, Command, output::Output};
+
+    /// `cargo test` makes a debug build, whose command never takes this path.
+    #[tokio::test(flavor = "multi_thread")]
+    async fn the_script_of_a_release_build_measures_speed_and_loses_nothing() {
+        let Command::Demo(demo) = Cli::parse_from(["embergrid", "demo", "--seconds", "2"]).command else {
+            unreachable!()
+        };
+
+        let (measured, proof) =
+            demo.play_and_check(BuildKind::Release, Live::new(Output::new(true))).await.unwrap();
+
+        proof.verdict().unwrap();
+        measured.verdict().unwrap();
         let report = Report::new(&measured, &proof);
-        env.output.answer(&report, format_args!("\n{report}"))?;
-        proof.verdict()?;
-        measured.verdict()?;
-        if !env.output.json() {
-            env.output.note(next::steps());
-        }
-        Ok(())
+        assert!(report.failover_ms.unwrap() > 0.0);
+        assert_eq!(serde_json::to_value(&report).unwrap().as_object().unwrap().len(), 16);
+        let speed = report.speed.unwrap();
+        assert!(0.0 < speed.rate && speed.rate <= speed.scored_per_s, "{speed:?}");
+        assert!(speed.p50_us <= speed.p99_us);
     }
 }

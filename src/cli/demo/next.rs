@@ -12,7 +12,7 @@ pub(super) fn steps() -> String {
         "\nNext, load such payments into a node of your own. In another terminal:\n\n\
          {path}  embergrid node\n\n\
          Then, in the root directory of the repository:\n\n\
-         {path}  embergrid demo --write-payments {file} --rows 10000\n{}\n\n\
+         {path}  embergrid demo --write-payments {file} --rows 1000\n{}\n\n\
          README.md explains these commands. To watch the payments in a browser instead:\n\n\
          {path}  embergrid demo --serve",
         load(Path::new(file), false)
@@ -23,16 +23,16 @@ pub(super) fn steps() -> String {
 pub(super) fn load(file: &Path, is_precomputed: bool) -> String {
     let (stem, version) = if is_precomputed { ("payments-precomputed", 1) } else { ("payments", 2) };
     let query = if is_precomputed {
-        "--where 'fraud > 0.9'"
+        "SELECT id, amount, fraud FROM payments WHERE fraud > 0.5"
     } else {
-        r#"--where "decision = 'decline'" --columns amount,count_1h,fraud,rule,why"#
+        "SELECT card, amount, count_1h, fraud, decision FROM payments WHERE decision <> 'approve'"
     };
     let file = quoted(&file.to_string_lossy());
     format!(
         "  embergrid model deploy payments models/payments/{version} --alias champion\n  \
          embergrid apply -f cluster/{stem}.schema.toml -f cluster/{stem}.binding.toml\n  \
-           embergrid map load payments {file} --key id\n  \
-           embergrid map query payments {query} --limit 3"
+           embergrid map load payments {file}\n  \
+           embergrid sql \"{query} ORDER BY id LIMIT 10\""
     )
 }
 
@@ -41,5 +41,5 @@ fn path() -> Option<String> {
     let is_found = Path::new(&env::args_os().next()?).components().count() == 1;
     let program = env::current_exe().ok()?;
     let directory = program.parent().filter(|_| !is_found)?;
-    Some(format!("PATH=$PATH:{}", quoted(&directory.to_string_lossy())))
+    Some(format!("PATH={}:$PATH", quoted(&directory.to_string_lossy())))
 }

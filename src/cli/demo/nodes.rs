@@ -68,9 +68,9 @@ impl Nodes {
         Ok(Nodes { nodes, _directory: directory })
     }
 
-    /// The number of nodes, including killed ones.
-    pub(super) fn count(&self) -> usize {
-        self.nodes.len()
+    /// Whether a majority of the nodes is left when one is killed. A failover needs that.
+    pub(super) fn can_lose_one(&self) -> bool {
+        self.nodes.len() >= 3
     }
 
     /// The first node.
@@ -101,9 +101,9 @@ impl Nodes {
     }
 
     /// Kills the node that is primary for the most partitions: drops its runtime and sockets without
-    /// notifying its peers. Returns `None` if no other node could take over.
+    /// notifying its peers. Returns `None` if the others could not take over.
     pub(super) fn kill_busiest(&mut self) -> Option<Outage> {
-        if self.nodes.len() < 2 {
+        if !self.can_lose_one() {
             return None;
         }
         let running = self.nodes.iter_mut().enumerate().filter(|(_, node)| node.runtime.is_some());

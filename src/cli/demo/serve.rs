@@ -9,29 +9,34 @@ use super::{
     labels::{self, Labels},
     live::Live,
     nodes::Nodes,
+    scale::Scale,
     stream::{Arrivals, Stream},
 };
 use crate::{
+    build_kind::BuildKind,
     command_env::CommandEnv,
     failure::Result,
     figures::count,
     interrupt::Interrupt,
-    payments::renewals::{LIFETIME_DAYS, PAYMENTS_PER_DAY, with_renewals},
+    payments::{
+        Population,
+        renewals::{LIFETIME_DAYS, with_renewals},
+    },
 };
 use embergrid_api::admin::SetDriftReference;
 use embergrid_base::types::Error;
 use embergrid_client::{Client, Map};
 
-/// The number of payments that stay in memory at the steady rate. Older ones expire.
-const KEPT_PAYMENTS: u64 = 200_000;
-/// The number of payments after which the simulation starts again: simulated time runs faster than real time, and the grid refuses
-/// payments from the future. By then the first rows have expired.
-const EPISODE: usize = 5 * KEPT_PAYMENTS as usize;
-/// The ids of the first week with full windows. A tenth of its payments are the reference for drift: those of one card are too alike.
-pub(super) const REFERENCE: Range<u64> =
-    LIFETIME_DAYS * PAYMENTS_PER_DAY..(LIFETIME_DAYS + 7) * PAYMENTS_PER_DAY;
+/// The simulation starts again after this many times the payments that are kept: simulated time runs faster than real time, and
+/// the grid refuses payments from the future. By then the first rows have expired.
+const EPISODE_FACTOR: u64 = 5;
 /// The factor by which payments come faster during the warm-up.
 const WARM_UP_SPEED: f64 = 100.0;
+
+/// The ids of the payments in the first week with full windows.
+pub(super) fn reference_week(population: Population) -> Range<u64> {
+    population.payments_in_days(LIFETIME_DAYS)..population.payments_in_days(LIFETIME_DAYS + 7)
+}
 
 /// The settings of a demo that keeps running.
 pub(super) struct Serve {
@@ -40,6 +45,7 @@ pub(super) struct Serve {
     /// Payments per second.
     pub(super) rate: u32,
     pub(super) seed: u64,
+    pub(super) scale: Scale,
 }
 
 impl Serve {
@@ -57,26 +63,44 @@ impl Serve {
         let nodes = Nodes::start(self.nodes, self.port).await?;
         nodes.replicated().await;
         let client = Client::connect(&nodes.addresses()).await?;
-        let ttl = Duration::from_secs(KEPT_PAYMENTS / u64::from(self.rate));
+        let ttl = Duration::from_secs((self.scale.kept_payments / u64::from(self.rate)).max(1));
         let map = bundle::deploy_for_analysts(&client, ttl).await?;
         bundle::shadow_stricter_rules(&client).await?;
         self.announce(env, nodes.first_address(), ttl)?;
+
+        let mut episode = Episode::new(&map, self);
+        match BuildKind::CURRENT {
+            BuildKind::Release => self.warm_up(&mut episode, &client, &live).await?,
+            // The few cards of a debug build differ so much from week to week that a reference would raise false alerts, and
+            // warming up 4,000 cards would take half an hour.
+            BuildKind::Debug => {
+                live.say("debug build", "for drift and more cards, run `cargo run --release -- demo --serve`")
+            }
+        }
+        self.pay(episode, &live).await
+    }
+
+    /// Writes the first weeks of payments quickly, and makes one of these weeks the reference for drift.
+    async fn warm_up(&self, episode: &mut Episode, client: &Client, live: &Live) -> Result {
         live.say("warm-up", "the first weeks of payments come faster, to fill the windows of the cards");
-        let (mut episode, hurried) = (Episode::new(&map, self.seed), f64::from(self.rate) * WARM_UP_SPEED);
-        episode.hurry_to(REFERENCE.end + labels::DELAY, hurried).await?;
-        let (binding, condition) = (
-            bundle::BINDING_NAME.to_owned(),
-            format!("id >= {} AND id < {} AND id % 10 = 0", REFERENCE.start, REFERENCE.end),
-        );
+        let population = self.scale.population;
+        let week = reference_week(population);
+        let rate = f64::from(self.rate) * WARM_UP_SPEED;
+        episode.hurry_to(week.end + population.payments_in_days(labels::DELAY_DAYS), rate).await?;
+
+        // A tenth of the payments is enough: those of one card are too alike.
+        let condition = format!("id >= {} AND id < {} AND id % 10 = 0", week.start, week.end);
+        let binding = bundle::BINDING_NAME.to_owned();
         if let Err(refusal) =
             client.call(SetDriftReference { binding, condition, ..Default::default() }).await
         {
             live.say("refused", refusal);
         }
+
         // Less than some days would be no fair sample of the hours, or of the cards.
-        episode.hurry_to(episode.sent + 4 * PAYMENTS_PER_DAY, hurried).await?;
+        episode.hurry_to(episode.sent + population.payments_in_days(4), rate).await?;
         live.say("steady", "the warm-up is over");
-        self.pay(episode, &live).await
+        Ok(())
     }
 
     fn announce(&self, env: &CommandEnv, address: &str, ttl: Duration) -> Result {
@@ -88,7 +112,9 @@ impl Serve {
             count(self.rate),
             count(ttl.as_secs()),
         );
-        Ok(env.output.answer(&json!({ "console": console, "addr": address }), text)?)
+        Ok(env
+            .output
+            .answer(&json!({ "console": console, "addr": address, "ttl_s": ttl.as_secs() }), text)?)
     }
 
     /// Writes payments without end.
@@ -102,7 +128,7 @@ impl Serve {
             }
             if episode.sent == before {
                 episode.map.forget_idle(Duration::ZERO).await?;
-                episode = Episode::new(&episode.map, self.seed);
+                episode = Episode::new(&episode.map, self);
             }
         }
     }
@@ -117,12 +143,14 @@ struct Episode {
 }
 
 impl Episode {
-    fn new(map: &Map, seed: u64) -> Self {
-        let payments = || with_renewals(seed).take(EPISODE);
+    fn new(map: &Map, settings: &Serve) -> Self {
+        let population = settings.scale.population;
+        let length = EPISODE_FACTOR * settings.scale.kept_payments;
+        let payments = || with_renewals(population, settings.seed).take(length as usize);
         Episode {
             map: map.clone(),
             stream: Stream::new(map.clone(), payments()),
-            labels: Labels::new(payments()),
+            labels: Labels::new(population, payments()),
             sent: 0,
         }
     }

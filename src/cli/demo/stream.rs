@@ -4,6 +4,7 @@
 //! sent, so a stall affects every payment that it delays (no coordinated omission).
 
 use std::{
+    pin::pin,
     sync::{
         Arc, OnceLock,
         atomic::{AtomicBool, Ordering::Relaxed},
@@ -86,20 +87,36 @@ impl Stream {
         }
     }
 
-    /// Writes payments (at least one) until `end` completes, then waits for all replies.
+    /// Writes payments (at least one) until `end` completes or the simulation ends, then waits for all replies.
     pub(super) async fn run(&self, arrivals: Arrivals, end: impl Future<Output = ()>) -> Result<Phase> {
+        self.run_at_most(MAX_PAYMENTS, arrivals, end).await
+    }
+
+    /// As [`Stream::run`], but stops after `limit` payments, without waiting for `end`.
+    pub(super) async fn run_at_most(
+        &self,
+        limit: u64,
+        arrivals: Arrivals,
+        end: impl Future<Output = ()>,
+    ) -> Result<Phase> {
         let schema = self.map.description().require_schema()?.clone();
         let (start, is_over) = (now(), Arc::new(AtomicBool::new(false)));
         let (sender, payments) = mpsc::channel(IN_FLIGHT);
         let (simulator, told) = (Arc::clone(&self.simulator), Arc::clone(&is_over));
         let simulation = tokio::task::spawn_blocking(move || {
-            simulate(&mut *simulator.lock(), &schema, arrivals, start, &told, &sender)
+            let mut simulator = simulator.lock();
+            simulate((&mut *simulator).take(limit as usize), &schema, arrivals, start, &told, &sender)
         });
-        let end = async {
-            end.await;
-            is_over.store(true, Relaxed);
+
+        let mut writing = pin!(self.put_all(payments, Phase::new(start)));
+        let phase = tokio::select! {
+            phase = &mut writing => phase,
+            () = end => {
+                is_over.store(true, Relaxed);
+                writing.await
+            }
         };
-        let (phase, ()) = tokio::join!(self.put_all(payments, Phase::new(start)), end);
+
         simulation.await.map_err(|error| Error::internal(format!("the simulation failed: {error}")))??;
         Ok(phase)
     }
@@ -128,7 +145,7 @@ impl Stream {
 /// Emits payments at their scheduled times. Needs its own thread, because the runtime's timer has a
 /// resolution of one millisecond.
 fn simulate(
-    payments: &mut Simulation,
+    payments: impl Iterator<Item = payments::Payment>,
     schema: &Schema,
     arrivals: Arrivals,
     start: Instant,

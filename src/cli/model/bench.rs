@@ -11,6 +11,7 @@ use super::{
     repeat::repeated,
 };
 use crate::{
+    build_kind::warn_if_debug,
     command_env::CommandEnv,
     failure::Result,
     figures::{count, significant, whole},
@@ -46,6 +47,8 @@ struct Cell {
 impl Bench {
     pub(super) fn run(self, env: &CommandEnv) -> Result {
         let local = Local::load(&self.file, self.backend)?;
+        warn_if_debug(env.output);
+
         let cell = |batch: &u32| {
             let rows = repeated(&local, *batch as usize, &Limits::default())?;
             let us_per_call = measure(&local.model, &rows)?;

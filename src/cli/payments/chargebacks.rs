@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 use std::ops::Range;
 
-use super::{DAY_MS, Payment, Simulator, draw::Draw, world::COUNTRIES};
+use super::{DAY_MS, Payment, Population, Simulator, draw::Draw, world::COUNTRIES};
 
 /// The bounds of the duration of a compromise, in days.
 const COMPROMISED_DAYS: Range<f64> = 14.0..35.0;
@@ -29,7 +29,8 @@ impl Chargebacks {
     pub(crate) fn new(seed: u64, cards: usize) -> Chargebacks {
         let mut draw = Draw::new(!seed);
         let country = draw.below(COUNTRIES.len());
-        let payments = Simulator::with_cards(seed, cards, |_| country);
+        let population = Population { cards: cards as u64, ..Population::FULL };
+        let payments = Simulator::with_countries(population, seed, |_| country);
         Chargebacks { payments, draw, compromises: BTreeMap::new() }
     }
 

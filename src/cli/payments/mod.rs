@@ -27,8 +27,28 @@ pub use inputs::Inputs;
 pub(super) use ledger::Ledger;
 use world::{CATEGORIES, COUNTRIES, World};
 
-/// The number of cards in the demo.
-const CARDS: usize = 4_000;
+/// The cards of a simulation.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub(super) struct Population {
+    pub(super) cards: u64,
+    /// The probability that an owner's payment is followed by an attack on the card.
+    attack_chance: f64,
+}
+
+impl Population {
+    /// The population that the model was trained on.
+    pub(super) const FULL: Population = Population { cards: 4_000, attack_chance: 0.0016 };
+
+    /// A population for a few thousand payments. Spread over the full one, they would leave most cards without a history, and
+    /// hardly any would be a fraud.
+    pub(super) const SMALL: Population = Population { cards: 200, attack_chance: 0.005 };
+
+    /// The approximate number of payments in so many simulated days.
+    pub(super) fn payments_in_days(self, days: u64) -> u64 {
+        // A card pays about 3.25 times a day.
+        days * self.cards * 13 / 4
+    }
+}
 
 /// 2024-01-01 in milliseconds since the Unix epoch. It lies in the past because the grid refuses future
 /// payments; a million payments span ten weeks.
@@ -73,6 +93,7 @@ pub struct Simulator {
     draw: Draw,
     world: World,
     cards: Vec<Card>,
+    attack_chance: f64,
     events: BinaryHeap<Reverse<Event>>,
     scheduled: u64,
     made: i64,
@@ -120,13 +141,19 @@ impl Ord for Event {
 impl Simulator {
     /// Creates the payment stream for a seed.
     pub fn new(seed: u64) -> Simulator {
-        Simulator::with_cards(seed, CARDS, |draw| {
+        Simulator::of(Population::FULL, seed)
+    }
+
+    /// Creates the payment stream of a population, whose cards come from all countries.
+    pub(super) fn of(population: Population, seed: u64) -> Simulator {
+        Simulator::with_countries(population, seed, |draw| {
             draw.weighted(COUNTRIES.iter().map(|country| country.share))
         })
     }
 
-    /// Creates the stream of `count` cards. `country` draws the home country of each.
-    fn with_cards(seed: u64, count: usize, country: impl Fn(&mut Draw) -> usize) -> Simulator {
+    /// Creates the payment stream of a population. `country` draws the home country of each card.
+    fn with_countries(population: Population, seed: u64, country: impl Fn(&mut Draw) -> usize) -> Simulator {
+        let count = population.cards as usize;
         let mut draw = Draw::new(seed);
         let world = World::new(&mut draw);
         let cards = (0..count).map(|_| Card::new(START, country(&mut draw), &world, &mut draw)).collect();
@@ -135,6 +162,7 @@ impl Simulator {
             draw,
             world,
             cards,
+            attack_chance: population.attack_chance,
             events: BinaryHeap::new(),
             scheduled: 0,
             made: -(warm_up as i64),
@@ -184,7 +212,7 @@ impl Simulator {
             let times = 2 + self.draw.below(6) as u32;
             self.schedule(time + 300_000, card, Act::Row(mood, times));
         }
-        if self.draw.chance(0.0016) {
+        if self.draw.chance(self.attack_chance) {
             let attack = Attack::on(&self.cards[card], time, &mut self.draw);
             let start = time + (self.draw.between(0.05, 40.0) * 3_600_000.0) as i64;
             self.schedule(start, card, Act::Thief(attack));

@@ -3,17 +3,15 @@
 //! In the plain simulation every card grows older and its windows fill for 90 days, which is real drift. Here each card is replaced
 //! after [`LIFETIME_DAYS`], and the cards take turns, so after that time there are always as many new cards as old ones.
 
-use super::{DAY_MS, Payment, START, Simulator};
+use super::{DAY_MS, Payment, Population, START, Simulator};
 
 /// The days for which a card is used.
 pub(crate) const LIFETIME_DAYS: u64 = 14;
-/// The approximate number of payments in a simulated day.
-pub(crate) const PAYMENTS_PER_DAY: u64 = 13_000;
 
 /// An endless stream of payments in order of time, with cards such as `card-00017-3`.
-pub(crate) fn with_renewals(seed: u64) -> impl Iterator<Item = Payment> {
+pub(crate) fn with_renewals(population: Population, seed: u64) -> impl Iterator<Item = Payment> {
     const LIFETIME_MS: i64 = LIFETIME_DAYS as i64 * DAY_MS;
-    Simulator::new(seed).map(|payment| {
+    Simulator::of(population, seed).map(|payment| {
         // The day of issue is random, so it spreads the renewals evenly.
         let renewals = (payment.time - START + payment.issued.rem_euclid(LIFETIME_MS)) / LIFETIME_MS;
         Payment {

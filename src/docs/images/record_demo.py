@@ -1,10 +1,10 @@
 #!/usr/bin/env python3
 """Runs `embergrid demo` in a pseudo-terminal, and writes its output as an animated SVG, `demo.svg` in this directory.
 
-    python3 src/docs/images/record_demo.py target/release/embergrid
+    python3 src/docs/images/record_demo.py target/debug/embergrid
 
 Text and timing are the demo's own; the colours are added. The recording ends with the report, before the hints on what to try next.
-Viewers that do not animate show the last frame. Use a release build on an idle machine: the report contains throughput and latency.
+Viewers that do not animate show the last frame. Use a debug build, as the README's first command does.
 """
 
 import codecs
@@ -92,7 +92,7 @@ def run(binary):
 def record(chunks):
     """Returns every text that a row of the terminal showed."""
     terminal, spans, visible = Terminal(), [], {}
-    for now, output in [(0, "$ embergrid demo\r\n"), *chunks]:
+    for now, output in [(0, "$ cargo run --quiet -- demo\r\n"), *chunks]:
         terminal.write(output)
         for row, text in enumerate(map(str.rstrip, terminal.rows)):
             if row in visible and visible[row].text == text:
