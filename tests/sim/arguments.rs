@@ -45,6 +45,8 @@ pub(crate) struct Arguments {
     pub(crate) tell: bool,
     /// The seeds are divided among all modes.
     pub(crate) all_modes: bool,
+    /// The cases try all their seeds, not only two.
+    pub(crate) all_seeds: bool,
     /// The traces of a fixed set of seeds are printed.
     pub(crate) traces: bool,
     /// The seeds that catch the known faults are written to their file.
@@ -102,6 +104,7 @@ impl Arguments {
                 "--keyed" => read.keyed = true,
                 "--durable" => read.durable = true,
                 "--all-modes" => read.all_modes = true,
+                "--all-seeds" => read.all_seeds = true,
                 "--traces" => read.traces = true,
                 "--record" => read.record = true,
                 "--json" => read.json = true,

@@ -9,24 +9,51 @@ use super::linear;
 use super::seeds::{attempt, storm, storms};
 use super::shrink::{Shrunk, shrink};
 
-/// Seeds that a run of the tests tries.
+/// The seeds of the largest cases in a full run.
 const SEEDS: u64 = 50;
+/// The seeds of each case in a quick run.
+const QUICK_SEEDS: u64 = 2;
 /// Among so many, one at least sees what is wrong with every seed.
 const HUNTED: u64 = 100;
 
+/// The number of seeds that the cases try.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Extent {
+    /// Two seeds of each mode, for the unoptimised build of `cargo test`. That is too few to expect any rare event.
+    Quick,
+    /// All seeds, among which the rare events of each mode must happen: `--all-seeds`.
+    Full,
+}
+
+impl Extent {
+    fn seeds(self, of_a_full_run: u64) -> u64 {
+        match self {
+            Extent::Quick => QUICK_SEEDS,
+            Extent::Full => of_a_full_run,
+        }
+    }
+
+    /// Fails if a full run has not reached its rare events: a run in which nothing went wrong proves nothing.
+    fn ensure_reached(self, has_reached: bool, otherwise: impl FnOnce() -> String) -> Verdict {
+        ensure(has_reached || self == Extent::Quick, otherwise)
+    }
+}
+
 type Verdict = Result<(), String>;
-type Case = fn() -> Verdict;
+type Case = fn(Extent) -> Verdict;
 
 /// By name.
 pub(crate) const ALL: [(&str, Case); 22] = [
-    ("the_search_for_an_order_refuses_what_cannot_be", the_search_for_an_order_refuses_what_cannot_be),
-    ("the_search_for_an_order_finds_one_where_one_is", the_search_for_an_order_finds_one_where_one_is),
+    ("the_search_for_an_order_refuses_what_cannot_be", |_| the_search_for_an_order_refuses_what_cannot_be()),
+    ("the_search_for_an_order_finds_one_where_one_is", |_| the_search_for_an_order_finds_one_where_one_is()),
     ("the_promises_hold", the_promises_hold),
-    ("a_seed_reproduces_its_trace", a_seed_reproduces_its_trace),
-    ("the_oracle_sees_a_wrong_score", the_oracle_sees_a_wrong_score),
-    ("the_oracle_sees_a_request_that_takes_effect_twice", the_oracle_sees_a_request_that_takes_effect_twice),
-    ("clients_see_a_stale_read", clients_see_a_stale_read),
-    ("a_seed_that_fails_is_cut_down", a_seed_that_fails_is_cut_down),
+    ("a_seed_reproduces_its_trace", |_| a_seed_reproduces_its_trace()),
+    ("the_oracle_sees_a_wrong_score", |_| the_oracle_sees_a_wrong_score()),
+    ("the_oracle_sees_a_request_that_takes_effect_twice", |_| {
+        the_oracle_sees_a_request_that_takes_effect_twice()
+    }),
+    ("clients_see_a_stale_read", |_| clients_see_a_stale_read()),
+    ("a_seed_that_fails_is_cut_down", |_| a_seed_that_fails_is_cut_down()),
     ("three_nodes_keep_the_promises", three_nodes_keep_the_promises),
     ("rolling_features_count_what_is_committed", rolling_features_count_what_is_committed),
     ("rollouts_serve_each_row_by_one_revision", rollouts_serve_each_row_by_one_revision),
@@ -37,22 +64,25 @@ pub(crate) const ALL: [(&str, Case); 22] = [
     ("rows_survive_on_disks", rows_survive_on_disks),
     ("a_crash_after_a_replacement_is_survived", a_crash_after_a_replacement_is_survived),
     ("moves_refuse_no_write", moves_refuse_no_write),
-    ("a_seed_of_three_nodes_reproduces_its_trace", a_seed_of_three_nodes_reproduces_its_trace),
-    (
-        "three_nodes_that_do_not_look_at_the_lease_are_caught",
-        three_nodes_that_do_not_look_at_the_lease_are_caught,
-    ),
-    ("clients_of_three_nodes_that_renumber_are_caught", clients_of_three_nodes_that_renumber_are_caught),
-    ("three_nodes_with_a_wrong_model_are_caught", three_nodes_with_a_wrong_model_are_caught),
+    ("a_seed_of_three_nodes_reproduces_its_trace", |_| a_seed_of_three_nodes_reproduces_its_trace()),
+    ("three_nodes_that_do_not_look_at_the_lease_are_caught", |_| {
+        three_nodes_that_do_not_look_at_the_lease_are_caught()
+    }),
+    ("clients_of_three_nodes_that_renumber_are_caught", |_| {
+        clients_of_three_nodes_that_renumber_are_caught()
+    }),
+    ("three_nodes_with_a_wrong_model_are_caught", |_| three_nodes_with_a_wrong_model_are_caught()),
 ];
 
 /// Runs the cases that are wanted; how many failed.
 pub(crate) fn run(arguments: &Arguments) -> usize {
     let (mut passed, mut failed) = (0, 0);
+    let extent = if arguments.all_seeds { Extent::Full } else { Extent::Quick };
+
     // Many cases use one core, so all run concurrently.
     let wanted = ALL.into_iter().filter(|(name, _)| arguments.wants(name));
     let running: Vec<_> =
-        wanted.map(|(name, case)| (name, std::thread::spawn(move || caught(case)))).collect();
+        wanted.map(|(name, case)| (name, std::thread::spawn(move || caught(|| case(extent))))).collect();
     for (name, thread) in running {
         match thread.join().expect("panics are caught") {
             Ok(()) => {
@@ -77,15 +107,14 @@ fn ensure(holds: bool, otherwise: impl FnOnce() -> String) -> Verdict {
     if holds { Ok(()) } else { Err(otherwise()) }
 }
 
-fn the_promises_hold() -> Verdict {
+fn the_promises_hold(extent: Extent) -> Verdict {
     let mut sum = alone::Summary::default();
-    for seed in 0..SEEDS {
+    for seed in 0..extent.seeds(SEEDS) {
         sum.add(&outcome(seed, &alone::Plan::default())?);
     }
-    // A run in which nothing went wrong proves nothing.
     let rare =
         [sum.repeated, sum.refused, sum.scored_late, sum.expired, sum.unserved, sum.overloaded, sum.overruns];
-    ensure(rare.iter().all(|count| *count > 10), || format!("{sum:?}"))
+    extent.ensure_reached(rare.iter().all(|count| *count > 10), || format!("{sum:?}"))
 }
 
 fn a_seed_reproduces_its_trace() -> Verdict {
@@ -117,43 +146,47 @@ fn clients_see_a_stale_read() -> Verdict {
     is_seen(&alone::Plan { stale_reads: true, ..alone::Plan::default() }, "no order explains")
 }
 
-fn three_nodes_keep_the_promises() -> Verdict {
-    pass_and_reach(SEEDS, &Plan::short(), &floors::common().collect::<Vec<_>>())
+fn three_nodes_keep_the_promises(extent: Extent) -> Verdict {
+    pass_and_reach(extent, SEEDS, &Plan::short(), &floors::common().collect::<Vec<_>>())
 }
 
-fn rolling_features_count_what_is_committed() -> Verdict {
+fn rolling_features_count_what_is_committed(extent: Extent) -> Verdict {
     pass_and_reach(
+        extent,
         SEEDS / 5,
         &Plan { rolling: true, ..Plan::short() },
         &floors::ROLLING.map(|(name, _)| name),
     )
 }
 
-fn rollouts_serve_each_row_by_one_revision() -> Verdict {
+fn rollouts_serve_each_row_by_one_revision(extent: Extent) -> Verdict {
     pass_and_reach(
+        extent,
         SEEDS / 5,
         &Plan { rollouts: true, ..Plan::short() },
         &floors::ROLLOUTS.map(|(name, _)| name),
     )
 }
 
-fn jobs_update_each_row_once() -> Verdict {
+fn jobs_update_each_row_once(extent: Extent) -> Verdict {
     pass_and_reach(
+        extent,
         SEEDS / 5,
         &Plan { processors: true, ..Plan::short() },
         &floors::PROCESSORS.map(|(name, _)| name),
     )
 }
 
-fn erased_addresses_are_nowhere() -> Verdict {
+fn erased_addresses_are_nowhere(extent: Extent) -> Verdict {
     pass_and_reach(
+        extent,
         SEEDS / 10,
         &Plan { erasures: true, ..Plan::short() },
         &floors::ERASURES.map(|(name, _)| name),
     )
 }
 
-fn context_counts_each_event_once() -> Verdict {
+fn context_counts_each_event_once(extent: Extent) -> Verdict {
     let common = [
         "labels",
         "reversals",
@@ -165,10 +198,10 @@ fn context_counts_each_event_once() -> Verdict {
         "early_replies",
         "feature_reads",
     ];
-    pass_and_reach(SEEDS / 10, &Plan { context: true, ..Plan::short() }, &common)
+    pass_and_reach(extent, SEEDS / 10, &Plan { context: true, ..Plan::short() }, &common)
 }
 
-fn connectors_move_each_record_once() -> Verdict {
+fn connectors_move_each_record_once(extent: Extent) -> Verdict {
     let common = [
         "ingested",
         "skipped_repeats",
@@ -178,48 +211,51 @@ fn connectors_move_each_record_once() -> Verdict {
         "sink_resumes",
     ];
     let plan = Plan { connectors: true, ..Plan::short() };
-    pass_and_reach(SEEDS / 10, &plan, &common)?;
-    pass_and_reach(SEEDS / 10, &Plan { durable: true, ..plan }, &["reread_after_recovery"])
+    pass_and_reach(extent, SEEDS / 10, &plan, &common)?;
+    pass_and_reach(extent, SEEDS / 10, &Plan { durable: true, ..plan }, &["reread_after_recovery"])
 }
 
-fn rows_survive_on_disks() -> Verdict {
+fn rows_survive_on_disks(extent: Extent) -> Verdict {
     pass_and_reach(
+        extent,
         SEEDS / 2,
         &Plan { durable: true, ..Plan::short() },
         &["blackouts", "snapshots", "caught_up", "recoveries"],
     )
 }
 
-/// So many seeds pass, and each of these happens in one of them.
-fn pass_and_reach(seeds: u64, plan: &Plan, common: &[&str]) -> Verdict {
+/// So many seeds pass, and in a full run each of these happens in one of them.
+fn pass_and_reach(extent: Extent, seeds: u64, plan: &Plan, common: &[&str]) -> Verdict {
     let mut sum = Seen::default();
-    for result in storms(0, seeds, plan) {
+    for result in storms(0, extent.seeds(seeds), plan) {
         sum.add(&result?);
     }
     let missing = sum.each().into_iter().find(|(name, count)| **count == 0 && common.contains(name));
     let missing = missing.map(|(name, _)| name);
-    ensure(missing.is_none(), || format!("there was no {}: {sum:?}", missing.unwrap_or_default()))
+    extent.ensure_reached(missing.is_none(), || {
+        format!("there was no {}: {sum:?}", missing.unwrap_or_default())
+    })
 }
 
-fn a_crash_after_a_replacement_is_survived() -> Verdict {
+fn a_crash_after_a_replacement_is_survived(extent: Extent) -> Verdict {
     let run = |seed, counts_votes| {
         let plan = Plan { only: Some(Vec::new()), durable: seed % 3 == 0, ..Plan::short() };
         World::new(seed, &plan)
             .replace_and_crash(counts_votes)
             .map_err(|broken| format!("seed {seed}: {broken}"))
     };
-    (0..SEEDS / 5).try_for_each(|seed| run(seed, true))?;
+    (0..extent.seeds(SEEDS / 5)).try_for_each(|seed| run(seed, true))?;
     let is_stuck = |seed| run(seed, false).is_err_and(|broken| broken.contains("fails over"));
     ensure((0..HUNTED).any(is_stuck), || "a startup check that ignores votes goes unnoticed".into())
 }
 
-fn moves_refuse_no_write() -> Verdict {
+fn moves_refuse_no_write(extent: Extent) -> Verdict {
     let mut sum = Seen::default();
-    for result in storms(0, SEEDS / 2, &Plan { only_moves: true, ..Plan::short() }) {
+    for result in storms(0, extent.seeds(SEEDS / 2), &Plan { only_moves: true, ..Plan::short() }) {
         sum.add(&result?);
     }
     let rare = [sum.handed_over, sum.forwarded, sum.retired, sum.joined, sum.drained];
-    ensure(rare.iter().all(|count| *count > 10), || format!("{sum:?}"))
+    extent.ensure_reached(rare.iter().all(|count| *count > 10), || format!("{sum:?}"))
 }
 
 fn a_seed_of_three_nodes_reproduces_its_trace() -> Verdict {

@@ -1,8 +1,9 @@
 //! The promises, kept or broken under a seeded scheduler. `alone` has one partition's core by itself; `cluster` has three
 //! nodes, and up to seven. A seed that fails fails again, in the same way.
 //!
-//! `cargo test --test sim` runs a few dozen seeds of each. `cargo sim --seeds 5000 --from 1000 [--json]` runs longer ones of the
-//! cluster, optimised and with debug assertions.
+//! `cargo test --test sim` runs the cases with two seeds each. `cargo sim` is optimised, with debug assertions:
+//! `cargo sim --all-seeds` runs the cases with a few dozen seeds, and `cargo sim --seeds 5000 --from 1000 [--json]` runs longer
+//! seeds of the cluster.
 //!
 //! - `--all-modes` divides the seeds among the combinations of the workloads below;
 //! - `--traces` prints the traces of a fixed set of seeds over all modes, for `.ci/same-traces`;

@@ -7,6 +7,7 @@ mod seen;
 
 use std::{
     collections::BTreeSet,
+    ops::Range,
     panic::{AssertUnwindSafe, catch_unwind},
     sync::Arc,
 };
@@ -409,10 +410,20 @@ impl Chaos {
     }
 }
 
+// The seeds take as long as all other tests of this crate together, so two tests share them and run at the same time.
 #[test]
-fn the_promises_hold() {
+fn the_promises_hold_with_the_first_half_of_the_seeds() {
+    assert_promises_hold(0..SEEDS / 2);
+}
+
+#[test]
+fn the_promises_hold_with_the_second_half_of_the_seeds() {
+    assert_promises_hold(SEEDS / 2..SEEDS);
+}
+
+fn assert_promises_hold(seeds: Range<u64>) {
     let mut all = Seen::default().each();
-    for seed in 0..SEEDS {
+    for seed in seeds {
         let run = catch_unwind(AssertUnwindSafe(|| Chaos::new(seed).run()));
         let seen = run.unwrap_or_else(|_| panic!("seed {seed}"));
         for ((_, total), (_, count)) in all.iter_mut().zip(seen.each()) {
