@@ -34,6 +34,8 @@ mod reasons;
 mod removal;
 mod resources;
 mod row_json;
+#[cfg(target_os = "linux")]
+mod small_node;
 mod sql;
 mod storage;
 mod texts;

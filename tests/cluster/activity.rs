@@ -6,8 +6,8 @@ use embergrid_client::Map;
 use serde_json::{Value, json};
 
 use crate::{
-    http::{json_of, request},
     nodes::{Cluster, soon},
+    requests::{json_of, request},
 };
 
 const SCHEMA: &str = r#"format = 1

@@ -16,12 +16,12 @@ use serde_json::json;
 use tempfile::TempDir;
 
 use crate::{
-    http::request,
     jobs_failover::over,
     node::{self, PAYMENTS},
     nodes::{Cluster, options, soon},
+    payments::{CARDS, WITH_CONTEXT, number, pay, purchase, schema},
     raw::channel,
-    rolling::{CARDS, WITH_CONTEXT, number, pay, purchase, schema},
+    requests::request,
 };
 
 const ROWS: u64 = 30;

@@ -7,7 +7,7 @@ use embergrid_base::{
 };
 use serde_json::{Value, json};
 
-use crate::{http::json_of, node, scoring};
+use crate::{node, requests::json_of, scoring};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn rows_that_do_not_fit_are_refused_by_the_sdk_before_they_leave() {

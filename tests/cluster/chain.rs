@@ -11,9 +11,9 @@ use embergrid_client::{
 use serde_json::{Value, json};
 
 use crate::{
-    http::json_of,
     jobs_failover::over,
     nodes::{Cluster, soon},
+    requests::json_of,
 };
 
 const RESOURCES: &str = r#"

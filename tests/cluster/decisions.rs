@@ -9,9 +9,9 @@ use futures_util::future::join_all;
 use serde_json::{Value, json};
 
 use crate::{
-    http::{BegunRequest, json_of},
     nodes::{Cluster, soon},
     raw::channel,
+    requests::{BegunRequest, json_of},
 };
 
 const ORDERS: &str = "[map.orders]

@@ -8,20 +8,11 @@ use tokio::{
 };
 
 use crate::{
-    http::{json_of, request},
     node,
     nodes::soon,
     raw::session,
+    requests::{exchange, json_of, request},
 };
-
-/// Sends that, and returns what is answered until the node closes the connection.
-async fn exchange(address: &str, sent: &[u8]) -> String {
-    let mut stream = TcpStream::connect(address).await.unwrap();
-    stream.write_all(sent).await.unwrap();
-    let mut answer = Vec::new();
-    soon(stream.read_to_end(&mut answer)).await.unwrap();
-    String::from_utf8_lossy(&answer).into_owned()
-}
 
 #[tokio::test(flavor = "multi_thread")]
 async fn silent_connections_keep_nobody_out_and_are_closed() {
@@ -90,23 +81,5 @@ async fn a_web_page_of_another_origin_changes_nothing() {
     let form = "content-type: application/x-www-form-urlencoded\r\n\r\n\"aGk=\"";
     let answer = exchange(&node.address, format!("{head}{host}{form}").as_bytes()).await;
     assert!(answer.starts_with("HTTP/1.1 200 "), "{answer}");
-    node.stop().await;
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn a_body_is_read_only_for_a_map_that_is_there_and_not_for_ever() {
-    let node = node::start().await;
-    node.blobs().await;
-    let head = |map: &str| {
-        format!(
-            "POST /v1/maps/{map}/rows/a HTTP/1.1\r\nhost: localhost\r\ncontent-length: 4000000\r\n\r\n\"aGk"
-        )
-    };
-    let answer = exchange(&node.address, head("unknown").as_bytes()).await;
-    assert!(answer.starts_with("HTTP/1.1 404 "), "{answer}");
-    let answer = exchange(&node.address, head("blobs").as_bytes()).await;
-    assert!(answer.starts_with("HTTP/1.1 504 ") && answer.contains("did not arrive in time"), "{answer}");
-    let (status, _) = json_of(&node.address, "GET", "/v1/maps/blobs/rows/a", "").await;
-    assert_eq!(status, 404);
     node.stop().await;
 }

@@ -16,9 +16,9 @@ use serde_json::{Value, json};
 use tokio::task::JoinHandle;
 
 use crate::{
-    http::json_of,
     node::PAYMENTS,
     nodes::{Cluster, options, soon},
+    requests::json_of,
 };
 
 /// How many keys are written, over and over.
@@ -191,14 +191,6 @@ fn leads(cluster: &Cluster, node: usize) -> bool {
     grid.leader() == Some(grid.me())
 }
 
-/// Ends a node as a signal does: it leaves, then its process is gone.
-pub(crate) async fn leave(cluster: &mut Cluster, node: usize) {
-    let leaving = cluster.grid(node).clone();
-    soon(leaving.leave(Duration::from_secs(60), |_| {})).await;
-    drop(leaving);
-    cluster.kill(node);
-}
-
 /// Returns when a node says that it can be stopped.
 async fn is_safe_to_stop(address: &str) {
     while json_of(address, "GET", "/health/safe-to-stop", "").await.0 != 200 {
@@ -231,7 +223,7 @@ async fn of_two_nodes_the_one_that_stays_goes_on_whoever_led() {
         for node in &cluster.nodes {
             soon(is_safe_to_stop(&node.address)).await;
         }
-        leave(&mut cluster, leaving).await;
+        cluster.leave(leaving).await;
         let written = writing.end().await;
         let stays = 1 - leaving;
         works(&cluster, stays, written).await;
@@ -258,7 +250,7 @@ async fn three_nodes_leave_one_after_the_other_and_the_last_has_every_row() {
     let (second, last) = ((leader + 1) % 3, (leader + 2) % 3);
     for leaving in [leader, second] {
         soon(is_safe_to_stop(&cluster.nodes[leaving].address)).await;
-        leave(&mut cluster, leaving).await;
+        cluster.leave(leaving).await;
     }
     let written = writing.end().await;
     soon(read_all(&client, written)).await;

@@ -2,50 +2,32 @@
 
 use std::collections::BTreeSet;
 
-use embergrid_client::{EventKind, Map, Subscribe, Timestamp};
+use embergrid_client::{EventKind, Map, Subscribe};
 use embergrid_control::Survivor;
 use embergrid_core::catalog::Catalog;
 use embergrid_node::runtime::{Durability, Options, ReplicaCounts};
 
 use crate::{
     nodes::{Cluster, options, soon},
-    rolling::{CARDS, number, pay, schema},
+    payments::{CARDS, assert_all_counted, found_durable, pay, schema},
 };
-
-/// Three nodes that keep hardly any entries in memory, and a map with rolling features.
-async fn found(durability: Durability) -> (Cluster, Map, Timestamp) {
-    let mut options = Options { backup_count: 1, durability, ..options() };
-    options.partition.log_entries = 2;
-    let cluster = Cluster::found_with(3, options).await;
-    let (client, now) = (cluster.client_of_all().await, cluster.grid(0).time_of_day());
-    client.create_map("payments", Some(&schema(""))).await.unwrap();
-    (cluster, client.map("payments").await.unwrap(), now)
-}
-
-/// Every payment is there, and has counted all those of its card before it.
-async fn check(map: &Map, rounds: i64) {
-    let mut rows = soon(map.query("", None).await.unwrap().all()).await.unwrap();
-    rows.sort_by_key(|(_, row)| (number(row, "card"), number(row, "__created")));
-    let counts: Vec<_> = rows.iter().map(|(_, row)| number(row, "n").unwrap()).collect();
-    assert_eq!(counts, (0..CARDS).flat_map(|_| 0..5 * rounds).collect::<Vec<_>>());
-}
 
 #[tokio::test(flavor = "multi_thread")]
 async fn rows_windows_and_tokens_survive_a_restart_of_all_nodes() {
-    let (mut cluster, map, now) = found(Durability::Sync).await;
+    let (mut cluster, map, now) = found_durable(Durability::Sync).await;
     let from = token(&map).await;
     pay(&map, 0..10, now).await;
 
     (0..3).for_each(|node| cluster.kill(node));
     cluster.restart_together(&[0, 1, 2]).await;
     pay(&map, 10..11, now).await;
-    check(&map, 11).await;
+    assert_all_counted(&map, 11).await;
     check_resumes(&map, from, 11).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_token_outlives_the_replicas_that_had_its_entries() {
-    let (mut cluster, map, now) = found(Durability::Async).await;
+    let (mut cluster, map, now) = found_durable(Durability::Async).await;
     let from = token(&map).await;
     for (node, round) in (0..2).zip(0..) {
         let id = cluster.grid(node).me();
@@ -62,7 +44,7 @@ async fn a_token_outlives_the_replicas_that_had_its_entries() {
     // What was shipped gives the rows too.
     (0..3).for_each(|node| cluster.kill(node));
     cluster.restart_together(&[0, 1, 2]).await;
-    check(&map, 2).await;
+    assert_all_counted(&map, 2).await;
     check_resumes(&map, from, 2).await;
 }
 
@@ -113,26 +95,13 @@ async fn a_copy_takes_the_disk_space_of_its_source_and_is_read_back() {
     cluster.restart_together(&[0, 1, 2]).await;
     cluster.wait_until_healthy().await;
     pay(&map, 1..2, now).await;
-    check(&map, 2).await;
+    assert_all_counted(&map, 2).await;
     assert_eq!(blobs.size().await.unwrap(), 200);
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_lost_log_loses_nothing_that_another_replica_has() {
-    let (mut cluster, map, now) = found(Durability::Async).await;
-    pay(&map, 0..3, now).await;
-    (0..3).for_each(|node| cluster.kill(node));
-    std::fs::remove_file(cluster.folder_at_rest(1).await.join("rows/0000000001.log")).unwrap();
-    cluster.restart_together(&[0, 1]).await;
-    cluster.restart(2).await;
-    cluster.wait_until_healthy().await;
-    pay(&map, 3..4, now).await;
-    check(&map, 4).await;
-}
-
-#[tokio::test(flavor = "multi_thread")]
 async fn a_backup_under_load_is_restored_into_a_cluster_of_another_size() {
-    let (cluster, map, now) = found(Durability::Async).await;
+    let (cluster, map, now) = found_durable(Durability::Async).await;
     pay(&map, 0..3, now).await;
     let (folder, client) = (tempfile::tempdir().unwrap(), cluster.client(1).await);
     tokio::join!(pay(&map, 3..6, now), async { soon(client.backup(folder.path(), drop)).await.unwrap() });
@@ -143,7 +112,7 @@ async fn a_backup_under_load_is_restored_into_a_cluster_of_another_size() {
     // Those that the backup has are overwritten, which is no event: rows and window states must be of the same moment.
     let map = client.map("payments").await.unwrap();
     pay(&map, 3..7, now).await;
-    check(&map, 7).await;
+    assert_all_counted(&map, 7).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -169,7 +138,7 @@ async fn the_last_data_folder_goes_on_as_a_new_cluster_that_empty_nodes_join() {
     cluster.wait_until_healthy().await;
     assert_ne!(cluster.grid(2).cluster(), old);
     let map = cluster.client(2).await.map("payments").await.unwrap();
-    check(&map, 2).await;
+    assert_all_counted(&map, 2).await;
     assert!(cluster.grid(2).catalog().configurations().iter().all(|held| held.start.seq.0 > 1 << 40));
 
     std::fs::rename(cluster.folder(0), cluster.folder(0).with_extension("gone")).unwrap();
@@ -177,5 +146,5 @@ async fn the_last_data_folder_goes_on_as_a_new_cluster_that_empty_nodes_join() {
     cluster.wait_until("the empty node is a member", |grid| grid.catalog().members().count() == 2).await;
     cluster.wait_until_healthy().await;
     pay(&map, 2..3, now).await;
-    check(&map, 3).await;
+    assert_all_counted(&map, 3).await;
 }

@@ -7,9 +7,9 @@ use embergrid_core::catalog::RECENT_REVISIONS;
 use serde_json::json;
 
 use crate::{
-    http::json_of,
     jobs_failover::over,
     nodes::Cluster,
+    requests::json_of,
     scoring::{patients, screening},
 };
 

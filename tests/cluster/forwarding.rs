@@ -20,10 +20,10 @@ use serde_json::{Value, json};
 use tonic::{Code, transport::Channel};
 
 use crate::{
-    http::json_of,
     node::PAYMENTS,
     nodes::{Cluster, options, soon},
     raw::{channel, get, packed, put, session, unpacked},
+    requests::json_of,
     scoring::{model, patients, text},
 };
 use embergrid_node::budget::{Owner, Tenant};
@@ -502,12 +502,18 @@ async fn a_primary_reserves_the_long_rows_that_it_copies_for_another_node() {
         .unwrap();
     let statuses = async || {
         let (address, path) = (&cluster.nodes[0].address, format!("/v1/maps/blobs/rows/{key}"));
-        let get = crate::http::request_with(address, "GET", &path, "", "").await;
+        let get = crate::requests::request_with(address, "GET", &path, "", "").await;
         (
             get.0,
-            crate::http::request_with(address, "PUT", &format!("{path}/ttl"), "", r#"{"ttl_ms": 3600000}"#)
-                .await
-                .0,
+            crate::requests::request_with(
+                address,
+                "PUT",
+                &format!("{path}/ttl"),
+                "",
+                r#"{"ttl_ms": 3600000}"#,
+            )
+            .await
+            .0,
         )
     };
     // A primary whose lease has just lapsed cannot measure the row.

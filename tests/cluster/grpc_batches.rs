@@ -9,9 +9,8 @@ use crate::{
     grpc::{key, value},
     node,
     nodes::Cluster,
-    processors,
+    payments, processors,
     raw::channel,
-    rolling,
 };
 
 fn row<const N: usize>(id: i64, columns: [(&str, Kind); N]) -> v1::PutAllRow {
@@ -126,7 +125,7 @@ async fn requests_and_replies_are_bounded() {
 async fn events_are_written_by_their_time_and_features_are_read() {
     let cluster = Cluster::found(2).await;
     cluster.wait_until_healthy().await;
-    cluster.client(0).await.create_map("payments", Some(&rolling::schema(""))).await.unwrap();
+    cluster.client(0).await.create_map("payments", Some(&payments::schema(""))).await.unwrap();
     let (mut grid, now) =
         (GridClient::new(channel(&cluster.nodes[0].address).await), cluster.grid(0).time_of_day().0);
     let event = |id| {

@@ -8,9 +8,9 @@ use embergrid_node::runtime::{Durability, Options};
 use serde_json::{Value, json};
 
 use crate::{
-    http::{json_of, request_with},
     nodes::{Cluster, options, soon},
-    rolling,
+    payments,
+    requests::{json_of, request_with},
 };
 
 const COUNTERS: &str = r#"{"key": {"name": "id", "type": "i64"}, "columns": [{"name": "n", "type": "i64"}]}"#;
@@ -144,7 +144,7 @@ async fn a_repeated_batch_completes_the_missing_rows() {
 async fn a_repeated_batch_of_events_counts_each_once_and_in_order() {
     let cluster = Cluster::found(2).await;
     assert_eq!(
-        json_of(&cluster.nodes[0].address, "PUT", "/v1/maps/payments", &rolling::schema("")).await.0,
+        json_of(&cluster.nodes[0].address, "PUT", "/v1/maps/payments", &payments::schema("")).await.0,
         200
     );
     let now = cluster.grid(0).time_of_day().0;
@@ -250,7 +250,7 @@ async fn a_load_counts_the_writes_to_a_row_across_its_batches() {
 async fn calls_of_the_sdk_that_cannot_use_a_key_refuse_it() {
     let node = crate::node::start().await;
     let client = node.client().await;
-    client.create_map("payments", Some(&rolling::schema(""))).await.unwrap();
+    client.create_map("payments", Some(&payments::schema(""))).await.unwrap();
     let map = client.map("payments").await.unwrap().with_idempotency_key("k");
     for refusal in [
         map.forget(1).await.unwrap_err(),

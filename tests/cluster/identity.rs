@@ -3,7 +3,7 @@
 use embergrid_client::{Class, Map, Subscribe};
 use serde_json::{Value, json};
 
-use crate::{http::json_of, node, nodes::soon};
+use crate::{node, nodes::soon, requests::json_of};
 
 async fn assert_refused(map: &Map, reason: &str) {
     let errors = [

@@ -5,8 +5,8 @@ use embergrid_client::{Cause, EventKind, Subscribe, Subscription};
 use serde_json::json;
 
 use crate::{
-    http::json_of,
     nodes::{Cluster, soon},
+    requests::json_of,
     scoring::{model, patients, text},
 };
 

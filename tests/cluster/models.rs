@@ -8,9 +8,9 @@ use embergrid_client::{BackupDirectory, Deployment, Scalar, Schema, Values};
 use serde_json::Value;
 
 use crate::{
-    http::request,
     node,
     nodes::{Cluster, soon},
+    requests::request,
     scoring::{model, patients, screening},
 };
 

@@ -112,6 +112,14 @@ impl Cluster {
         self.nodes[node].end();
     }
 
+    /// Ends a node as a signal does: it leaves, then its process is gone.
+    pub(crate) async fn leave(&mut self, node: usize) {
+        let leaving = self.grid(node).clone();
+        soon(leaving.leave(Duration::from_secs(60), |_| {})).await;
+        drop(leaving);
+        self.kill(node);
+    }
+
     /// The data directory of a killed node, once its threads have stopped writing to it.
     pub(crate) async fn folder_at_rest(&self, node: usize) -> PathBuf {
         soon(self.nodes[node].alive.clone().changed()).await.expect_err("nothing is sent");

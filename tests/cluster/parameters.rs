@@ -12,11 +12,11 @@ use serde_json::{Value, json};
 
 use crate::{
     grpc::key,
-    http::json_of,
     jobs_failover::over,
     node::{self, PAYMENTS},
     nodes::{Cluster, soon},
     raw::{channel, packed, session, unpacked},
+    requests::json_of,
 };
 
 /// If it were pasted between quotes, a condition would hold for every row.

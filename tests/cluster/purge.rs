@@ -9,8 +9,8 @@ use embergrid_node::runtime::{Durability, Options, PurgeCause};
 
 use crate::{
     durability::token,
-    http::{json_of, request_with},
     nodes::{Cluster, options, soon},
+    requests::{json_of, request_with},
 };
 
 const PEOPLE: &str =

@@ -8,10 +8,10 @@ use embergrid_node::runtime::{Durability, Options, ReplicaCounts};
 use serde_json::{Value, json};
 
 use crate::{
-    drain::{Load, leave},
-    http::json_of,
+    drain::Load,
     node::PAYMENTS,
     nodes::{Cluster, options, soon},
+    requests::json_of,
 };
 
 /// Three nodes with a backup of each partition.
@@ -63,7 +63,7 @@ async fn roll(cluster: &mut Cluster) -> u64 {
     let mut copies = 0;
     for node in 0..3 {
         copies += fills(cluster, node, "copy");
-        leave(cluster, node).await;
+        cluster.leave(node).await;
         cluster.restart(node).await;
         soon(until_started(cluster, node)).await;
     }
@@ -91,7 +91,7 @@ async fn a_rollout_refuses_nothing_where_every_replica_is_needed() {
 async fn nothing_is_lost_when_a_second_node_is_killed_during_a_restart() {
     let (mut cluster, _client, map) = cluster(options()).await;
     let first = cluster.grid(0).me();
-    leave(&mut cluster, 0).await;
+    cluster.leave(0).await;
     cluster.wait_until("it is waited for", |grid| grid.health().node(first) == NodeState::Restarting).await;
     for id in 0..100 {
         soon(set(&map, id)).await;
@@ -115,7 +115,7 @@ async fn a_node_without_a_log_keeps_a_last_copy_until_another_takes_it() {
     for id in 0..50 {
         set(&map, id).await;
     }
-    leave(&mut cluster, 0).await;
+    cluster.leave(0).await;
     let last = cluster.grid(1).clone();
     let leaving = async {
         last.leave(Duration::from_secs(60), |_| {}).await;
@@ -136,7 +136,7 @@ async fn a_forgotten_node_that_starts_again_joins_anew_and_gets_what_it_has_miss
     for id in 0..50 {
         set(&map, id).await;
     }
-    leave(&mut cluster, gone).await;
+    cluster.leave(gone).await;
     cluster.wait_until("it is down", |grid| !grid.catalog().is_up(id)).await;
     assert_eq!(
         client.call(ForgetNode { node: id.to_string(), force: false }).await.unwrap().id,

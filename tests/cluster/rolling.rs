@@ -2,74 +2,15 @@
 
 use std::time::Duration;
 
-use embergrid_client::{Class, Map, Row, Timestamp, Updated, report::job::JobState};
+use embergrid_client::{Class, Timestamp, Updated, report::job::JobState};
 use serde_json::{Value, json};
 
 use crate::{
-    http::json_of,
     jobs_failover::over,
     nodes::{Cluster, soon},
+    payments::{CARDS, WITH_CONTEXT, number, pay, payment, purchase, schema},
+    requests::json_of,
 };
-
-pub(crate) const CARDS: i64 = 20;
-
-pub(crate) fn schema(added: &str) -> String {
-    format!(
-        r#"format = 1
-map = "payments"
-key = {{ name = "id", type = "i64", affinity = "card" }}
-columns = [{{ name = "card", type = "i64" }}, {{ name = "time", type = "timestamp" }}, {{ name = "amount", type = "f64" }}]
-[rolling]
-entity = "card"
-time = "time"
-features = [{added} {{ name = "n", agg = "count", over = "7d" }}]"#
-    )
-}
-
-fn payment(card: i64, time: Timestamp) -> Value {
-    json!({ "card": card, "time": time.to_string(), "amount": 2.0 })
-}
-
-/// Payments with windows of their merchants and of a label. No read is missed, and every reply waits for its delivery.
-pub(crate) const WITH_CONTEXT: &str = r#"format = 1
-map = "payments"
-key = { name = "id", type = "i64", affinity = "card" }
-columns = [
-  { name = "card", type = "i64" },
-  { name = "time", type = "timestamp" },
-  { name = "merchant", type = "str" },
-  { name = "is_fraud", type = "bool", nullable = true, label = true },
-]
-[rolling]
-entity = "card"
-time = "time"
-features = [{ name = "n", agg = "count", over = "7d" }]
-[context]
-deadline_ms = 60000
-windows = [
-  { entity = "merchant", features = [{ name = "merchant_n", agg = "count", over = "7d" }] },
-  { entity = "merchant", on = "is_fraud", features = [{ name = "merchant_frauds", agg = "count", over = "7d" }] },
-  { entity = "card", on = "is_fraud", features = [{ name = "card_frauds", agg = "count", over = "7d" }] },
-]"#;
-
-/// A row of [`WITH_CONTEXT`].
-pub(crate) fn purchase(card: i64, merchant: &str, time: Timestamp) -> Value {
-    json!({ "card": card, "time": time.to_string(), "merchant": merchant })
-}
-
-pub(crate) fn number(row: &Row, column: &str) -> Option<i64> {
-    let row = row.columns().unwrap();
-    row.i64(row.schema().column(column).unwrap())
-}
-
-/// Five payments of each card in each round, all at the same time.
-pub(crate) async fn pay(map: &Map, rounds: std::ops::Range<i64>, time: Timestamp) {
-    for round in rounds {
-        let ids = 5 * CARDS * round..5 * CARDS * (round + 1);
-        let puts = soon(map.put_all(ids.map(|id| (id, payment(id % CARDS, time))))).await.unwrap();
-        puts.into_iter().for_each(|put| drop(put.unwrap()));
-    }
-}
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_feature_is_added_while_writes_go_on_and_a_node_is_killed() {

@@ -7,7 +7,7 @@ use embergrid_base::types::{Class, Key};
 use embergrid_client::{Client, Deployment, EventKind, Map, Subscribe};
 use serde_json::{Value, json};
 
-use crate::{http::request, node};
+use crate::{node, requests::request};
 
 fn root() -> &'static Path {
     Path::new(env!("CARGO_MANIFEST_DIR"))

@@ -8,9 +8,9 @@ use embergrid_node::runtime::{Grid, Options};
 use serde_json::{Value, json};
 
 use crate::{
-    http::json_of,
     node,
     nodes::{Cluster, options, soon},
+    requests::json_of,
 };
 
 const CARDS: &str = r#"

@@ -1,80 +1,15 @@
 //! Nodes that start from an old copy of their data folder, or from the copy of a node that runs.
 
-use std::{fs, path::Path, time::Duration};
+use std::time::Duration;
 
-use embergrid_client::{
-    Client, Map,
-    admin::{DrainNode, ForgetNode, Keep, Resolve},
-};
+use embergrid_client::admin::{DrainNode, ForgetNode, Keep, Resolve};
 use embergrid_core::catalog::{Catalog, Configuration, Durability};
-use embergrid_node::runtime::{Grid, Node, Options};
+use embergrid_node::runtime::{Node, Options};
 
 use crate::{
-    drain::leave,
-    nodes::{Cluster, options, soon},
-    rolling::{CARDS, pay, schema},
+    nodes::{options, soon},
+    old_directory::{copy, found, put_back, rounds_stored, write},
 };
-
-/// Three nodes with two copies of each row.
-async fn found(wait_for_copies: Duration) -> Cluster {
-    let options = Options { backup_count: 1, durability: Durability::Sync, wait_for_copies, ..options() };
-    let cluster = Cluster::found_with(3, options).await;
-    cluster.client_of_all().await.create_map("payments", Some(&schema(""))).await.unwrap();
-    write(&cluster, 0).await;
-    cluster
-}
-
-async fn payments(cluster: &Cluster) -> (Client, Map) {
-    let living = cluster.nodes.iter().position(|node| node.living().is_some()).unwrap();
-    let client = cluster.client(living).await;
-    let map = client.map("payments").await.unwrap();
-    (client, map)
-}
-
-/// Writes five payments of each card.
-async fn write(cluster: &Cluster, round: i64) {
-    let now = cluster.nodes.iter().find_map(|node| node.living()).unwrap().time_of_day();
-    pay(&payments(cluster).await.1, round..round + 1, now).await;
-}
-
-async fn rounds_stored(cluster: &Cluster) -> f64 {
-    let (_client, map) = payments(cluster).await;
-    // A failover may take longer than a query waits.
-    let rows = soon(async {
-        loop {
-            match async { map.query("", None).await?.all().await }.await {
-                Err(error) if error.is_transient() => tokio::time::sleep(Duration::from_millis(50)).await,
-                rows => break rows.unwrap(),
-            }
-        }
-    })
-    .await;
-    rows.len() as f64 / (5 * CARDS) as f64
-}
-
-fn copy(from: &Path, to: &Path) {
-    drop(fs::remove_dir_all(to));
-    fs::create_dir_all(to).unwrap();
-    for item in fs::read_dir(from).unwrap().map(Result::unwrap) {
-        match item.file_type().unwrap().is_dir() {
-            true => copy(&item.path(), &to.join(item.file_name())),
-            // A temporary file may be gone by now.
-            false => drop(fs::copy(item.path(), to.join(item.file_name()))),
-        }
-    }
-}
-
-/// Copies a node's folder, writes another round and another map, kills all nodes, and puts the copy back.
-async fn put_back(cluster: &mut Cluster, node: usize) {
-    let aside = cluster.folder(9);
-    copy(&cluster.folder(node), &aside);
-    write(cluster, 1).await;
-    payments(cluster).await.0.create_map("later", None).await.unwrap();
-    let version = cluster.nodes.iter().filter_map(|node| node.living()).map(Grid::adopted).max();
-    cluster.wait_until("all have the map", |grid| Some(grid.adopted()) >= version).await;
-    (0..3).for_each(|node| cluster.kill(node));
-    copy(&aside, &cluster.folder_at_rest(node).await);
-}
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_leader_with_an_old_folder_rolls_back_neither_rows_nor_metadata() {
@@ -91,7 +26,7 @@ async fn the_leader_with_an_old_folder_rolls_back_neither_rows_nor_metadata() {
 async fn an_old_folder_of_a_sole_voter_does_not_lead() {
     let mut cluster = found(Duration::from_secs(600)).await;
     for node in 0..2 {
-        leave(&mut cluster, node).await;
+        cluster.leave(node).await;
     }
     cluster.kill(2);
     let aside = cluster.folder(9);
@@ -158,29 +93,5 @@ async fn a_clone_of_a_running_node_is_refused() {
     assert!(refusal.message.contains("is already running"), "{refusal}");
     assert!(cluster.grid(0).catalog().members().all(|member| member.incarnation.0 == 1));
     write(&cluster, 1).await;
-    assert_eq!(rounds_stored(&cluster).await, 2.0);
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn a_directory_that_is_stale_for_one_partition_is_not_trusted_alone_for_others() {
-    let mut cluster = found(Duration::from_secs(10)).await;
-    let late = cluster.grid(1).me();
-    put_back(&mut cluster, 0).await;
-    cluster.restart_together(&[0, 2]).await;
-    cluster
-        .wait_until("partitions wait", |grid| {
-            grid.catalog().configurations().iter().any(|held| held.needs_copy_of(late))
-        })
-        .await;
-    cluster
-        .wait_until("no rollout is held", |grid| grid.health().holdup(&grid.catalog(), grid.me()).is_none())
-        .await;
-    let client = cluster.client(0).await;
-    assert!(client.status(false).await.unwrap().partitions.unavailable > 0);
-    let refusal = client.call(ForgetNode { node: late.to_string(), force: false }).await.unwrap_err();
-    assert!(refusal.message.contains("stale data directory"), "{refusal}");
-    cluster.restart(1).await;
-    cluster.wait_until_healthy().await;
-    assert!(cluster.grid(0).catalog().diverged().is_empty());
     assert_eq!(rounds_stored(&cluster).await, 2.0);
 }

@@ -12,11 +12,11 @@ use futures_util::future::join_all;
 use serde_json::{Value, json};
 
 use crate::{
-    http::json_of,
     node,
     nodes::{Cluster, soon},
     proxy::Proxy,
     raw,
+    requests::json_of,
     sql::cards,
 };
 

@@ -9,9 +9,9 @@ use futures_util::future::join_all;
 use serde_json::json;
 
 use crate::{
-    http::{BegunRequest, json_of},
     nodes::{Cluster, soon},
-    rolling::number,
+    payments::number,
+    requests::{BegunRequest, json_of},
 };
 
 const SCHEMA: &str = r#"format = 1

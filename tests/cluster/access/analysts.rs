@@ -179,7 +179,7 @@ async fn a_restored_cluster_has_its_users_but_a_restored_map_brings_none() {
         let node = node::start().await;
         let restored = node.client().await.restore_from(&backup, scope, drop).await.unwrap();
         assert_eq!(restored.candidates, [("limits".to_owned(), "shadow".to_owned())].into());
-        let is_closed = crate::http::request(&node.address, "GET", "/v1/maps", "").await.0 == 401;
+        let is_closed = crate::requests::request(&node.address, "GET", "/v1/maps", "").await.0 == 401;
         assert_eq!(
             [is_closed, restored.users.contains(&"ann".to_owned())],
             [scope == RestoreScope::Cluster; 2]

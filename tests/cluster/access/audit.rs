@@ -8,10 +8,10 @@ use serde_json::{Value, json};
 
 use super::{BINDING, Guarded, MAP, MODEL, admin, audit_file, connect, head};
 use crate::{
-    http,
     node::PAYMENTS,
     nodes::soon,
     processors::{COUNTS_CALLS, by_hand},
+    requests,
     scoring::screening,
 };
 
@@ -46,7 +46,7 @@ async fn a_backup_is_noted_at_its_end_and_a_lost_line_is_counted() {
     fs::create_dir(&file).unwrap();
     client.create_map("blobs", None).await.unwrap();
     let header = format!("authorization: Bearer {}\r\n", admin().reveal());
-    let metrics = http::request_with(&guarded.node.address, "GET", "/metrics", &header, "").await.1;
+    let metrics = requests::request_with(&guarded.node.address, "GET", "/metrics", &header, "").await.1;
     assert!(metrics.contains("embergrid_audit_lines_lost_total 1\n"), "{metrics}");
     fs::remove_dir(&file).unwrap();
 

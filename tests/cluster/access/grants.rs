@@ -12,11 +12,10 @@ use serde_json::{Value, json};
 
 use super::{BINDING, Guarded, MAP, MODEL, admin, connect};
 use crate::{
-    http,
     jobs_failover::over,
     node::PAYMENTS,
     nodes::{self, Cluster},
-    raw,
+    raw, requests,
     scoring::{model, patients, screening, text},
 };
 
@@ -39,8 +38,11 @@ async fn lists_leave_out_what_a_user_may_not_see() {
             ("GET", "/v2/models/stats", "/model_stats", models),
             ("POST", "/v2/repository/index", "", models),
         ] {
-            let answer: Value =
-                http::request_with(&guarded.node.address, method, path, &header, "").await.1.parse().unwrap();
+            let answer: Value = requests::request_with(&guarded.node.address, method, path, &header, "")
+                .await
+                .1
+                .parse()
+                .unwrap();
             assert_eq!(answer.pointer(list).unwrap().as_array().unwrap().len(), count, "{path} by {grant}");
         }
         assert_eq!(user.resources(None).await.unwrap().len(), maps + models + bindings);
@@ -79,7 +81,7 @@ async fn errors_name_nothing_that_a_user_may_not_list() {
         ];
         let header = format!("authorization: Bearer {}\r\n", token.reveal());
         for path in ["/v1/maps/xscreening/rows/1", "/v1/models/xbreast-cancer", "/v2/models/xbreast-cancer"] {
-            errors.push(http::request_with(&guarded.node.address, "GET", path, &header, "").await.1);
+            errors.push(requests::request_with(&guarded.node.address, "GET", path, &header, "").await.1);
         }
         for error in errors {
             assert_eq!(error.contains("did you mean"), is_told, "{error}");
@@ -193,7 +195,7 @@ columns = [{ name = "card", type = "i64" }]"#;
 /// Writes a row over HTTP; the answer.
 async fn post(address: &str, path: &str, token: &AccessToken, row: &Value) -> Value {
     let headers = format!("authorization: Bearer {}\r\ncontent-type: application/json\r\n", token.reveal());
-    let (status, answer) = http::request_with(address, "POST", path, &headers, &row.to_string()).await;
+    let (status, answer) = requests::request_with(address, "POST", path, &headers, &row.to_string()).await;
     assert_eq!(status, 200, "{answer}");
     serde_json::from_str(&answer).unwrap()
 }

@@ -3,7 +3,7 @@
 use serde_json::{Value, json};
 
 use super::{Guarded, admin};
-use crate::{http::request_with, node::PAYMENTS};
+use crate::{node::PAYMENTS, requests::request_with};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_key_reveals_only_what_its_user_may_read() {

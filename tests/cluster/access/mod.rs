@@ -23,8 +23,8 @@ use tokio::{
 };
 
 use crate::{
-    http,
     node::{self, Running},
+    requests,
 };
 
 const MAP: &str = "screening";
@@ -55,7 +55,7 @@ impl Guarded {
     /// Sends an HTTP request with a token. Returns the status and the JSON body.
     async fn http(&self, token: &AccessToken, method: &str, path: &str, body: &str) -> (u16, Value) {
         let header = format!("authorization: Bearer {}\r\n", token.reveal());
-        let (status, body) = http::request_with(&self.node.address, method, path, &header, body).await;
+        let (status, body) = requests::request_with(&self.node.address, method, path, &header, body).await;
         (status, body.parse().unwrap())
     }
 

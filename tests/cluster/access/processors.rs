@@ -10,10 +10,10 @@ use serde_json::{Value, json};
 
 use super::{admin, connect};
 use crate::{
-    http::request_with,
     jobs_failover::over,
     nodes::{self, Cluster},
     processors::{COUNTS_CALLS, by_hand, deploy, invoke, withdrawals},
+    requests::request_with,
 };
 
 #[tokio::test(flavor = "multi_thread")]

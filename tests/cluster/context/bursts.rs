@@ -13,10 +13,10 @@ use tokio::task::JoinSet;
 
 use super::{numbers, start, status};
 use crate::{
-    http::json_of,
     node,
     nodes::soon,
     raw::{packed, session, unpacked},
+    requests::json_of,
 };
 
 const TRANSFERS: &str = r#"format = 1

@@ -10,10 +10,10 @@ use serde_json::{Value, json};
 
 use super::{Payments, finish, numbers, old_payments, status};
 use crate::{
-    http::{json_of, request_with},
     node::{self, Running},
+    payments::number,
     raw::channel,
-    rolling::number,
+    requests::{json_of, request_with},
 };
 
 /// Posts to a route of the map `payments`.

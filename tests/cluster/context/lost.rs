@@ -9,9 +9,9 @@ use serde_json::json;
 
 use super::{edited, numbers, start_with, status};
 use crate::{
-    http::{json_of, request},
     nodes::{Cluster, options, soon},
-    rolling::number,
+    payments::number,
+    requests::{json_of, request},
 };
 
 /// The first number whose key is on the node, and the first whose key is not.

@@ -19,7 +19,7 @@ use crate::{
     jobs_failover::over,
     node,
     nodes::{Cluster, options, soon},
-    rolling::number,
+    payments::number,
     scoring::{model, text},
 };
 

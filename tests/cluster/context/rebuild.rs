@@ -7,7 +7,7 @@ use embergrid_client::{
 use serde_json::json;
 
 use super::{CARDS, edited, finish, key, start};
-use crate::{http::json_of, nodes::Cluster, rolling::number};
+use crate::{nodes::Cluster, payments::number, requests::json_of};
 
 fn rebuild(entity: Option<&str>, values: &[&str]) -> StartRebuild {
     let values = values.iter().map(|value| value.to_string()).collect();

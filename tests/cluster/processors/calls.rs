@@ -8,10 +8,10 @@ use futures_util::future::join_all;
 
 use super::*;
 use crate::{
-    http::json_of,
     node,
     nodes::{Cluster, soon},
-    rolling,
+    payments,
+    requests::json_of,
     scoring::{patients, screening},
 };
 
@@ -143,7 +143,7 @@ async fn a_created_row_is_an_event_of_the_entity_whose_features_the_processor_re
     let node = node::start().await;
     let client = node.client().await;
     deploy(&client, "script").await;
-    client.create_map("payments", Some(&rolling::schema(""))).await.unwrap();
+    client.create_map("payments", Some(&payments::schema(""))).await.unwrap();
     let map = client.map("payments").await.unwrap();
     let key = |id| Key::new(KeyRef::I64(id), Some(b"17")).unwrap();
     let now = invoke(&map, key(0), "script", json!(["now"])).await.unwrap()[0].as_i64().unwrap();

@@ -1,7 +1,5 @@
 //! The memory budget: whatever one user sends, a small node stays near its limit, and takes the writes of another.
 
-mod node;
-mod owners;
 mod table;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -10,7 +8,7 @@ use futures_util::future::join_all;
 use serde_json::Value;
 use tonic::{Code, Status, body::Body, codegen::http::Response};
 
-use self::node::{SmallNode, module, next_chunk, send};
+use crate::small_node::{SmallNode, module, next_chunk, send};
 
 const CONNECTIONS: usize = 4;
 
@@ -75,7 +73,7 @@ async fn no_route_and_no_method_fills_the_node() {
     let rows = table::rows(small.client.map("notes").await.unwrap().description().id.0);
     let listed = BTreeSet::from_iter(rows.iter().map(|row| row.name));
     let served = BTreeSet::from_iter(lines.keys().map(String::as_str));
-    assert!(listed == served, "add to tests/cli/budget/table.rs, or remove from it: {:?}", &listed ^ &served);
+    assert!(listed == served, "add to tests/slow/flood/table.rs, or remove from it: {:?}", &listed ^ &served);
     for row in rows {
         let _unread = flood(&small, &lines[row.name], &row).await;
         small.assert_healthy(row.name).await;

@@ -18,9 +18,9 @@ use crate::process::Node;
 /// The memory limit, beyond what a node uses from the start.
 const SPARE_BYTES: u64 = 128 << 20;
 /// The length of a row of `notes`.
-pub(super) const ROW_BYTES: usize = 900_000;
+pub(crate) const ROW_BYTES: usize = 900_000;
 /// The rows of `notes`, with keys from 0.
-pub(super) const ROWS: i64 = 6;
+pub(crate) const ROWS: i64 = 6;
 
 const MAPS: &str = r#"
     map.notes.key = { name = "id", type = "i64" }
@@ -30,7 +30,7 @@ const MAPS: &str = r#"
 
 /// The body of a request.
 #[derive(Clone)]
-pub(super) enum Payload {
+pub(crate) enum Payload {
     Text(String),
     /// gRPC messages.
     Messages(Vec<Bytes>),
@@ -39,19 +39,19 @@ pub(super) enum Payload {
 }
 
 /// A node with the maps `notes` and `orders`, the model `digits`, and two users who may do everything.
-pub(super) struct SmallNode {
-    pub(super) node: Node,
+pub(crate) struct SmallNode {
+    pub(crate) node: Node,
     limit: u64,
     /// The user who behaves.
-    pub(super) client: Client,
+    pub(crate) client: Client,
     /// The token of the user who does not.
     token: String,
     /// The token of `client`.
-    pub(super) client_token: String,
+    pub(crate) client_token: String,
 }
 
 impl SmallNode {
-    pub(super) async fn start() -> Self {
+    pub(crate) async fn start() -> Self {
         let workers = ("EMBERGRID_NODE__WORKERS", "2");
         // Otherwise the peak includes the memory that was freed within a second, and so depends on the speed of the machine.
         let purge = ("MIMALLOC_PURGE_DELAY", "0");
@@ -85,13 +85,13 @@ impl SmallNode {
     }
 
     /// An HTTP/2 connection. With a small window, answers stay in the node and not in the buffers of the kernel.
-    pub(super) async fn connect(&self, window_bytes: u32) -> Channel {
+    pub(crate) async fn connect(&self, window_bytes: u32) -> Channel {
         let endpoint = Channel::from_shared(format!("http://{}", self.node.address)).unwrap();
         endpoint.initial_stream_window_size(window_bytes).connect().await.unwrap()
     }
 
     /// `line` is the method and the path.
-    pub(super) fn request(&self, line: &str, payload: Payload) -> http::Request<Body> {
+    pub(crate) fn request(&self, line: &str, payload: Payload) -> http::Request<Body> {
         let (method, path) = line.split_once(' ').unwrap();
         let grpc = |messages: stream::BoxStream<'static, Bytes>| {
             ("application/grpc", Body::new(EncodeBody::new_client(RawCodec, messages.map(Ok), None, None)))
@@ -106,7 +106,7 @@ impl SmallNode {
     }
 
     /// Makes an HTTP request, maybe with an idempotency key, and reads the answer or the refusal.
-    pub(super) async fn ask(&self, line: &str, key: Option<&str>, body: &str) -> Result<Value, Value> {
+    pub(crate) async fn ask(&self, line: &str, key: Option<&str>, body: &str) -> Result<Value, Value> {
         let mut request = self.request(line, Payload::Text(body.to_owned()));
         if let Some(key) = key {
             request.headers_mut().insert("idempotency-key", key.parse().unwrap());
@@ -121,7 +121,7 @@ impl SmallNode {
     }
 
     /// Waits until the bytes of an owner in the status satisfy a condition.
-    pub(super) async fn wait_for(&self, owner: &str, is_so: impl Fn(u64) -> bool) {
+    pub(crate) async fn wait_for(&self, owner: &str, is_so: impl Fn(u64) -> bool) {
         for _ in 0..3_000 {
             let status = self.client.status(false).await.unwrap();
             if is_so(status.nodes[0].memory.as_ref().unwrap().owners[owner]) {
@@ -133,7 +133,7 @@ impl SmallNode {
     }
 
     /// The node takes a new row that is too long for the free allowance, and has never been far beyond its limit.
-    pub(super) async fn assert_healthy(&self, after: &str) {
+    pub(crate) async fn assert_healthy(&self, after: &str) {
         let (peak, limit) = (self.node.running.peak_bytes() >> 20, self.limit >> 20);
         assert!(peak <= limit + limit / 2, "{after}: a node of {limit} MiB has taken {peak} MiB");
         let orders = self.client.map("orders").await.unwrap();
@@ -142,22 +142,22 @@ impl SmallNode {
     }
 }
 
-pub(super) fn note() -> Value {
+pub(crate) fn note() -> Value {
     json!({ "n": 0, "text": "x".repeat(ROW_BYTES) })
 }
 
 /// Waits for the head of the response; `None` if the node has closed the connection.
-pub(super) async fn send(mut channel: Channel, request: http::Request<Body>) -> Option<http::Response<Body>> {
+pub(crate) async fn send(mut channel: Channel, request: http::Request<Body>) -> Option<http::Response<Body>> {
     poll_fn(|cx| channel.poll_ready(cx)).await.ok()?;
     channel.call(request).await.ok()
 }
 
-pub(super) async fn next_chunk(response: &mut http::Response<Body>) -> Option<Bytes> {
+pub(crate) async fn next_chunk(response: &mut http::Response<Body>) -> Option<Bytes> {
     poll_fn(|cx| Pin::new(response.body_mut()).poll_frame(cx)).await?.ok()?.into_data().ok()
 }
 
 /// A processor with this body, and 2 MiB of memory.
-pub(super) fn module(body: &str) -> Bytes {
+pub(crate) fn module(body: &str) -> Bytes {
     let import = r#"(import "embergrid_v1" "set_row" (func $set_row (param i32 i32)))"#;
     let text = format!(
         r#"(module {import} (memory (export "memory") 32) (func $nothing) (func (export "process") {body}))"#

@@ -12,8 +12,8 @@ use prost::Message;
 use serde_json::json;
 use tonic::{Status, transport::Channel};
 
-use super::node::{Payload, SmallNode, module, note, send};
 use crate::process::{Node, eventually};
+use crate::small_node::{Payload, SmallNode, module, note, send};
 
 #[tokio::test]
 async fn the_unfinished_uploads_of_one_user_leave_room_for_another() {

@@ -12,7 +12,7 @@ use embergrid_client::wire::{
 use prost::Message;
 use serde_json::{Value, json};
 
-use super::node::{Payload, ROWS, module};
+use crate::small_node::{Payload, ROWS, module};
 
 /// The calls that get a long body of padding. They ignore it, or refuse it after they have read it.
 const PADDED: &str = "

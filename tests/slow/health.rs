@@ -10,9 +10,9 @@ use futures_util::future::join_all;
 use serde_json::{Value, json};
 
 use crate::{
-    http::{json_of, request},
     node::PAYMENTS,
     nodes::{Cluster, options},
+    requests::{json_of, request},
 };
 
 const ROWS: i64 = 100;
