@@ -25,6 +25,10 @@ jobs:
       - uses: actions/checkout@v4
         with:
           persist-credentials: false
+          # .ci/run compares the files with the commit in .ci/base.
+          fetch-depth: 0
+      # The checkout belongs to another user than the container's, and git would refuse to read it.
+      - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
       # For the programs that Debian lacks: without it, .ci/run leaves their checks out.
       - uses: mamba-org/setup-micromamba@v3
         with:

@@ -60,6 +60,7 @@ def test_a_schema_is_inferred_from_a_sample(grid, name):
     assert create(grid, name, columns=[{"name": "amount", "type": "f32"}]).defined.outcome == "unchanged"
 
 
+@pytest.mark.smoke
 def test_live_writes_see_other_cards_and_their_labels(grid, name):
     payments = create(grid, name)
     assert not any(payments.put(key, payment(30 - key, card=key)).missed for key in range(2))
@@ -263,6 +264,7 @@ def replayed(grid, history):
     return replay(grid, "replayed", history)
 
 
+@pytest.mark.smoke
 def test_a_history_load_equals_sql(history, replayed):
     earlier = "FROM history b WHERE b.shop = a.shop AND b.id < a.id AND b.time > a.time - INTERVAL"
     query = f"""

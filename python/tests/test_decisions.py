@@ -31,6 +31,7 @@ def orders(grid, name, bind, noted):
     return bind(noted)
 
 
+@pytest.mark.smoke
 def test_decisions_equal_sql_over_the_rows(orders, noted):
     replied = orders.put_all(noted)
     rows = orders.query("true").to_arrow()

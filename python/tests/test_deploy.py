@@ -153,6 +153,7 @@ def test_a_category_may_be_null_in_all_rows(grid, name):
     assert_close(grid.predict(name, rows.to_dict("records")), model.predict(rows))
 
 
+@pytest.mark.smoke
 def test_classes_name_the_scores(grid, name):
     grades = THIRDS.map({0: "low", 1: "so so", 2: "high"})
     deployed = check(grid, name, prepared(linear_model.LogisticRegression()).fit(X, grades), X)

@@ -155,6 +155,7 @@ def test_all_values_arrive_and_only_the_needed_columns(database, moved):
     assert {batch.num_columns for batch in moved} == {1}
 
 
+@pytest.mark.smoke
 def test_joins_subqueries_and_windows(database):
     statements = [
         "SELECT a.id, b.id FROM {0} a JOIN {0} b ON a.text = b.text WHERE a.single > 0.3 AND b.id < 20",

@@ -68,6 +68,7 @@ def test_tree_shap_equals_xgboost(grid, name, count, options):
     assert_tree_shap(grid, name, contribs(trained, ROWS), 1e-4)
 
 
+@pytest.mark.smoke
 @pytest.mark.parametrize(
     ("count", "options"),
     [

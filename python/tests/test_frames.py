@@ -19,6 +19,7 @@ import embergrid
 KINDS = [pd.DataFrame, pd.DataFrame.convert_dtypes, pl.from_pandas, pa.Table.from_pandas, pa.RecordBatch.from_pandas]
 
 
+@pytest.mark.smoke
 @pytest.mark.parametrize("kind", KINDS)
 def test_scores_come_back_in_the_kind_and_order_of_the_frame(grid, bind, model, frame, kind):
     frame = frame.sample(frac=1, random_state=0)
@@ -71,6 +72,7 @@ def test_a_frame_that_does_not_fit_stores_nothing(payments, frame):
     assert len(payments.put_all([])) == payments.size() == 0
 
 
+@pytest.mark.smoke
 def test_values_and_nulls_of_every_type(bind):
     noon = datetime(2025, 1, 1, 12, tzinfo=timezone.utc)
     columns = {

@@ -108,6 +108,7 @@ def test_events_resume_after_the_last_id(url):
     assert [event["event"] for event in second] == ["error"]
 
 
+@pytest.mark.smoke
 def test_from_files_to_scores(address):
     url, model = f"http://{address}/v1/maps/screening", f"http://{address}/v1/models/breast-cancer"
     folder = ROOT / "models/breast-cancer/1"

@@ -34,6 +34,7 @@ def payments(grid, name):
     return grid.score_on_write(name, key="id", model=f"{name}@champion", sample=SAMPLE, score="risk", deadline=60)
 
 
+@pytest.mark.smoke
 def test_a_label_keeps_the_served_score_and_repeats_no_alert(payments, grid, name):
     row = {"card": "a", "time": NOW, "amount": 5.0}
     served = payments.put(1, row)

@@ -11,6 +11,7 @@ from examples import LARGE, SMALL, assert_close
 import embergrid
 
 
+@pytest.mark.smoke
 def test_the_life_of_a_row(grid, payments, model):
     put = payments.put(np.int64(17), LARGE)
     assert_close(put.scores["risk"], model.predict_proba(pd.DataFrame([LARGE]))[0, 1])
@@ -70,6 +71,7 @@ def test_an_affinity_is_part_of_the_key(payments):
     assert [row["__affinity"] for row in payments.query()] == [payments.subscribe().next(60).affinity] == [b"DE"]
 
 
+@pytest.mark.smoke
 def test_a_subscription_brings_changes_and_resumes(payments):
     payments.put(1, LARGE)
     with payments.subscribe("risk > 0.9") as events:
@@ -95,6 +97,7 @@ def test_threads_share_a_map(payments):
     assert (payments.size(), waiting.result()) == (200, [])
 
 
+@pytest.mark.smoke
 def test_asyncio(address, model, frame, name):
     async def main():
         async with await embergrid.connect_async(address, timeout=120) as grid:

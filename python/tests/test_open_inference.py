@@ -104,6 +104,7 @@ def test_narrow_outputs_are_widened(address, api, client, narrow):
     assert client.infer(f"narrow-{narrow}", tensors(api, {"x": np.float32([[200]])})).as_numpy("y").tolist() == [[200]]
 
 
+@pytest.mark.smoke
 def test_server_and_models_describe_themselves(api, client):
     as_json = {"as_json": True} if api is tritonclient.grpc else {}
     assert client.is_server_live() and client.is_server_ready() and client.is_model_ready("one", "1")

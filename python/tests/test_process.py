@@ -135,6 +135,7 @@ def test_an_interrupted_comparison_leaves_no_unverified_version(grid, model, fra
         grid.predict(name, frame)
 
 
+@pytest.mark.smoke
 def test_tls_and_tokens(tmp_path, monkeypatch):
     def command(*arguments):
         return subprocess.check_output([COMMAND, "--addr", node.address, *arguments], text=True)

@@ -18,6 +18,7 @@ def counters(grid, name):
     return grid.create_map(name, key={"name": "id", "type": "i64"}, sample=pd.DataFrame({"id": [1], "n": [1]}))
 
 
+@pytest.mark.smoke
 def test_a_processor_runs_on_one_key_or_many(counters):
     invoked = counters.invoke(1, "counter", np.int64(5))
     assert (invoked.value, invoked.changed, counters.get(1)["n"]) == (5, True, 5)

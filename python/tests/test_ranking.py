@@ -45,6 +45,7 @@ def notes(grid):
     notes.put_all(pd.DataFrame({"v": [*VECTORS, np.zeros(19), None]}).rename_axis("id"))
 
 
+@pytest.mark.smoke
 def test_the_best_candidates_are_those_of_lightgbm(grid, ranker):
     candidates = np.arange(0, 450, 3)
     query = grid.sql(BEST.format("ranker@champion"), ids=candidates, hour=0.5, lookups=BUYER)

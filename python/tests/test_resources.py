@@ -9,6 +9,7 @@ import embergrid
 SPEC = {"key": {"name": "id", "type": "i64"}, "columns": [{"name": "x", "type": "f64"}]}
 
 
+@pytest.mark.smoke
 def test_a_resource_from_its_creation_to_its_deletion(grid, name):
     assert grid.apply({"map": {name: SPEC}}, dry_run=True)[0].outcome == "created"
     with pytest.raises(embergrid.NotFoundError):

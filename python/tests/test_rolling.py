@@ -37,6 +37,7 @@ def logins(grid, name):
     return logins, pytest.approx(model.predict_proba(pd.DataFrame({"n": [10]}))[0, 1], abs=1e-5)
 
 
+@pytest.mark.smoke
 @pytest.mark.filterwarnings("ignore:20 stored rows lack the score")
 def test_every_client_reads_features_and_tries_a_row(logins, grid, address, name, tmp_path):
     def command(*arguments):

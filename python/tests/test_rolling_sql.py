@@ -123,6 +123,7 @@ def test_the_export_has_every_kind_of_event_in_the_order_of_the_file(database):
     assert count(f"id IN (SELECT id FROM ({before}) WHERE other > id)") == 0
 
 
+@pytest.mark.smoke
 @pytest.mark.parametrize("name", FEATURES)
 def test_sql_computes_the_same(database, name):
     is_added = name in list(FEATURES)[-2:]

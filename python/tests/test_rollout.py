@@ -51,6 +51,7 @@ def test_a_backtest_skips_the_rows_of_a_canary_only_for_its_own_rules(grid, name
     assert binding.backtest(file=spec(name, 80)).skipped == served
 
 
+@pytest.mark.smoke
 def test_a_canary_is_sticky_and_a_rollback_can_be_retried(grid, address, name, write, tmp_path):
     def command(*arguments):
         return subprocess.check_output(

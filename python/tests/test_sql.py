@@ -22,6 +22,7 @@ def fill(grid, name, rows):
         stored.put_all(frame(np.arange(first, min(first + 100_000, rows))))
 
 
+@pytest.mark.smoke
 def test_every_reader_gets_all_rows_of_the_same_query(grid, name):
     fill(grid, name, 5000)
     query = grid.sql(f"SELECT * FROM {name}")

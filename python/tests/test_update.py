@@ -33,6 +33,7 @@ def column(payments, name):
     return [row[name] for row in sorted(payments.query(), key=lambda row: (row["card"], row["id"]))]
 
 
+@pytest.mark.smoke
 @pytest.mark.parametrize("kind", [lambda frame: frame.set_index("id"), pa.Table.from_pandas])
 def test_labels_find_their_rows_without_the_card(payments, kind):
     labels = pd.DataFrame({"id": [1, 3, 9, 4, 1], "label": [False, True, True, True, True]})

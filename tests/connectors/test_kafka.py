@@ -44,6 +44,7 @@ def http():
         yield url, answers
 
 
+@pytest.mark.smoke
 def test_aborted_records_are_hidden_and_poison_records_stop_nothing(grid, kafka):
     create_topic(kafka, "mixed")
     client = producer(kafka, **{"transactional.id": "mixed"})

@@ -129,6 +129,7 @@ def test_a_sink_partitions_by_murmur2_of_the_affinity(grid, kafka):
         assert (message.key(), message.partition()) == (sensor, murmur2(sensor, 7))
 
 
+@pytest.mark.smoke
 def test_headers_name_the_operation_and_the_position_of_a_change(grid, kafka):
     create_topic(kafka, "marked")
     grid.apply(readings())

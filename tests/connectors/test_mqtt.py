@@ -109,6 +109,7 @@ def test_a_malformed_topic_filter_is_refused(grid, mqtt):
         assert "not an MQTT topic filter" in grid.refusal(text + f'[source.in]\nconnection = "broker"\ntopic = "{topic}"\nmap = "readings"')
 
 
+@pytest.mark.smoke
 def test_a_retained_message_is_not_read(grid, mqtt):
     send(mqtt, [json.dumps(reading(500))], retain=True)
     grid.apply(readings() + connection(mqtt) + SOURCE)

@@ -80,6 +80,7 @@ def shuffled(count):
     return f"select i as id, 's' || i % 5 as sensor, {time} as time, i / 4 as value, '' as note from range({count}) t(i) order by hash(i)"
 
 
+@pytest.mark.smoke
 def test_unsorted_files_give_the_features_of_a_load(node):
     for part in range(2):
         write(node, f"unsorted{part}", f"from ({shuffled(1_500)}) where id // 10 % 2 = {part}")

@@ -326,6 +326,7 @@ def test_an_oversized_row_is_a_dead_letter_and_is_never_held_whole(grid, postgre
     delete_source(grid, postgres, "oversized")
 
 
+@pytest.mark.smoke
 def test_a_mirror_follows_removals_and_sets_aside_what_the_table_refuses(grid, postgres):
     assert "the secret that `password` names" in grid.refusal(connection(postgres.port, "wrong"))
     assert "check `host` and `port`" in grid.refusal(connection(free_port()))

@@ -111,6 +111,7 @@ def pipe(shared, postgres):
     pipe.session.close()
 
 
+@pytest.mark.smoke
 def test_updates_moves_and_reloads_are_no_events(pipe):
     pipe.sql(f"""{EVENTS} partition by list (note); create table rest partition of t default; create table done partition of t for values in ('done');
         alter table rest replica identity full; alter table done replica identity full; insert into t values (1), (2), (3), (4)""")

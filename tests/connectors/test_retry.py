@@ -54,6 +54,7 @@ def misspelt(number):
     return {field.replace("value", "val"): value for field, value in reading(number).items()}
 
 
+@pytest.mark.smoke
 def test_a_label_finds_its_row_but_undoes_no_later_label(node):
     label = lambda id, faulty: {"id": id, "sensor": f"s{id}", "faulty": faulty}
     append(node, "labels", [label(id, True) for id in range(5)] + [label(4, False)])

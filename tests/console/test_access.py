@@ -6,11 +6,13 @@ import threading
 import urllib.request
 from urllib.parse import quote
 
+import pytest
 from grid import HTML
 from harness import eventually
 from playwright.sync_api import expect
 
 
+@pytest.mark.smoke
 def test_a_user_who_may_read_one_map_sees_only_that(grid, open_console):
     console = open_console(grid.nodes[0].address, grid.add_user("analyst", "read:payments"))
     key, card = grid.declined()

@@ -2,11 +2,13 @@
 
 import re
 
+import pytest
 from browser import route
 from harness import eventually
 from playwright.sync_api import expect
 
 
+@pytest.mark.smoke
 def test_a_candidate_is_rolled_out_promoted_and_rolled_back(grid, console):
     grid.shadow("fraud > 0.75")
     console.go("bindings/fraud")

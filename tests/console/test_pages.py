@@ -56,6 +56,7 @@ def test_every_page_is_accessible_and_fits(grid, open_console, scheme, viewport)
     console.check_accessibility()
 
 
+@pytest.mark.smoke
 def test_the_overview_has_health_rates_and_lag(console):
     console.shows("all 3 nodes are up, and all 31 partitions are in sync")
     for tile in "Writes a second", "Scores a second", "p99 of writes":
@@ -89,6 +90,7 @@ def test_live_follows_writes_and_its_threshold_can_be_dragged(grid, console):
     console.shows("Decided by the rule")
 
 
+@pytest.mark.smoke
 def test_a_query_is_a_table_or_a_chart_and_can_be_shared(grid, console, open_console):
     console.go("maps/payments")
     expect(console.row("Columns", "small_1h")).to_contain_text("count(*) by card over 1h, where amount < 3")
@@ -110,6 +112,7 @@ def test_a_query_is_a_table_or_a_chart_and_can_be_shared(grid, console, open_con
     console.excuse("status of 400")
 
 
+@pytest.mark.smoke
 def test_a_row_says_why_it_was_declined(grid, console):
     key, card = grid.declined()
     stored = grid.http(f"maps/payments/rows/{key}?affinity={card}")
@@ -231,8 +234,9 @@ def test_an_empty_grid_shows_how_to_begin(empty, open_console):
     expect(console.row("Maps", "payments")).to_contain_text("100")
 
 
+@pytest.mark.smoke
 def test_the_demo_serves_its_console(open_console):
-    command = [BINARY, "--json", "demo", "--serve", "--port", "0", "--rate", "1"]
+    command = [BINARY, "--json", "demo", "--serve", "--port", "0", "--rate", "100"]
     with subprocess.Popen(command, stdout=subprocess.PIPE, text=True) as demo:
         try:
             served = json.loads(demo.stdout.readline())
@@ -245,7 +249,7 @@ def test_the_demo_serves_its_console(open_console):
             console.go("bindings/fraud")
             console.shows("fraud > 0.7 changed", "of the decisions change")
             console.go("maps/payments")
-            console.shows("Time to live200000s")
+            console.shows(f"Time to live{served['ttl_s']}s")
             console.page.goto("about:blank")
             demo.send_signal(signal.SIGINT)
             assert demo.wait(PATIENCE_S) == 0

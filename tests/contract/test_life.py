@@ -51,6 +51,7 @@ def test_a_lazy_client_is_made_while_the_cluster_is_down(own, connect):
     assert eventually(lambda: hasty.map(name=name).get(key=1)).value == {"n": 1}
 
 
+@pytest.mark.smoke
 def test_a_missing_or_wrong_token_is_unauthenticated(guarded, connect):
     for options in [{}, {"token": "ab" * 32}]:
         with fails("unauthenticated"):
@@ -141,6 +142,7 @@ def test_a_map_that_was_created_again_is_noticed(node, connect, name):
     assert namesake.size() == 0
 
 
+@pytest.mark.smoke
 def test_closing_ends_subscriptions_and_refuses_new_calls(node, connect, name):
     client, unused = connect(node), connect(node, lazy=True)
     rows = client.map(name=name)

@@ -22,6 +22,7 @@ def test_a_value_with_a_quote_is_only_a_value(rows):
     assert events.next() == ["added", stored]
 
 
+@pytest.mark.smoke
 @pytest.mark.parametrize(
     "column, value",
     [("flag", True), ("n", -(2**63)), ("n", 2**53 + 1), ("wide", 0.1), ("blob", b"\0'\xff"), ("time", EPOCH)],

@@ -8,6 +8,7 @@ from client import PATIENCE, ClientError, Stored, fails
 INCREMENT = "SET n = n + 1"
 
 
+@pytest.mark.smoke
 def test_a_row_is_read_with_its_version_until_it_is_removed(rows):
     assert rows.get(key=1) is None
     first = rows.put(key=1, row={"n": 1, "text": "a"})
@@ -29,6 +30,7 @@ def test_a_user_who_may_only_write_learns_whether_a_row_was_removed(guarded, con
     assert [rows.remove(key=1), rows.remove(key=1)] == [True, False]
 
 
+@pytest.mark.smoke
 def test_a_condition_that_is_not_met_is_a_conflict(rows):
     for condition in [{"if_present": True}, {"if_version": 1}, {"if_version": 0}]:
         with fails("conflict"):
@@ -63,6 +65,7 @@ def test_a_conditional_put_may_expire(rows):
         assert time.monotonic() < deadline
 
 
+@pytest.mark.smoke
 def test_batches_are_answered_in_the_order_of_their_keys(rows):
     keys = list(range(1_100, 0, -1))
     assert rows.put_all(rows=[(key, {"n": key}) for key in keys]) == [True] * len(keys)
@@ -72,6 +75,7 @@ def test_batches_are_answered_in_the_order_of_their_keys(rows):
     assert rows.size() == len(keys) - 2
 
 
+@pytest.mark.smoke
 def test_updates_keep_the_other_columns_and_create_no_row(rows):
     rows.put(key=1, row={"n": 1, "text": "a", "flag": True})
     assert rows.update_all(rows=[(key, {"n": 5, "text": None}) for key in (2, 1)]) == ["not_found", True]
@@ -120,6 +124,7 @@ WRITES = {
 }
 
 
+@pytest.mark.smoke
 @pytest.mark.parametrize("call", WRITES)
 def test_a_repeat_with_an_idempotency_key_gets_the_first_answer(node, connect, name, rows, call):
     rows.put(key=1, row={"n": 0})

@@ -20,6 +20,8 @@ FEAST_GUIDE = ROOT / "src/docs/guides/feast.md"
 NETWORK_GUIDES = [ROOT / f"src/docs/guides/{name}.md" for name in ("texts", "images", "sensors")]
 GUIDES = sorted({*ROOT.glob("src/docs/guides/*.md")} - {FEAST_GUIDE, *NETWORK_GUIDES})
 PAGES = [ROOT / "README.md", *sorted(ROOT.glob("src/docs/start/*.md")), *GUIDES]
+#: The pages that a new user reads first.
+SMOKE_PAGES = ["README", "first-row", "first-score", "tutorial", "rolling-features"]
 IS_UPDATE = os.environ.get("UPDATE_EXPECT") == "1"
 #: An update cannot know the right output of a command with `eventually`, so it takes the one after this time.
 SETTLE_S = 10
@@ -39,7 +41,11 @@ def differing_output(workspace, command, page):
         time.sleep(0.3)
 
 
-@pytest.mark.parametrize("path", [path for path in PAGES if read_steps(path.read_text())], ids=lambda path: path.stem)
+def case_of(path):
+    return pytest.param(path, id=path.stem, marks=[pytest.mark.smoke] if path.stem in SMOKE_PAGES else [])
+
+
+@pytest.mark.parametrize("path", [case_of(path) for path in PAGES if read_steps(path.read_text())])
 def test_page(path, tmp_path):
     page, updates = path.read_text(), []
     steps = read_steps(page)

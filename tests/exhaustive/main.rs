@@ -87,9 +87,17 @@ impl Arguments {
 
 fn main() -> ExitCode {
     let arguments = Arguments::read();
+    let checks = check::all();
+    if let Some(name) =
+        arguments.wanted.iter().find(|name| !checks.iter().any(|check| check.name.contains(*name)))
+    {
+        eprintln!("error: no check has `{name}` in its name; `cargo exhaustive --list` prints them");
+        return ExitCode::FAILURE;
+    }
+
     let threads = std::thread::available_parallelism().map_or(1, usize::from);
     let (mut passed, mut failed, mut unique, mut told) = (0, 0, 0, Vec::new());
-    for check in check::all().iter().filter(|check| arguments.wants(&check.name)) {
+    for check in checks.iter().filter(|check| arguments.wants(&check.name)) {
         if arguments.list {
             println!("{}: test", check.name);
             continue;

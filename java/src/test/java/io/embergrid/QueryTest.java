@@ -10,9 +10,11 @@ import java.util.Map;
 import java.util.concurrent.atomic.AtomicInteger;
 import java.util.stream.Stream;
 import org.junit.jupiter.api.BeforeEach;
+import org.junit.jupiter.api.Tag;
 import org.junit.jupiter.api.Test;
 
 /** Queries and {@code SELECT}. */
+@Tag("smoke")
 class QueryTest extends ProxiedTest {
     private static final int ROWS = 500;
 

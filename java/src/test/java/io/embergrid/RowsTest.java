@@ -10,9 +10,11 @@ import java.util.List;
 import java.util.Map;
 import java.util.Optional;
 import java.util.Set;
+import org.junit.jupiter.api.Tag;
 import org.junit.jupiter.api.Test;
 
 /** Each call on rows, blocking and asynchronous. */
+@Tag("smoke")
 class RowsTest extends ProxiedTest {
     private static final Key ABSENT = Key.of(-1);
 

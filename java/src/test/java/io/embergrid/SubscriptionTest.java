@@ -11,9 +11,11 @@ import java.util.HashSet;
 import java.util.Map;
 import java.util.Optional;
 import java.util.Set;
+import org.junit.jupiter.api.Tag;
 import org.junit.jupiter.api.Test;
 
 /** Subscriptions: their events, and how they resume. */
+@Tag("smoke")
 class SubscriptionTest extends ProxiedTest {
     private static final SubscribeOptions ALL = SubscribeOptions.defaults();
 
