@@ -134,3 +134,22 @@ fn a_build_that_lacks_a_system_names_its_feature() {
         assert!(refusal.contains(if is_built { "EMBERGRID_SECRET_ABSENT" } else { &feature }), "{refusal}");
     }
 }
+
+#[test]
+fn a_dead_letter_is_retried_once_its_row_exists() {
+    let site = Site::start();
+    fs::write(site.directory.path().join("app.log"), "{\"id\": 1, \"x\": 0.5}\n").unwrap();
+    site.apply(&json!({
+        "map": { "events": { "key": { "name": "id", "type": "i64" }, "columns": [{ "name": "x", "type": "f64", "nullable": true }] } },
+        "connection": { "files": { "type": "files", "directory": site.directory.path(), "shared": true } },
+        "source": { "in": { "connection": "files", "path": "*.log", "map": "events", "write": "update" } },
+    }))
+    .json();
+    eventually(|| site.node.run(&["map", "size", "in-dead"]).json()["size"] == 1);
+
+    site.node.run(&["map", "put", "events", "1", r#"{"x": null}"#]).json();
+    let report = site.text(&["retry", "in"]);
+
+    assert!(report.contains("1 sent"), "{report}");
+    assert_eq!(site.node.run(&["map", "get", "events", "1"]).json()["row"]["x"], 0.5);
+}

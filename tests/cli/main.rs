@@ -30,8 +30,10 @@ mod parameters;
 mod ports;
 mod pretrained;
 mod process;
+mod processor;
 mod reasons;
 mod removal;
+mod repairs;
 mod resources;
 mod row_json;
 #[cfg(target_os = "linux")]

@@ -102,3 +102,24 @@ fn wrong_reasons_are_refused_and_a_writer_does_not_see_the_right_ones() {
     assert_eq!((&full["status"]["revision"], &full["spec"]["reasons"]["top"]), (&json!(1), &json!(3)));
     assert_eq!(redacted["spec"].get("reasons"), None);
 }
+
+#[test]
+fn a_row_that_is_not_stored_is_explained_by_its_features() {
+    let node = Node::start(&[]);
+    node.run(&["model", "deploy", "payments", "models/payments/2"]).json();
+    let manifest: toml::Table =
+        std::fs::read_to_string("models/payments/2/manifest.toml").unwrap().parse().unwrap();
+    let features = Vec::from_iter(
+        manifest["inputs"][0]["features"].as_array().unwrap().iter().map(|name| name.as_str().unwrap()),
+    );
+    let row = serde_json::Value::from_iter(features.iter().map(|name| (*name, 1)));
+
+    let explanation = node
+        .run(&["model", "explain", "payments", &row.to_string(), "--score", "probabilities.fraud"])
+        .json()
+        .to_string();
+
+    for name in features {
+        assert!(explanation.contains(&format!("\"{name}\"")), "{name} is not in {explanation}");
+    }
+}

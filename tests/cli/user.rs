@@ -176,3 +176,21 @@ fn a_user_who_cannot_read_is_told_whether_a_row_was_removed() {
         assert_eq!(Ended::from(remove.env("EMBERGRID_TOKEN", &writer).output().unwrap()).stdout, expected);
     }
 }
+
+#[test]
+fn a_client_verifies_a_node_with_the_certificate_of_its_own_cluster_only() {
+    let directory = tempfile::tempdir().unwrap();
+    let save_ca = |node: &Node, name: &str| {
+        let file = directory.path().join(name);
+        fs::write(&file, run(&["--addr", &node.address, "cluster", "ca"]).stdout).unwrap();
+        file.to_str().unwrap().to_owned()
+    };
+    let node = Node::start(&[]);
+    let own = save_ca(&node, "own.pem");
+    let other = save_ca(&Node::start(&[]), "other.pem");
+
+    node.run(&["--ca", &own, "map", "list"]).json();
+
+    let refused = node.run(&["--ca", &other, "map", "list"]);
+    assert!(refused.code != Some(0) && refused.stderr.contains("certificate"), "{refused:?}");
+}
