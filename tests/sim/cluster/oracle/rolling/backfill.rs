@@ -89,20 +89,20 @@ impl Ledger {
             (Payment::of(value), created(value), payments::number(value, "risk"), row.expires_at())
         };
         ensure(written(old) == written(new), || format!("a backfill makes {new:?} of {old:?}"))?;
-        self.check_filled(old, new)
+        self.check_filled(old, new, self.snapshot.as_of)
     }
 
     /// The last job is done: all features are ready, and no row that a finished pass has read lacks one.
     pub(crate) fn check_backfilled(&self, rows: &[Record]) -> Verdict {
         ensure(self.ready == self.defined, || "the backfill is done, and features are not ready".into())?;
-        let mut owed = rows.iter().filter(|row| created(self.row(row.value())) <= self.backfilled_up_to);
-        owed.try_for_each(|row| self.check_filled(row, row))
+        rows.iter().try_for_each(|row| self.check_filled(row, row, self.backfilled_up_to))
     }
 
-    fn check_filled(&self, old: &Record, new: &Record) -> Verdict {
+    /// `new` is `old` with its missing features filled, if the row was created up to the `barrier` of a pass.
+    fn check_filled(&self, old: &Record, new: &Record, barrier: Seq) -> Verdict {
         let (old, new) = (self.row(old.value()), self.row(new.value()));
         (0..self.defined).try_for_each(|stage| {
-            let backfilled = self.backfilled(stage, Payment::of(old).card, created(old));
+            let backfilled = self.backfilled(stage, Payment::of(old).card, created(old), barrier);
             let filled = stored(stage, old).into_iter().zip(backfilled.unwrap_or_else(|| nulls(stage)));
             // A null that was served is a value, and stays.
             let is_missing = |name| old.lacks(old.schema().column(name).unwrap());
@@ -118,8 +118,12 @@ impl Ledger {
     }
 
     /// The features of a row by the snapshot alone. No job is about the first stage.
-    fn backfilled(&self, stage: usize, card: i64, created: Seq) -> Option<Values> {
-        let rows = self.snapshot.rows.get(&card).filter(|_| stage > 0 && created <= self.snapshot.as_of)?;
+    fn backfilled(&self, stage: usize, card: i64, created: Seq, barrier: Seq) -> Option<Values> {
+        if stage == 0 || created > barrier {
+            return None;
+        }
+
+        let rows = self.snapshot.rows.get(&card)?;
         let at = rows.iter().position(|(seq, _)| *seq == created)?;
         Some(in_time(stage, &Vec::from_iter(rows[..at].iter().map(|(_, payment)| *payment)), &rows[at].1))
     }
