@@ -22,7 +22,6 @@ mod history;
 mod inputs;
 mod job;
 mod loads;
-mod memory;
 mod misconfiguration;
 mod node;
 mod parameters;

@@ -1,21 +1,15 @@
 //! Nodes that leave in good order, and roles that move so that all carry as much as each other.
 
-use std::{
-    sync::{
-        Arc,
-        atomic::{AtomicBool, Ordering},
-    },
-    time::Duration,
-};
+use std::{sync::atomic::Ordering, time::Duration};
 
 use embergrid_base::types::{Incarnation, NodeId};
 use embergrid_client::{Client, Map};
 use embergrid_core::catalog::{Command, NodeState};
 use embergrid_node::runtime::{Grid, Options, ReplicaCounts};
 use serde_json::{Value, json};
-use tokio::task::JoinHandle;
 
 use crate::{
+    background::Load,
     node::PAYMENTS,
     nodes::{Cluster, options, soon},
     requests::json_of,
@@ -23,26 +17,6 @@ use crate::{
 
 /// How many keys are written, over and over.
 const KEYS: i64 = 400;
-
-/// Something that goes on until it is told to stop.
-pub(crate) struct Load<T> {
-    enough: Arc<AtomicBool>,
-    running: JoinHandle<T>,
-}
-
-impl<T: Send + 'static> Load<T> {
-    pub(crate) fn start<F: Future<Output = T> + Send + 'static>(
-        run: impl FnOnce(Arc<AtomicBool>) -> F,
-    ) -> Self {
-        let enough = Arc::new(AtomicBool::new(false));
-        Load { running: tokio::spawn(run(Arc::clone(&enough))), enough }
-    }
-
-    pub(crate) async fn end(self) -> T {
-        self.enough.store(true, Ordering::Relaxed);
-        soon(self.running).await.unwrap()
-    }
-}
 
 /// Writes one key after the other, over and over; says how many were written. Nothing may be refused.
 fn write(map: Map) -> Load<i64> {

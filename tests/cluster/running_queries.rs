@@ -9,8 +9,8 @@ use embergrid_client::{
 };
 
 use crate::{
+    cards::cards,
     nodes::{Cluster, soon},
-    sql::cards,
 };
 
 /// Creates the map `cards`, with more bytes than a stream holds for a client that does not read.

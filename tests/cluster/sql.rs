@@ -3,32 +3,16 @@
 use std::time::Duration;
 
 use embergrid_base::types::Class;
-use embergrid_client::{Client, Map};
+use embergrid_client::Client;
 use embergrid_node::runtime::{Grid, Options};
 use serde_json::{Value, json};
 
 use crate::{
+    cards::{CARDS, cards},
     node,
     nodes::{Cluster, options, soon},
     requests::json_of,
 };
-
-const CARDS: &str = r#"
-format = 1
-map = "cards"
-key = { name = "id", type = "i64", affinity = "card", index = true }
-columns = [{ name = "card", type = "i32" }, { name = "note", type = "str" }]
-"#;
-
-pub(crate) async fn cards(client: &Client, rows: i64, note: &str) -> Map {
-    client.create_map("cards", Some(CARDS)).await.unwrap();
-    let map = client.map("cards").await.unwrap();
-    for first in (0..rows).step_by(100) {
-        let batch = (first..first + 100).map(|id| (id, json!({"card": id % 20, "note": note})));
-        assert!(map.put_all(batch).await.unwrap().iter().all(Result::is_ok));
-    }
-    map
-}
 
 async fn rows(client: &Client, statement: &str) -> Value {
     Value::Array(soon(async { client.sql(statement).await?.all().await }).await.unwrap())
@@ -119,34 +103,6 @@ async fn each_row_comes_once_though_a_node_dies_and_the_map_gains_a_column() {
         ids.sort_unstable();
         assert_eq!(ids, Vec::from_iter(0..ROWS));
     }
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn a_slow_reader_outlasts_two_moves_of_a_partition() {
-    const ROWS: i64 = 1_200;
-    let mut cluster =
-        Cluster::found_with(3, Options { partition_count: 12, backup_count: 2, ..options() }).await;
-    let client = cluster.client(0).await;
-    cards(&client, ROWS, &"n".repeat(24_000)).await;
-    let (mut result, mut count) = (client.sql("SELECT note FROM cards").await.unwrap(), 0);
-    let mut read_until = async |rows| {
-        while count < rows
-            && let Some(batch) = soon(result.next_batch()).await.unwrap()
-        {
-            count += batch.values().unwrap().len() as i64;
-        }
-        count
-    };
-    cluster.kill(2);
-    cluster.wait_until("a node is down", |grid| grid.catalog().up().len() == 2).await;
-    // The partitions of that node fail once, and most then wait for their turn at another.
-    read_until(ROWS / 6).await;
-    cluster.restart_together(&[2]).await;
-    let third = cluster.grid(2).me();
-    let is_back =
-        |grid: &Grid| grid.partitions().filter(|at| grid.primary_of(*at) == Some(third)).count() == 4;
-    tokio::join!(cluster.wait_until("it leads again", is_back), tokio::time::sleep(Duration::from_secs(6)));
-    assert_eq!(read_until(i64::MAX).await, ROWS);
 }
 
 #[tokio::test(flavor = "multi_thread")]

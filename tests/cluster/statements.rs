@@ -12,12 +12,12 @@ use futures_util::future::join_all;
 use serde_json::{Value, json};
 
 use crate::{
+    cards::cards,
     node,
     nodes::{Cluster, soon},
     proxy::Proxy,
     raw,
     requests::json_of,
-    sql::cards,
 };
 
 const OF_CARD: &str = "SELECT id FROM cards WHERE card = :card ORDER BY id LIMIT 2";

@@ -1,5 +1,6 @@
 //! The command line of the simulator.
 
+use super::cases::Extent;
 use super::cluster::Plan;
 
 /// Seeds to run, or cases by name as with any other test.
@@ -45,8 +46,8 @@ pub(crate) struct Arguments {
     pub(crate) tell: bool,
     /// The seeds are divided among all modes.
     pub(crate) all_modes: bool,
-    /// The cases try all their seeds, not only two.
-    pub(crate) all_seeds: bool,
+    /// The cases try two seeds each, or all of them.
+    pub(crate) extent: Extent,
     /// The traces of a fixed set of seeds are printed.
     pub(crate) traces: bool,
     /// The seeds that catch the known faults are written to their file.
@@ -104,7 +105,7 @@ impl Arguments {
                 "--keyed" => read.keyed = true,
                 "--durable" => read.durable = true,
                 "--all-modes" => read.all_modes = true,
-                "--all-seeds" => read.all_seeds = true,
+                "--all-seeds" => read.extent = Extent::Full,
                 "--traces" => read.traces = true,
                 "--record" => read.record = true,
                 "--json" => read.json = true,

@@ -17,9 +17,10 @@ const QUICK_SEEDS: u64 = 2;
 const HUNTED: u64 = 100;
 
 /// The number of seeds that the cases try.
-#[derive(Clone, Copy, PartialEq, Eq)]
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) enum Extent {
     /// Two seeds of each mode, for the unoptimised build of `cargo test`. That is too few to expect any rare event.
+    #[default]
     Quick,
     /// All seeds, among which the rare events of each mode must happen: `--all-seeds`.
     Full,
@@ -42,8 +43,8 @@ impl Extent {
 type Verdict = Result<(), String>;
 type Case = fn(Extent) -> Verdict;
 
-/// By name.
-pub(crate) const ALL: [(&str, Case); 22] = [
+/// The cases of every run, by name.
+const ALWAYS: [(&str, Case); 21] = [
     ("the_search_for_an_order_refuses_what_cannot_be", |_| the_search_for_an_order_refuses_what_cannot_be()),
     ("the_search_for_an_order_finds_one_where_one_is", |_| the_search_for_an_order_finds_one_where_one_is()),
     ("the_promises_hold", the_promises_hold),
@@ -53,7 +54,6 @@ pub(crate) const ALL: [(&str, Case); 22] = [
         the_oracle_sees_a_request_that_takes_effect_twice()
     }),
     ("clients_see_a_stale_read", |_| clients_see_a_stale_read()),
-    ("a_seed_that_fails_is_cut_down", |_| a_seed_that_fails_is_cut_down()),
     ("three_nodes_keep_the_promises", three_nodes_keep_the_promises),
     ("rolling_features_count_what_is_committed", rolling_features_count_what_is_committed),
     ("rollouts_serve_each_row_by_one_revision", rollouts_serve_each_row_by_one_revision),
@@ -74,13 +74,24 @@ pub(crate) const ALL: [(&str, Case); 22] = [
     ("three_nodes_with_a_wrong_model_are_caught", |_| three_nodes_with_a_wrong_model_are_caught()),
 ];
 
+/// The cases that need many runs of a seed, and so belong to a full run alone.
+const FULL_ONLY: [(&str, Case); 1] = [("a_seed_that_fails_is_cut_down", |_| a_seed_that_fails_is_cut_down())];
+
+/// The cases of a run, by name.
+pub(crate) fn all(extent: Extent) -> Vec<(&'static str, Case)> {
+    match extent {
+        Extent::Quick => ALWAYS.to_vec(),
+        Extent::Full => [&ALWAYS[..], &FULL_ONLY].concat(),
+    }
+}
+
 /// Runs the cases that are wanted; how many failed.
 pub(crate) fn run(arguments: &Arguments) -> usize {
     let (mut passed, mut failed) = (0, 0);
-    let extent = if arguments.all_seeds { Extent::Full } else { Extent::Quick };
+    let extent = arguments.extent;
 
     // Many cases use one core, so all run concurrently.
-    let wanted = ALL.into_iter().filter(|(name, _)| arguments.wants(name));
+    let wanted = all(extent).into_iter().filter(|(name, _)| arguments.wants(name));
     let running: Vec<_> =
         wanted.map(|(name, case)| (name, std::thread::spawn(move || caught(|| case(extent))))).collect();
     for (name, thread) in running {

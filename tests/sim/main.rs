@@ -67,7 +67,7 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 fn main() -> ExitCode {
     let arguments = Arguments::parse(std::env::args().skip(1));
     if arguments.list {
-        cases::ALL.iter().for_each(|(name, _)| println!("{name}: test"));
+        cases::all(arguments.extent).iter().for_each(|(name, _)| println!("{name}: test"));
         return ExitCode::SUCCESS;
     }
     if arguments.mutants {

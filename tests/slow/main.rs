@@ -1,5 +1,5 @@
-//! End-to-end tests that take ten seconds or more, because they wait for a node's timers or flood it. `cargo test`
-//! leaves them out, and `.ci/run` runs them:
+//! The slowest end-to-end tests: they wait for a node's timers, restart every node in turn, or fill a node's memory.
+//! `cargo test` leaves them out, and `.ci/run` runs them:
 //!
 //! `cargo test --test slow`
 
@@ -9,10 +9,17 @@
 mod flood;
 mod health;
 mod lost_log;
+mod memory;
+mod restart;
+mod slow_reader;
 mod stale;
 mod stalled_body;
 
 // The helpers of the other targets, of which these tests use only a part.
+#[path = "../cluster/background.rs"]
+mod background;
+#[path = "../cluster/cards.rs"]
+mod cards;
 #[expect(dead_code)]
 #[path = "../cluster/node.rs"]
 mod node;

@@ -5,8 +5,8 @@ use serde_json::json;
 
 use super::{Guarded, admin};
 use crate::{
+    cards::cards,
     running_queries::{error_of, long_cards, running},
-    sql::cards,
 };
 
 #[tokio::test(flavor = "multi_thread")]

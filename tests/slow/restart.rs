@@ -8,7 +8,7 @@ use embergrid_node::runtime::{Durability, Options, ReplicaCounts};
 use serde_json::{Value, json};
 
 use crate::{
-    drain::Load,
+    background::Load,
     node::PAYMENTS,
     nodes::{Cluster, options, soon},
     requests::json_of,
