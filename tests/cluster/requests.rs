@@ -13,7 +13,7 @@ pub(crate) async fn request(address: &str, method: &str, path: &str, body: &str)
     request_with(address, method, path, "", body).await
 }
 
-/// The same with further headers, each a line.
+/// As [`request`], with further headers, one on each line.
 pub(crate) async fn request_with(
     address: &str,
     method: &str,

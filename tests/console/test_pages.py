@@ -236,7 +236,7 @@ def test_an_empty_grid_shows_how_to_begin(empty, open_console):
 
 @pytest.mark.smoke
 def test_the_demo_serves_its_console(open_console):
-    command = [BINARY, "--json", "demo", "--serve", "--port", "0", "--rate", "100"]
+    command = [BINARY, "--json", "demo", "--serve", "--port", "0", "--rate", "60"]
     with subprocess.Popen(command, stdout=subprocess.PIPE, text=True) as demo:
         try:
             served = json.loads(demo.stdout.readline())
@@ -249,7 +249,8 @@ def test_the_demo_serves_its_console(open_console):
             console.go("bindings/fraud")
             console.shows("fraud > 0.7 changed", "of the decisions change")
             console.go("maps/payments")
-            console.shows(f"Time to live{served['ttl_s']}s")
+            # A debug build keeps 18,000 payments.
+            console.shows("Time to live5m")
             console.page.goto("about:blank")
             demo.send_signal(signal.SIGINT)
             assert demo.wait(PATIENCE_S) == 0

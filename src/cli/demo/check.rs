@@ -140,7 +140,8 @@ pub(super) async fn prove(map: &Map, payments: Simulator, stream: &Stream, alert
     let mut proof = Proof::default();
     let expected = Marks::below(MAX_PAYMENTS + 1);
     let scorer = Scorer::load()?;
-    let (mut cards, mut batch) = (by_card(payments, &stream.sent), Vec::new());
+    let mut cards = by_card(payments, &stream.sent);
+    let mut batch = Vec::new();
     while let Some((_, payments)) = cards.pop_first() {
         batch.extend(payments);
         if batch.len() >= BATCH || cards.is_empty() {

@@ -203,7 +203,7 @@ mod tests {
     /// `cargo test` makes a debug build, whose command never takes this path.
     #[tokio::test(flavor = "multi_thread")]
     async fn the_script_of_a_release_build_measures_speed_and_loses_nothing() {
-        let Command::Demo(demo) = Cli::parse_from(["embergrid", "demo", "--seconds", "2"]).command else {
+        let Command::Demo(demo) = Cli::parse_from(["embergrid", "demo", "--seconds", "4"]).command else {
             unreachable!()
         };
 

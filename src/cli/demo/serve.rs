@@ -112,9 +112,7 @@ impl Serve {
             count(self.rate),
             count(ttl.as_secs()),
         );
-        Ok(env
-            .output
-            .answer(&json!({ "console": console, "addr": address, "ttl_s": ttl.as_secs() }), text)?)
+        Ok(env.output.answer(&json!({ "console": console, "addr": address }), text)?)
     }
 
     /// Writes payments without end.
