@@ -25,18 +25,13 @@ mod loads;
 mod misconfiguration;
 mod node;
 mod parameters;
-#[path = "../ports/mod.rs"]
-mod ports;
 mod pretrained;
-mod process;
 mod processor;
 mod reasons;
 mod removal;
 mod repairs;
 mod resources;
 mod row_json;
-#[cfg(target_os = "linux")]
-mod small_node;
 mod sql;
 mod storage;
 mod texts;
@@ -45,3 +40,10 @@ mod update;
 mod usage;
 mod user;
 mod versions;
+
+#[path = "../support/mod.rs"]
+mod support;
+
+#[cfg(target_os = "linux")]
+use support::small_node;
+use support::{ports, process};

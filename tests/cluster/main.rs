@@ -6,12 +6,10 @@
 mod access;
 mod activity;
 mod backends;
-mod background;
 mod backup;
 mod bad_input;
 mod bounds;
 mod burn;
-mod cards;
 mod chain;
 mod closing;
 mod comparison;
@@ -36,20 +34,13 @@ mod latest;
 mod lineage;
 mod lost;
 mod models;
-mod node;
-mod nodes;
-mod old_directory;
 mod outage;
 mod parameters;
-mod payments;
-#[path = "../ports/mod.rs"]
-mod ports;
 mod processors;
 mod proxy;
 mod purge;
 mod ranking;
 mod raw;
-mod requests;
 mod rolling;
 mod rows;
 mod running_queries;
@@ -62,3 +53,8 @@ mod subscription;
 mod time;
 mod tls;
 mod updates;
+
+#[path = "../support/mod.rs"]
+mod support;
+
+use support::{background, cards, node, nodes, old_directory, payments, requests};

@@ -7,14 +7,12 @@
 
 mod cluster;
 mod load;
-#[path = "../ports/mod.rs"]
-mod ports;
-#[expect(dead_code, reason = "it is shared with the tests of the commands")]
-#[path = "../cli/process.rs"]
-mod process;
+#[path = "../support/mod.rs"]
+mod support;
 
 use cluster::Cluster;
 use load::Load;
+use support::{ports, process};
 
 /// Returns the number of replicas that were copied whole, or the reason of a stall.
 fn roll(cluster: &mut Cluster) -> Result<u64, String> {

@@ -15,31 +15,9 @@ mod slow_reader;
 mod stale;
 mod stalled_body;
 
-// The helpers of the other targets, of which these tests use only a part.
-#[path = "../cluster/background.rs"]
-mod background;
-#[path = "../cluster/cards.rs"]
-mod cards;
-#[expect(dead_code)]
-#[path = "../cluster/node.rs"]
-mod node;
-#[expect(dead_code)]
-#[path = "../cluster/nodes.rs"]
-mod nodes;
-#[path = "../cluster/old_directory.rs"]
-mod old_directory;
-#[expect(dead_code)]
-#[path = "../cluster/payments.rs"]
-mod payments;
-#[path = "../ports/mod.rs"]
-mod ports;
-#[expect(dead_code)]
-#[path = "../cli/process.rs"]
-mod process;
-#[expect(dead_code)]
-#[path = "../cluster/requests.rs"]
-mod requests;
+#[path = "../support/mod.rs"]
+mod support;
+
 #[cfg(target_os = "linux")]
-#[expect(dead_code)]
-#[path = "../cli/small_node.rs"]
-mod small_node;
+use support::small_node;
+use support::{background, cards, node, nodes, old_directory, payments, process, requests};

@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use crate::ports::free_address;
+use super::ports::free_address;
 use embergrid_base::types::{Result, Timestamp};
 use embergrid_client::{AccessToken, Client, Map};
 use embergrid_control::FirstAdministrator;

@@ -2,7 +2,7 @@
 
 use std::{path::PathBuf, time::Duration};
 
-use crate::ports::free_address;
+use super::ports::free_address;
 use embergrid_client::Client;
 use embergrid_core::catalog::Health;
 use embergrid_node::runtime::{Grid, Node, Options};

@@ -6,7 +6,7 @@ use embergrid_client::{Client, Map};
 use embergrid_core::catalog::Durability;
 use embergrid_node::runtime::{Grid, Options};
 
-use crate::{
+use super::{
     nodes::{Cluster, options, soon},
     payments::{CARDS, pay, schema},
 };

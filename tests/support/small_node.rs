@@ -13,7 +13,7 @@ use tonic::{
     transport::Channel,
 };
 
-use crate::process::Node;
+use super::process::Node;
 
 /// The memory limit, beyond what a node uses from the start.
 const SPARE_BYTES: u64 = 128 << 20;

@@ -6,7 +6,7 @@ use tokio::{
     net::TcpStream,
 };
 
-use crate::nodes::soon;
+use super::nodes::soon;
 
 /// One request on a connection of its own: status and body.
 pub(crate) async fn request(address: &str, method: &str, path: &str, body: &str) -> (u16, String) {

@@ -8,7 +8,7 @@ use std::{
     time::Duration,
 };
 
-use crate::ports::free_address;
+use super::ports::free_address;
 use serde_json::Value;
 
 /// How an invocation ended.

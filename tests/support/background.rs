@@ -7,7 +7,7 @@ use std::sync::{
 
 use tokio::task::JoinHandle;
 
-use crate::nodes::soon;
+use super::nodes::soon;
 
 /// Something that goes on until it is told to stop.
 pub(crate) struct Load<T> {

@@ -4,7 +4,7 @@ use embergrid_client::{Map, Row, Timestamp};
 use embergrid_node::runtime::{Durability, Options};
 use serde_json::{Value, json};
 
-use crate::nodes::{Cluster, options, soon};
+use super::nodes::{Cluster, options, soon};
 
 pub(crate) const CARDS: i64 = 20;
 
