@@ -55,8 +55,7 @@ fn prove(arguments: &[&str]) -> serde_json::Value {
     assert_eq!(decided("approved") + number("alerts"), number("sent"));
 
     // A release build has five more fields, for its speed. A unit test of the demo checks their values.
-    assert_eq!(report["debug_build"], cfg!(debug_assertions));
-    assert_eq!(report.as_object().unwrap().len(), if cfg!(debug_assertions) { 11 } else { 16 });
+    assert_eq!(report.as_object().unwrap().len(), if cfg!(debug_assertions) { 10 } else { 15 });
     report
 }
 

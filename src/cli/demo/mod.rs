@@ -44,7 +44,7 @@ use embergrid_client::Client;
 use live::Live;
 use nodes::Nodes;
 use report::Report;
-use scale::Scale;
+use scale::{Pace, Scale};
 use script::{Measured, Script};
 use serve::Serve;
 use stream::Stream;
@@ -110,16 +110,16 @@ pub(super) struct Demo {
 
 impl Demo {
     pub(super) fn run(self, env: &CommandEnv) -> Result {
+        let scale = Scale::of(BuildKind::CURRENT);
         match &self.write_payments {
             Some(file) => self.write(env, file),
             None if self.serve => {
-                let scale = Scale::of(BuildKind::CURRENT);
                 let rate = self.rate.unwrap_or(scale.serve_rate);
                 env.block_on(
                     Serve { nodes: self.nodes, port: self.port, rate, seed: self.seed, scale }.run(env),
                 )
             }
-            None => env.block_on(self.play(env)),
+            None => env.block_on(self.play(env, scale)),
         }
     }
 
@@ -148,8 +148,8 @@ impl Demo {
         Ok(env.output.answer(&object, text)?)
     }
 
-    async fn play(self, env: &CommandEnv) -> Result {
-        let (measured, proof) = self.play_and_check(BuildKind::CURRENT, Live::new(env.output)).await?;
+    async fn play(self, env: &CommandEnv, scale: Scale) -> Result {
+        let (measured, proof) = self.play_and_check(scale, Live::new(env.output)).await?;
 
         let report = Report::new(&measured, &proof);
         env.output.answer(&report, format_args!("\n{report}"))?;
@@ -162,10 +162,9 @@ impl Demo {
         Ok(())
     }
 
-    async fn play_and_check(&self, build: BuildKind, live: Live) -> Result<(Measured, Proof)> {
+    async fn play_and_check(&self, scale: Scale, live: Live) -> Result<(Measured, Proof)> {
         let interrupt = Interrupt::listen()?;
-        let scale = Scale::of(build);
-        if build == BuildKind::Debug {
+        if let Pace::Fixed { .. } = scale.pace {
             live.say("debug build", "the whole job, but slowly: nothing here is optimised");
         }
 
@@ -184,7 +183,7 @@ impl Demo {
         let payments = Simulator::of(scale.population, self.seed);
         let stream = Stream::new(map, payments.clone());
         let script = Script { nodes: &mut nodes, stream: &stream, live: &live, interrupt: &interrupt };
-        let measured = script.play(build, self.seconds.unwrap_or(scale.seconds)).await?;
+        let measured = script.play(scale.pace, self.seconds.unwrap_or(scale.seconds)).await?;
 
         live.say("check", "a new client reads all back, and recomputes features and scores");
         let fresh = Client::connect(&nodes.addresses()).await?.map(bundle::MAP).await?;
@@ -208,13 +207,13 @@ mod tests {
         };
 
         let (measured, proof) =
-            demo.play_and_check(BuildKind::Release, Live::new(Output::new(true))).await.unwrap();
+            demo.play_and_check(Scale::of(BuildKind::Release), Live::new(Output::new(true))).await.unwrap();
 
         proof.verdict().unwrap();
         measured.verdict().unwrap();
         let report = Report::new(&measured, &proof);
         assert!(report.failover_ms.unwrap() > 0.0);
-        assert_eq!(serde_json::to_value(&report).unwrap().as_object().unwrap().len(), 16);
+        assert_eq!(serde_json::to_value(&report).unwrap().as_object().unwrap().len(), 15);
         let speed = report.speed.unwrap();
         assert!(0.0 < speed.rate && speed.rate <= speed.scored_per_s, "{speed:?}");
         assert!(speed.p50_us <= speed.p99_us);

@@ -34,8 +34,6 @@ pub(super) struct Report {
     /// `None` in a debug build.
     #[serde(flatten)]
     pub(super) speed: Option<Speed>,
-    /// Tells a reader of the JSON why the fields of `speed` are absent.
-    pub(super) debug_build: bool,
 }
 
 impl Report {
@@ -54,7 +52,6 @@ impl Report {
             wrong_features: proof.wrong_features,
             failover_ms: failover.map(|took| (took.as_secs_f64() * 1e4).round() / 10.0),
             speed: measured.speed.clone(),
-            debug_build: measured.speed.is_none(),
         }
     }
 }
@@ -144,7 +141,6 @@ mod tests {
                 p99_us: 47_519,
                 others_cpu_percent: Some(45),
             }),
-            debug_build: false,
         };
         for report in [report.clone(), Report { failover_ms: None, speed: None, ..report }] {
             let text = report.to_string();

@@ -12,10 +12,10 @@ use super::{
     live::{Live, Progress},
     nodes::Nodes,
     phase::Phase,
+    scale::Pace,
     stream::{Arrivals, MAX_PAYMENTS, Stream},
 };
 use crate::{
-    build_kind::BuildKind,
     figures::{count, duration, whole},
     interrupt::Interrupt,
 };
@@ -23,8 +23,6 @@ use embergrid_base::types::Result;
 
 /// The steady load as a fraction of the full-speed throughput, low enough that calls do not queue.
 const STEADY: f64 = 0.5;
-/// The payments per second of a debug build. Three unoptimised nodes take about 650 on two idle cores, and 170 on busy ones.
-const DEBUG_RATE: u64 = 120;
 
 /// The duration of each phase of a release build.
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -92,16 +90,17 @@ pub(super) struct Script<'a> {
 
 impl Script<'_> {
     /// Runs the phases, which take about `seconds`. An interrupt shortens them but skips none, so that there is always a report.
-    pub(super) async fn play(mut self, build: BuildKind, seconds: u64) -> Result<Measured> {
+    pub(super) async fn play(mut self, pace: Pace, seconds: u64) -> Result<Measured> {
         let live = self.live;
         let stream = self.stream;
 
-        let measured = match build {
-            BuildKind::Debug => {
-                let total = (seconds * DEBUG_RATE).min(MAX_PAYMENTS);
-                live.follow(stream, Progress::Count { total }, self.write_fixed_number(total)).await
+        let measured = match pace {
+            Pace::Fixed { per_second } => {
+                let total = (seconds * per_second).min(MAX_PAYMENTS);
+                live.follow(stream, Progress::Count { total }, self.write_fixed_number(total, per_second))
+                    .await
             }
-            BuildKind::Release => {
+            Pace::Measured => {
                 live.follow(stream, Progress::Rate, self.measure_speed(Duration::from_secs(seconds))).await
             }
         };
@@ -110,11 +109,11 @@ impl Script<'_> {
         measured
     }
 
-    /// Writes `total` payments. On a machine that cannot keep up with [`DEBUG_RATE`], that takes longer.
-    async fn write_fixed_number(&mut self, total: u64) -> Result<Measured> {
+    /// Writes `total` payments. On a machine that cannot keep up with the rate, that takes longer.
+    async fn write_fixed_number(&mut self, total: u64, per_second: u64) -> Result<Measured> {
         let stream = self.stream;
         let interrupt = self.interrupt;
-        let arrivals = Arrivals::PerSecond(DEBUG_RATE as f64);
+        let arrivals = Arrivals::PerSecond(per_second as f64);
         let write = async |count| stream.run_at_most(count, arrivals, interrupt.clone().wait()).await;
         self.live.say(
             "payments",

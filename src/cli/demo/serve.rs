@@ -13,7 +13,6 @@ use super::{
     stream::{Arrivals, Stream},
 };
 use crate::{
-    build_kind::BuildKind,
     command_env::CommandEnv,
     failure::Result,
     figures::count,
@@ -36,6 +35,16 @@ const WARM_UP_SPEED: f64 = 100.0;
 /// The ids of the payments in the first week with full windows.
 pub(super) fn reference_week(population: Population) -> Range<u64> {
     population.payments_in_days(LIFETIME_DAYS)..population.payments_in_days(LIFETIME_DAYS + 7)
+}
+
+/// The call that makes the payments with these ids the reference for drift.
+fn drift_reference(ids: Range<u64>) -> SetDriftReference {
+    SetDriftReference {
+        binding: bundle::BINDING_NAME.to_owned(),
+        // A tenth of the payments is enough: those of one card are too alike.
+        condition: format!("id >= {} AND id < {} AND id % 10 = 0", ids.start, ids.end),
+        ..Default::default()
+    }
 }
 
 /// The settings of a demo that keeps running.
@@ -69,13 +78,10 @@ impl Serve {
         self.announce(env, nodes.first_address(), ttl)?;
 
         let mut episode = Episode::new(&map, self);
-        match BuildKind::CURRENT {
-            BuildKind::Release => self.warm_up(&mut episode, &client, &live).await?,
-            // The few cards of a debug build differ so much from week to week that a reference would raise false alerts, and
-            // warming up 4,000 cards would take half an hour.
-            BuildKind::Debug => {
-                live.say("debug build", "for drift and more cards, run `cargo run --release -- demo --serve`")
-            }
+        if self.scale.warms_up {
+            self.warm_up(&mut episode, &client, &live).await?;
+        } else {
+            live.say("debug build", "for drift and more cards, run `cargo run --release -- demo --serve`");
         }
         self.pay(episode, &live).await
     }
@@ -88,12 +94,7 @@ impl Serve {
         let rate = f64::from(self.rate) * WARM_UP_SPEED;
         episode.hurry_to(week.end + population.payments_in_days(labels::DELAY_DAYS), rate).await?;
 
-        // A tenth of the payments is enough: those of one card are too alike.
-        let condition = format!("id >= {} AND id < {} AND id % 10 = 0", week.start, week.end);
-        let binding = bundle::BINDING_NAME.to_owned();
-        if let Err(refusal) =
-            client.call(SetDriftReference { binding, condition, ..Default::default() }).await
-        {
+        if let Err(refusal) = client.call(drift_reference(week)).await {
             live.say("refused", refusal);
         }
 
@@ -166,5 +167,32 @@ impl Episode {
             self.run(Arrivals::PerSecond(rate), Duration::from_millis(200)).await?;
         }
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{build_kind::BuildKind, output::Output};
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn the_warm_up_of_a_release_build_writes_the_reference_week_and_the_week_after() {
+        let mut scale = Scale::of(BuildKind::Release);
+        scale.population.cards = 4;
+        let serve = Serve { nodes: 1, port: 0, rate: 5, seed: 1, scale };
+        let nodes = Nodes::start(serve.nodes, serve.port).await.unwrap();
+        let client = Client::connect(&nodes.addresses()).await.unwrap();
+        let map = bundle::deploy_for_analysts(&client, Duration::from_secs(3600)).await.unwrap();
+        let mut episode = Episode::new(&map, &serve);
+
+        serve.warm_up(&mut episode, &client, &Live::new(Output::new(true))).await.unwrap();
+
+        let week = reference_week(scale.population);
+        assert!(episode.sent >= week.end + scale.population.payments_in_days(7));
+        assert_eq!(map.size().await.unwrap(), episode.sent);
+
+        // Enough payments for a reference would take minutes in a debug build. The refusal shows that the rows were selected.
+        let refusal = client.call(drift_reference(week)).await.unwrap_err();
+        assert!(refusal.message.ends_with("rows, got 9"), "{refusal}");
     }
 }
