@@ -28,11 +28,28 @@ pub(super) struct Found {
     pub(super) channel: Channel,
 }
 
+/// The reason why one address cannot be used.
+struct FailedAttempt {
+    address: String,
+    error: Error,
+    /// Whether the error is a node's answer. The errors of connections name the address themselves.
+    has_answered: bool,
+}
+
+impl FailedAttempt {
+    fn describe(&self) -> String {
+        if self.has_answered {
+            format!("{} answers: {}", self.address, self.error.message)
+        } else {
+            self.error.message.to_string()
+        }
+    }
+}
+
 /// Staggered connection attempts, as in Happy Eyeballs (RFC 8305): the first node that answers wins. The next address is tried
-/// as soon as an attempt fails, or has gone on for [`ATTEMPT_DELAY`]. If all fail, a node's refusal is preferred to a connection error.
+/// as soon as an attempt fails, or has gone on for [`ATTEMPT_DELAY`]. If all fail, the error names each address.
 pub(super) async fn connect_any(addresses: &[String], options: &Arc<Options>) -> Result<Found> {
-    let mut last_error: Option<Error> = None;
-    let mut note = |error| last_error = Some(Error::more_telling(last_error.take(), error));
+    let mut failures = Vec::new();
     let mut addresses = addresses.iter();
     let mut attempts = JoinSet::new();
     loop {
@@ -44,32 +61,57 @@ pub(super) async fn connect_any(addresses: &[String], options: &Arc<Options>) ->
         tokio::select! {
             Some(attempt) = attempts.join_next() => match attempt {
                 Ok(Ok(found)) => return Ok(found),
-                Ok(Err(error)) => note(error),
-                Err(panicked) => note(Error::internal(panicked.to_string())),
+                Ok(Err(failure)) => failures.push(failure),
+                Err(panicked) => return Err(Error::internal(panicked.to_string())),
             },
             () = sleep(ATTEMPT_DELAY), if addresses.len() > 0 => {}
         }
     }
-    let no_address = || Error::invalid("no address was given").hint("addresses are written host:port");
-    Err(last_error.unwrap_or_else(no_address))
+    Err(combine(failures))
+}
+
+/// One error for all failed attempts. It begins with the most telling one, whose class and hint it has: a refusal that waiting
+/// does not cure, or else the answer of a node, such as one that has not joined its cluster yet.
+fn combine(mut failures: Vec<FailedAttempt>) -> Error {
+    failures.sort_by_key(|failure| (failure.error.is_transient(), !failure.has_answered));
+    let (first, others) = match failures.as_slice() {
+        [] => return Error::invalid("no address was given").hint("addresses are written host:port"),
+        [only] => return only.error.clone(),
+        [first, others @ ..] => (first, others),
+    };
+
+    let mut message = first.describe();
+    for other in others {
+        message.push_str("; ");
+        message.push_str(&other.describe());
+    }
+    Error {
+        hint: first.error.hint.clone(),
+        detail: first.error.detail.clone(),
+        ..Error::new(first.error.class, message)
+    }
 }
 
 /// Connects, and waits for a first message of the node.
-async fn connect(address: String, options: Arc<Options>) -> Result<Found> {
-    let channel = channel::connect(&address, &options).await?;
-    let answer = tokio::time::timeout(options.connect_timeout, first_message(channel.clone())).await;
-    let silent =
-        |_| Error::unavailable(format!("the node at {address} accepts connections but does not answer"));
-    answer.map_err(silent)?.map_err(|status| {
-        // In TLS 1.3, a node refuses a client's certificate after the client has finished its handshake.
-        if options.tls.is_some() && is_broken(&status) {
-            return from_status(status)
-                .within(format_args!("{address} has closed the connection"))
-                .hint(CLIENT_CERTIFICATE);
+async fn connect(address: String, options: Arc<Options>) -> std::result::Result<Found, FailedAttempt> {
+    let unanswered = |error| FailedAttempt { address: address.clone(), error, has_answered: false };
+    let channel = channel::connect(&address, &options).await.map_err(unanswered)?;
+
+    match tokio::time::timeout(options.connect_timeout, first_message(channel.clone())).await {
+        Ok(Ok(_)) => Ok(Found { address, channel }),
+        Ok(Err(status)) if is_broken(&status) => {
+            let error = from_status(status).within(format_args!("{address} has closed the connection"));
+            // In TLS 1.3, a node refuses a client's certificate after the client has finished its handshake.
+            Err(unanswered(if options.tls.is_some() { error.hint(CLIENT_CERTIFICATE) } else { error }))
         }
-        options.explain_refusal(from_status(status))
-    })?;
-    Ok(Found { address, channel })
+        Ok(Err(status)) => {
+            let error = options.explain_refusal(from_status(status));
+            Err(FailedAttempt { address, error, has_answered: true })
+        }
+        Err(_) => Err(unanswered(Error::unavailable(format!(
+            "the node at {address} accepts connections but does not answer"
+        )))),
+    }
 }
 
 async fn first_message(channel: Channel) -> std::result::Result<Option<Topology>, Status> {

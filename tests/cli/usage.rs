@@ -1,6 +1,9 @@
-//! Arguments, help and exit codes, with no node in sight.
+//! Arguments, help and exit codes, without a cluster.
 
-use crate::process::run;
+use crate::{
+    ports::free_address,
+    process::{Running, embergrid, eventually, run},
+};
 
 /// An address where nothing listens.
 const NOWHERE: &str = "127.0.0.1:1";
@@ -107,4 +110,42 @@ fn a_missing_file_is_named() {
     let refusal = run(&["--json", "map", "create", "m", "--schema", "no/such.toml"]).refusal(1);
     assert_eq!(refusal["message"], "no/such.toml: no such file");
     assert_eq!(refusal["class"], "not_found");
+}
+
+#[test]
+fn of_several_addresses_the_node_that_answers_is_reported_first() {
+    let (waiting, peers) = (free_address(), free_address());
+    let mut node = embergrid(&[
+        "node",
+        "--listen",
+        &waiting,
+        "--peer-listen",
+        &peers,
+        "--seeds",
+        &peers,
+        "--expect",
+        "3",
+    ]);
+    node.env("EMBERGRID_CLUSTER_SECRET", "a secret of the tests");
+    let _node = Running::spawn(node);
+    eventually(|| run(&["--addr", &waiting, "health", "live"]).code == Some(0));
+
+    for addresses in [format!("{waiting},{NOWHERE}"), format!("{NOWHERE},{waiting}")] {
+        let refusal = run(&["--json", "--addr", &addresses, "cluster", "status"]).refusal(3);
+        let message = refusal["message"].as_str().unwrap();
+        assert!(message.starts_with(&format!("{waiting} answers: the node has not joined")), "{refusal}");
+        assert!(message.contains(&format!("; cannot reach {NOWHERE}: ")), "{refusal}");
+    }
+}
+
+#[test]
+fn if_no_node_answers_each_address_is_named() {
+    let other = "127.0.0.1:2";
+    let refusal = run(&["--json", "--addr", &format!("{NOWHERE},{other}"), "map", "list"]).refusal(3);
+    for address in [NOWHERE, other] {
+        assert!(
+            refusal["message"].as_str().unwrap().contains(&format!("cannot reach {address}: ")),
+            "{refusal}"
+        );
+    }
 }
