@@ -5,7 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::{Catalog, Configuration, Health, Member};
+use super::{Catalog, Configuration, Health, Member, voters};
 use embergrid_base::types::{NodeId, PartitionId};
 
 /// A node's observations that are not in the catalog.
@@ -115,6 +115,23 @@ impl ClusterHealth {
     /// The number of voters, and of those that are up.
     pub fn votes(&self) -> (usize, usize) {
         (self.voters.len(), self.voters.iter().filter(|node| self.node(**node).is_up()).count())
+    }
+
+    /// The zones whose loss would leave the control group without a majority. There are none if the majority is lost already, or
+    /// if all nodes are in one zone: nobody expects such a cluster to survive it.
+    pub fn critical_zones<'a>(&self, catalog: &'a Catalog) -> BTreeSet<&'a str> {
+        let zone_of = |node: NodeId| catalog.member(node)?.node.zone.as_deref();
+        let zones: BTreeSet<Option<&str>> = self.nodes.keys().map(|node| zone_of(*node)).collect();
+        let (all_votes, live_votes) = self.votes();
+        if zones.len() < 2 || 2 * live_votes <= all_votes {
+            return BTreeSet::new();
+        }
+
+        let live = self.nodes.keys().copied().filter(|node| self.node(*node).is_up()).collect();
+        voters::in_critical_zones(&self.voters, &live, &catalog.zones())
+            .into_iter()
+            .filter_map(zone_of)
+            .collect()
     }
 
     /// The health of each partition.
@@ -228,6 +245,31 @@ mod tests {
         let stale = led(&catalog, 1).into_iter().map(|partition| (NodeId(2), partition)).collect();
         let seen = ClusterHealth::new(&catalog, &Observations { unserved: stale, ..Default::default() });
         assert_eq!(seen.count(Health::Healthy), 6);
+    }
+
+    #[test]
+    fn a_zone_is_critical_if_the_live_voters_of_the_others_are_no_majority() {
+        let critical = |zones: &[&str], silent: &[u64]| {
+            let mut nodes =
+                (1..).zip(zones).map(|(id, zone)| Node { zone: Some((*zone).to_owned()), ..node(id) });
+            let alone = Founding::alone(9, 6, nodes.next().expect("a first node"));
+            let mut catalog = Catalog::default();
+            catalog
+                .apply(&Command::Found(Founding { others: nodes.collect(), ..alone }))
+                .expect("a founding");
+            let observed = Observations {
+                voters: catalog.up(),
+                silent: silent.iter().copied().map(NodeId).collect(),
+                ..Default::default()
+            };
+            Vec::from_iter(ClusterHealth::new(&catalog, &observed).critical_zones(&catalog)).join(",")
+        };
+
+        assert_eq!(critical(&["a", "b", "c"], &[]), "");
+        assert_eq!(critical(&["a", "b", "b"], &[]), "b");
+        assert_eq!(critical(&["a", "a", "b", "b", "c"], &[3]), "a");
+        assert_eq!(critical(&["a", "a", "a"], &[]), "", "there is only one zone");
+        assert_eq!(critical(&["a", "b", "c"], &[2, 3]), "", "the majority is lost already");
     }
 
     #[test]

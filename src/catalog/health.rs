@@ -90,7 +90,8 @@ impl Catalog {
         zones.filter(|zone| !seen.insert(*zone)).nth(surplus)
     }
 
-    pub(super) fn zones(&self) -> Zones {
+    /// The zones of the members.
+    pub fn zones(&self) -> Zones {
         Zones::new(self.members().filter_map(|member| Some((member.node.id, member.node.zone.as_deref()?))))
     }
 

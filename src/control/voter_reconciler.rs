@@ -74,7 +74,10 @@ impl Group {
         let catalog = self.catalog();
         let (configs, nodes) = self.voters_and_nodes().await;
         let members = self.standings(&catalog, silent);
-        let Some(change) = voters::next(&configs, &nodes, &members) else { return };
+        let Some(change) = voters::next(&configs, &nodes, &members, &catalog.zones(), Some(self.me.id))
+        else {
+            return;
+        };
         let changed = match change {
             Change::Voters(voters) => {
                 let ids: BTreeSet<u64> = voters.iter().map(|node| node.0).collect();

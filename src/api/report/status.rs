@@ -26,6 +26,8 @@ pub struct ClusterStatus {
     pub voters: u32,
     /// Those of them that are up. Failover needs a majority.
     pub voters_up: u32,
+    /// The zones whose loss would leave too few voters for a failover. Empty if all nodes are in one zone.
+    pub critical_zones: Vec<String>,
     /// The `node.backup_count` in force, which was fixed when the cluster was bootstrapped.
     pub backup_count: u32,
     /// The `node.min_in_sync` in force, which was fixed then too.

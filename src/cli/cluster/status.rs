@@ -1,6 +1,6 @@
 //! `embergrid cluster status`
 
-use std::cmp::Ordering;
+use std::{cmp::Ordering, collections::BTreeSet};
 
 use clap::Args;
 
@@ -68,6 +68,7 @@ fn health(status: &ClusterStatus) -> String {
         );
     }
     text.extend(votes_notice(status));
+    text.extend(zones_notice(status));
     text.extend(status.foreign_seed.iter().map(|problem| format!("\n{problem}")));
     let learners: u32 = status.nodes.iter().map(|node| node.learners).sum();
     if learners > 0 {
@@ -128,6 +129,26 @@ fn votes_notice(status: &ClusterStatus) -> Option<String> {
         _ => return None,
     };
     Some(format!("\n{voters_up} of {voters} voters are up: {outlook}"))
+}
+
+/// A warning if the control group would not survive the loss of a zone.
+fn zones_notice(status: &ClusterStatus) -> Option<String> {
+    if status.critical_zones.is_empty() {
+        return None;
+    }
+
+    // A node without a zone is a zone of its own.
+    let members = status.nodes.iter().filter(|node| node.state != "left");
+    let zones: BTreeSet<&String> = members.map(|node| node.zone.as_ref().unwrap_or(&node.id)).collect();
+    let remedy = if zones.len() < 3 {
+        "only three zones can prevent that, so add a node with a third `node.zone`"
+    } else {
+        "start the nodes that are down, and the votes are spread over the zones again"
+    };
+    Some(format!(
+        "\nthe loss of the zone {} would stop the cluster, because the other zones have no majority of the votes: {remedy}",
+        status.critical_zones.join(" or ")
+    ))
 }
 
 fn backlog_notice(backlog: &Backlog) -> String {
@@ -388,6 +409,19 @@ mod tests {
         assert_eq!(lines[0], "2 new replicas are syncing; each then becomes a backup");
         assert!(lines[1].starts_with("3 partitions are unavailable: "), "{text}");
         assert!(lines[2].starts_with("4 partitions are lost: "), "{text}");
+    }
+
+    #[test]
+    fn a_critical_zone_gets_a_line_with_its_remedy() {
+        let notice = |zones: [&str; 3]| {
+            let nodes = zones.map(|zone| NodeStatus { zone: Some(zone.into()), ..Default::default() }).into();
+            health(&ClusterStatus { nodes, critical_zones: vec!["a".into()], ..Default::default() })
+        };
+
+        let two = notice(["a", "a", "b"]);
+        assert!(two.contains("\nthe loss of the zone a would stop the cluster"), "{two}");
+        assert!(two.ends_with("add a node with a third `node.zone`"), "{two}");
+        assert!(notice(["a", "b", "c"]).contains("start the nodes that are down"));
     }
 
     #[test]

@@ -198,3 +198,35 @@ async fn a_voter_that_stays_dead_is_replaced_and_comes_back_as_it_can() {
     leader.voters(3).await;
     spare.create("a").await.unwrap();
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_vote_moves_to_a_new_zone() {
+    let in_zone = |zone: &'static str, expect| {
+        move |options: &mut Options| {
+            options.zone = Some(zone.into());
+            options.expect = expect;
+        }
+    };
+    let founders = Listening::group(3).await.into_iter().zip(["a", "a", "b"]);
+    let entering: Vec<_> =
+        founders.map(|(node, zone)| tokio::spawn(node.enter_with(in_zone(zone, Some(3))))).collect();
+    let mut nodes = Vec::new();
+    for entering in entering {
+        nodes.push(soon(entering).await.unwrap());
+    }
+    all_vote(&nodes, 3).await;
+    let in_b = nodes[2].id();
+    let leader = leader(&mut nodes).await;
+
+    let in_c = Listening::with_seeds(&[leader.address()]).await.enter_with(in_zone("c", None)).await;
+    soon(async {
+        while !leader.voting().await.contains(&in_c.id()) {
+            tokio::time::sleep(Duration::from_millis(10)).await;
+        }
+    })
+    .await;
+
+    let voters = leader.voting().await;
+    assert!(voters.len() == 3 && voters.contains(&in_b), "{voters:?}");
+    in_c.create("a").await.unwrap();
+}

@@ -50,6 +50,7 @@ fn status(
         voters: voters as u32,
 
         voters_up: voters_up as u32,
+        critical_zones: health.critical_zones(catalog).into_iter().map(str::to_owned).collect(),
         backup_count: catalog.backup_count.into(),
         min_in_sync: catalog.min_in_sync.into(),
         cluster: format!("{:016x}", catalog.cluster),

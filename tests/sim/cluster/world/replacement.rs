@@ -64,9 +64,15 @@ impl World {
         let standing = |member: &Member| if member.is_up() { Standing::Ready } else { Standing::Silent };
         let members: BTreeMap<_, _> =
             self.control.latest().members().map(|member| (member.node.id, standing(member))).collect();
+        let zones = self.control.latest().zones();
         if self.control.leader.is_some_and(|leader| self.leads(leader))
-            && let Some(Change::Voters(next)) =
-                voters::next(slice::from_ref(&self.voters), &members.keys().copied().collect(), &members)
+            && let Some(Change::Voters(next)) = voters::next(
+                slice::from_ref(&self.voters),
+                &members.keys().copied().collect(),
+                &members,
+                &zones,
+                self.control.leader,
+            )
         {
             self.voters = next;
         }

@@ -16,7 +16,7 @@ export function Health({ poll: { data, error }, connectors, backups, errors }) {
 }
 
 /** Returns the tone and the text. The problems are in the order of their severity. */
-function judge({ nodes: all, partitions, leader, voters, voters_up: votersUp, restoring, restoring_map: restoringMap, unavailable_models: models }, { data, error }, backups, errors) {
+function judge({ nodes: all, partitions, leader, voters, voters_up: votersUp, critical_zones: criticalZones, restoring, restoring_map: restoringMap, unavailable_models: models }, { data, error }, backups, errors) {
   const connectors = data?.resources ?? [];
   const nodes = all.filter((node) => node.state !== "left");
   const some = (things, test, state) => {
@@ -43,6 +43,7 @@ function judge({ nodes: all, partitions, leader, voters, voters_up: votersUp, re
     ofPartitions(partitions.under_replicated, have("too few copies")),
     ...["restarting", "draining", "drained"].map((state) => some(nodes, (node) => node.state === state, are(state))),
     severe.length === 0 && nodes.length > 1 && 2 * (votersUp - 1) <= voters && "it cannot fail over if one more voter fails",
+    severe.length === 0 && criticalZones.length > 0 && `it cannot fail over if the zone ${criticalZones.join(" or ")} is lost`,
     some(nodes, (node) => node.clock?.wrong, have("a wrong clock")),
     some(connectors, ({ status }) => status.state === "retrying", are("retrying")),
     some(backups, ({ spec, status }) => status.error && !spec.paused, () => "cannot take a backup"),
