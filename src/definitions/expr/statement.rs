@@ -3,7 +3,7 @@
 //! sqlparser reads the expressions, and this file the clauses between them. So a clause that is not listed here is a syntax
 //! error, and cannot be ignored.
 
-use std::sync::Arc;
+use std::{collections::BTreeSet, sync::Arc};
 
 use sqlparser::{
     ast::{Expr, Value},
@@ -42,6 +42,8 @@ pub enum Statement {
 pub struct ParsedSelect {
     /// The name after `FROM`.
     pub map: Option<String>,
+    /// The names of the parameters that it uses.
+    pub parameters: BTreeSet<String>,
     alias: Option<String>,
     pub(super) is_distinct: bool,
     pub(super) items: Vec<Item>,
@@ -160,7 +162,29 @@ impl Clauses<'_> {
             Some(offset) => (self.limit()?, Some(offset)),
             None => (self.limit()?, self.offset()?),
         };
-        Ok(ParsedSelect { map, alias, is_distinct, items, filter, group_by, having, order_by, limit, offset })
+        let parameters = self.parameters();
+        Ok(ParsedSelect {
+            map,
+            parameters,
+            alias,
+            is_distinct,
+            items,
+            filter,
+            group_by,
+            having,
+            order_by,
+            limit,
+            offset,
+        })
+    }
+
+    /// The names of the placeholders `:name` that have been read so far.
+    fn parameters(&self) -> BTreeSet<String> {
+        let name = |at| match &self.0.token_at(at).token {
+            Token::Placeholder(placeholder) => placeholder.strip_prefix(':').map(str::to_owned),
+            _ => None,
+        };
+        (0..self.0.index()).filter_map(name).collect()
     }
 
     fn item(&mut self) -> Result<Item> {

@@ -32,7 +32,7 @@ pub(super) use self::{
     answer::{Answer, AnswerSink, EncodedReplies},
     bulk::{Bulk, BulkBuilder, BulkOperation},
     forward::serve,
-    operation::{Decoded, Operation, no_map},
+    operation::{Decoded, Operation, check_key, no_map},
     single::{read_row, write_row},
     turns::WindowTurns,
 };

@@ -271,7 +271,7 @@ pub(crate) fn no_map(grid: &Grid, id: MapId) -> Error {
 }
 
 /// Refuses a key whose type differs from the map's key type.
-fn check_key(map: &MapView, key: &Key) -> Result<()> {
+pub(crate) fn check_key(map: &MapView, key: &Key) -> Result<()> {
     let kind = key.payload().kind();
     match map.map.key_kind {
         Some(expected) if expected != kind => {

@@ -42,6 +42,8 @@ pub(super) struct DistributedScan<S: Scanner> {
     memory: Reservation,
     /// The part of it for the plan and the pages.
     scan_bytes: usize,
+    /// The part of that for the parameters in the requests to other nodes.
+    request_bytes: usize,
     /// Whether rows have left for the client, which then cannot simply retry.
     is_streaming: bool,
     fan_out: FanOut,
@@ -78,6 +80,7 @@ impl<S: Scanner> DistributedScan<S> {
         let mut scan = DistributedScan {
             memory: grid.budget().reservation(Owner::Queries, caller.tenant()),
             scan_bytes: 0,
+            request_bytes: 0,
             is_streaming: false,
             queued: fan_out.assign(&grid.primaries(), grid.mono_us())?,
             open: scans.open.begin(subject, allowance(&grid), service.limits.slow_query_ms),
@@ -89,12 +92,16 @@ impl<S: Scanner> DistributedScan<S> {
             scans,
             fan_out,
         };
+
+        // Each request to another node has a copy of the parameters, and so has its message.
+        let other_nodes = scan.queued.keys().filter(|node| **node != scan.grid.me()).count();
+        scan.request_bytes = other_nodes * scan.max_reads() * 2 * S::compile_bytes(&scan.scan.spec);
         scan.reserve_pages(scan.page_bytes()).map(|()| scan)
     }
 
     fn reserve_pages(&mut self, bytes: usize) -> Result<()> {
         let plan = BASE_BYTES + self.scan.scanner.plan_bytes(&self.scan.spec);
-        self.scan_bytes = self.scan_bytes.max(plan + bytes);
+        self.scan_bytes = self.scan_bytes.max(plan + self.request_bytes + bytes);
         self.memory.grow_to(self.scan_bytes)
     }
 

@@ -9,6 +9,7 @@ mod cursors;
 mod distributed;
 mod key_scans;
 mod keys;
+mod lookup;
 mod merge;
 mod open;
 mod page;
@@ -39,6 +40,7 @@ use self::{
     count::Count,
     cursors::Cursors,
     distributed::DistributedScan,
+    lookup::ReadColumns,
     open::OpenQueries,
     ranking::Candidates,
     scanner::CompiledScan,
@@ -46,7 +48,7 @@ use self::{
     selection::{RowScan, Selection, SelectionSpec},
     statement_cache::StatementCache,
 };
-use crate::{Caller, Service, audit::detail, stream};
+use crate::{Caller, Service, audit::detail, gather, stream};
 use embergrid_base::types::Result;
 use embergrid_client::wire::v1;
 use embergrid_core::{catalog::Action, partition::MapView};
@@ -66,9 +68,10 @@ fn allowance(grid: &Grid) -> usize {
     grid.budget().floor(Owner::Queries) / 4
 }
 
-/// Reads pages for other nodes, and lists and cancels queries for them, from now on.
+/// Reads pages and lookups for other nodes, and lists and cancels queries for them, from now on.
 pub(crate) fn serve(grid: &Grid, net: &Net, scans: &Scans) {
     control::serve(net, &scans.open);
+    gather::serve::<ReadColumns>(grid, net);
     page::serve::<Selection>(grid, net, scans);
     page::serve::<Count>(grid, net, scans);
     page::serve::<SelectScanner>(grid, net, scans);

@@ -21,7 +21,10 @@ use embergrid_core::{
     query::ScanCursor,
 };
 use embergrid_net::{Call, Net};
-use embergrid_node::runtime::Grid;
+use embergrid_node::{
+    budget::{FREE_BYTES, Owner, Tenant},
+    runtime::Grid,
+};
 
 /// The most turns for one page. Only between pages does a query make way for others, or notice that its client has gone.
 const PAGE_TURNS: usize = 10;
@@ -92,6 +95,11 @@ pub(super) fn serve<S: Scanner>(grid: &Grid, net: &Net, scans: &Scans) {
         let (grid, scans) = (grid.upgrade(), scans.clone());
         async move {
             let grid = grid?;
+            // The parameters, such as looked-up values, exist twice while the page is read: in the request and in the plan.
+            let memory =
+                grid.budget().reservation(Owner::Queries, Tenant::ANONYMOUS).with_allowance(FREE_BYTES);
+            memory.take(2 * S::compile_bytes(&request.spec))?;
+
             grid.adopt(request.catalog).await?;
             let node = LocalNode { grid: &grid, scans: &scans };
             let scan = Arc::new(CompiledScan::<S>::compile_offloaded(node, request.map, request.spec).await?);

@@ -2,18 +2,16 @@
 
 use std::{cell::RefCell, collections::BTreeSet, sync::Arc};
 
-use futures_util::{TryFutureExt, future::try_join_all};
-
 use super::{
     pinned::PinnedModel,
     scanner::{CompiledScan, Scanner, schema_id},
     select::{SelectScanner, SelectSpec},
-    sql::{CALL, RowLookup, SqlQuery},
+    sql::{CALL, SqlQuery},
 };
 use crate::{Caller, Service, offload::offload};
 use embergrid_base::{
-    row::{Builder, Parameter, Parameters, RowRef, Scalar},
-    types::{Error, Key, Result, check_name, shown_name, unversioned},
+    row::{Builder, Parameter},
+    types::{Error, Key, Result, unversioned},
 };
 use embergrid_core::{
     catalog::{Action, Catalog, Map},
@@ -22,10 +20,10 @@ use embergrid_core::{
     query::{Arguments, Context, Plan, Predictor, model_reference},
     store::Record,
 };
-use embergrid_node::runtime::Grid;
-
-/// The most lookups of a statement.
-const MAX_LOOKUPS: usize = 16;
+use embergrid_node::{
+    budget::{FREE_BYTES, Owner},
+    runtime::Grid,
+};
 
 /// A compiled `SELECT`.
 pub(super) enum PreparedSelect {
@@ -104,8 +102,11 @@ impl Service {
         map: Option<Arc<MapView>>,
         SqlQuery { statement, parameters, lookups }: SqlQuery,
     ) -> Result<PreparedSelect> {
+        // The looked-up values count here until the scan reserves the memory of its plan.
+        let memory =
+            self.grid.budget().reservation(Owner::Queries, caller.tenant()).with_allowance(FREE_BYTES);
         let arguments = Arguments {
-            parameters: self.with_lookups(caller, parameters, &lookups).await?,
+            parameters: self.with_lookups(caller, parameters, &lookups, &parsed.parameters, &memory).await?,
             now: self.grid.cluster_time(),
             began_under: map.as_ref().and_then(|map| schema_id(&map.map)),
             predicted: Vec::new(),
@@ -137,62 +138,5 @@ impl Service {
         let (mut scores, _) = self.grid.predict_stored(predictor, [no_columns].into()).await?;
         let scores = scores.pop().ok_or_else(|| Error::internal("the model has returned no score"))??;
         Ok(Predictor::value(&scores).scalar().into())
-    }
-
-    /// Adds the parameters `NAME_COLUMN` of each lookup.
-    async fn with_lookups(
-        &self,
-        caller: &Caller,
-        mut parameters: Parameters,
-        lookups: &[RowLookup],
-    ) -> Result<Parameters> {
-        if lookups.is_empty() {
-            return Ok(parameters);
-        }
-        if lookups.len() > MAX_LOOKUPS {
-            return Err(Error::invalid(format!("a statement has at most {MAX_LOOKUPS} lookups")));
-        }
-        let reads = Vec::from_iter(lookups.iter().map(|lookup| {
-            self.look_up(caller, lookup)
-                .map_err(|error| error.within(format_args!("lookup `{}`", shown_name(&lookup.name))))
-        }));
-        for (name, value) in try_join_all(reads).await?.into_iter().flatten() {
-            if parameters.insert(name.as_str(), value).is_some() {
-                return Err(Error::invalid(format!(
-                    "a lookup gives the parameter `{}` again",
-                    shown_name(&name)
-                ))
-                .hint("rename the lookup, or the other parameter"));
-            }
-        }
-        parameters.check().map(|()| parameters).map_err(|error| error.hint("look up fewer or shorter rows"))
-    }
-
-    /// The columns of `SELECT *` of one row, each under the name of its parameter.
-    async fn look_up(
-        &self,
-        caller: &Caller,
-        RowLookup { name, map, key }: &RowLookup,
-    ) -> Result<Vec<(String, Parameter)>> {
-        check_name("lookup", name)?;
-        let map = self.open_for_lookup(caller, map)?;
-        let record = self.get(caller, &map, key).await?;
-        let map = &self.latest(&map).map;
-        let parameter = |column: &str, value: Parameter| (format!("{name}_{column}"), value);
-        let mut values = Vec::from_iter(
-            map.key_name.as_deref().map(|column| parameter(column, Scalar::from(key.payload()).into())),
-        );
-        let Some(schema) = map.schema() else {
-            values.push(parameter("this", Parameter::Bytes(record.value().to_vec())));
-            return Ok(values);
-        };
-        let cells = schema.columns().iter().zip(RowRef::trusted(schema, record.value())?.values());
-        values.extend(cells.filter(|(column, _)| !column.is_internal()).map(|(column, value)| {
-            parameter(
-                &column.name,
-                if value.is_null() { Parameter::NullOf(column.kind) } else { value.into() },
-            )
-        }));
-        Ok(values)
     }
 }

@@ -130,7 +130,12 @@ impl Service {
             Prepared::Select(select) => (
                 select.models(),
                 match *select {
-                    PreparedSelect::Constant(plan, _) => whole(Merger::without_map(plan)?),
+                    PreparedSelect::Constant(plan, _) => {
+                        // A short statement can select a long column of a lookup.
+                        let (row, rest) = whole(Merger::without_map(plan)?);
+                        self.check_answer(caller, row.len())?;
+                        (row, rest)
+                    }
                     PreparedSelect::Scan(map, scan) => {
                         caller.note_scan(CALL, &map.map.name, || mask_literals(&scan.spec.statement));
                         merge::start(self, caller, &map, scan).await?
