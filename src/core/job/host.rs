@@ -3,6 +3,7 @@
 use std::{pin::Pin, sync::Arc};
 
 use embergrid_base::types::{Backoff, CatalogVersion, Error, Key, MapId, Now, PartitionId, Result};
+use serde::{Deserialize, Serialize};
 
 use super::{EventPage, EventQuery};
 use crate::{
@@ -30,8 +31,9 @@ pub trait Host: Send + Sync {
 
     /// One page of a partition's events, from whichever node leads it.
     fn pull_events(&self, partition: PartitionId, query: EventQuery) -> Pending<'_, EventPage>;
-    /// The rows under these keys, in their order, from whichever nodes have them.
-    fn read_rows<'a>(&'a self, keys: &'a [(MapId, Key)]) -> Pending<'a, Vec<Option<Record>>>;
+    /// The first of these rows, in their order, from whichever nodes have them. It returns as many as fit into a bounded amount
+    /// of memory, and at least one.
+    fn read_rows<'a>(&'a self, wanted: &'a [WantedRow]) -> Pending<'a, Vec<Option<Record>>>;
     /// The number of rows that the model of a binding can score without occupying a thread for long.
     fn rows_per_batch(&self, binding: &Compiled) -> Result<usize>;
     /// Runs the model of a binding on rows of its map. The results may have another order.
@@ -57,4 +59,15 @@ pub trait Host: Send + Sync {
     fn warn(&self, _message: &str) {}
     /// Counts rows on which the `where` of a feature has failed.
     fn count_window_errors(&self, _feature: &str, _rows: u64) {}
+}
+
+/// A row that a static lookup reads.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct WantedRow {
+    /// The map that is looked up.
+    pub map: MapId,
+    /// The row's key.
+    pub key: Key,
+    /// The columns that the lookup copies. The others may be left out of the row.
+    pub columns: Vec<usize>,
 }

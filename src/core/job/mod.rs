@@ -17,7 +17,7 @@ pub(crate) mod tests;
 mod update;
 
 pub use self::{
-    host::{Host, Pending},
+    host::{Host, Pending, WantedRow},
     pass::Pass,
     replay::events::{EventPage, EventQuery},
 };

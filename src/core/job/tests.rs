@@ -8,7 +8,7 @@ use std::{
 };
 
 use embergrid_base::types::{
-    Backoff, CatalogVersion, Error, ErrorDetail, Key, MapId, NodeId, Now, PartitionId, Result, Timestamp,
+    Backoff, CatalogVersion, Error, ErrorDetail, MapId, NodeId, Now, PartitionId, Result, Timestamp,
 };
 use parking_lot::{Mutex, MutexGuard};
 
@@ -106,7 +106,7 @@ impl Host for Recorder {
         Box::pin(ready(query.page(&self.view.maps[&query.map], self.log().remote_rows.clone())))
     }
 
-    fn read_rows<'a>(&'a self, keys: &'a [(MapId, Key)]) -> Pending<'a, Vec<Option<Record>>> {
+    fn read_rows<'a>(&'a self, keys: &'a [WantedRow]) -> Pending<'a, Vec<Option<Record>>> {
         self.log().lookups += keys.len();
         Box::pin(ready(Ok(vec![None; keys.len()])))
     }

@@ -10,11 +10,11 @@ use crate::{
     runtime::{Grid, purge::PurgeCause},
     scoring::Batch,
 };
-use embergrid_base::types::{Backoff, CatalogVersion, Error, Key, MapId, Now, PartitionId, Result};
+use embergrid_base::types::{Backoff, CatalogVersion, Error, MapId, Now, PartitionId, Result};
 use embergrid_core::{
     binding::{Compiled, Scores},
     catalog::{Command, Job, JobChange, JobPart},
-    job::{EventPage, EventQuery, Host, Pass, Pending},
+    job::{EventPage, EventQuery, Host, Pass, Pending, WantedRow},
     partition::{Barrier, JobWork, MapView, WorkReply},
     store::{Reader, Record},
 };
@@ -73,7 +73,7 @@ impl Host for NodeHost {
         remote::ask(&self.grid, partition, query).boxed()
     }
 
-    fn read_rows<'a>(&'a self, keys: &'a [(MapId, Key)]) -> Pending<'a, Vec<Option<Record>>> {
+    fn read_rows<'a>(&'a self, keys: &'a [WantedRow]) -> Pending<'a, Vec<Option<Record>>> {
         remote::read_rows(&self.grid, keys).boxed()
     }
 

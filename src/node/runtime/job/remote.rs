@@ -6,9 +6,12 @@ use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
 use super::unknown_map;
 use crate::runtime::{Grid, comparison::TestPage};
-use embergrid_base::types::{Key, MapId, PartitionId, Result};
+use embergrid_base::{
+    row::{Editor, RowRef},
+    types::{MapId, PartitionId, Result},
+};
 use embergrid_core::{
-    job::{EventPage, EventQuery},
+    job::{EventPage, EventQuery, WantedRow},
     partition::{Barrier, JobWork, WorkReply},
     store::{Record, TableReader},
     worker::Primaries,
@@ -19,6 +22,8 @@ use embergrid_net::{Call, Lane, Net};
 const CALL_TIMEOUT: Duration = Duration::from_secs(30);
 /// The bytes at which an answer with rows is full.
 const ANSWER_BYTES: usize = 1 << 20;
+/// Shorter rows are sent whole, which saves a copy.
+const SHORT_ROW_BYTES: usize = 1 << 10;
 
 /// A call of a job, which its own node answers without the network.
 pub(in crate::runtime) trait JobCall:
@@ -51,7 +56,7 @@ impl<C: JobCall> Call for Addressed<C> {
 
 /// Asks for rows of partitions that the node leads.
 #[derive(Serialize, Deserialize)]
-struct ReadRows(Vec<(MapId, Key)>);
+struct ReadRows(Vec<WantedRow>);
 
 /// Registers the handlers of the calls. They do not keep the node alive.
 pub(in crate::runtime) fn answer(grid: &Grid, net: &Net) {
@@ -96,8 +101,9 @@ impl JobCall for ReadRows {
 
     async fn run(self, grid: &Grid, _: PartitionId) -> Result<Vec<Option<Record>>> {
         let (mut rows, mut bytes) = (Vec::new(), 0);
-        for (map, key) in &self.0 {
-            let row = grid.read(grid.partition_of(key), *map, key)?;
+        for wanted in &self.0 {
+            let row = grid.read(grid.partition_of(&wanted.key), wanted.map, &wanted.key)?;
+            let row = row.map(|row| project(grid, wanted, row)).transpose()?;
             bytes += row.as_ref().map_or(0, Record::size);
             rows.push(row);
             if bytes >= ANSWER_BYTES {
@@ -108,17 +114,43 @@ impl JobCall for ReadRows {
     }
 }
 
-/// The rows under these keys, in their order, with one call for each node.
-pub(super) async fn read_rows(grid: &Grid, wanted: &[(MapId, Key)]) -> Result<Vec<Option<Record>>> {
-    let (mut found, mut open) = (vec![None; wanted.len()], (0..wanted.len()).collect::<Vec<_>>());
-    let partition = |index: usize| grid.partition_of(&wanted[index].1);
+/// Leaves the columns that a lookup does not copy out of a long row.
+fn project(grid: &Grid, wanted: &WantedRow, row: Record) -> Result<Record> {
+    if row.size() <= SHORT_ROW_BYTES {
+        return Ok(row);
+    }
+
+    let view = grid.newest_view();
+    let map = view.maps.get(&wanted.map).ok_or_else(unknown_map)?;
+    // A lookup copies nothing from a map without columns.
+    let Some(schema) = map.map.schema() else { return Ok(Record::of(row.key(), &[])) };
+
+    // A column that this node does not know yet is missing in its rows too.
+    let columns = wanted.columns.iter().copied().filter(|column| *column < schema.columns().len());
+    let mut projected = Editor::blank(schema);
+    projected.copy(RowRef::trusted(schema, row.value())?, columns)?;
+    Ok(Record::of(row.key(), &projected.finish()?))
+}
+
+/// The first of these rows, in their order, with one call for each node. It ends at the first row that did not fit into its
+/// node's answer.
+pub(super) async fn read_rows(grid: &Grid, wanted: &[WantedRow]) -> Result<Vec<Option<Record>>> {
+    let mut found = vec![None; wanted.len()];
+    let mut open: Vec<usize> = (0..wanted.len()).collect();
+    let partition = |index: usize| grid.partition_of(&wanted[index].key);
+
     while let Some(first) = open.first().copied().map(partition) {
         let node = grid.primary_of(first);
         let asked = Vec::from_iter(open.extract_if(.., |index| grid.primary_of(partition(*index)) == node));
         let read = ReadRows(asked.iter().map(|index| wanted[*index].clone()).collect());
         let rows = ask(grid, first, read).await?;
-        open.extend(asked.iter().skip(rows.len()));
+
+        let first_unanswered = asked.get(rows.len()).copied();
         asked.into_iter().zip(rows).for_each(|(index, row)| found[index] = row);
+        if let Some(end) = first_unanswered {
+            found.truncate(end);
+            open.retain(|index| *index < end);
+        }
     }
     Ok(found)
 }

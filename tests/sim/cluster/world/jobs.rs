@@ -13,7 +13,7 @@ use embergrid_base::types::{
 };
 use embergrid_core::binding::{Compiled, Scores};
 use embergrid_core::catalog::{Command, Job, JobChange, JobPart, JobStage};
-use embergrid_core::job::{EventPage, EventQuery, Host, Pass, Pending};
+use embergrid_core::job::{EventPage, EventQuery, Host, Pass, Pending, WantedRow};
 use embergrid_core::partition::{Barrier, JobBatch, JobWork, MapView, Mark, Origin, View, WorkReply};
 use embergrid_core::store::{Reader, Record, TableReader};
 use embergrid_core::worker::Input;
@@ -132,8 +132,8 @@ impl Host for Mailbox {
         Box::pin(ready(rows.and_then(|rows| query.page(&mail.view.maps[&query.map], rows))))
     }
 
-    fn read_rows<'a>(&'a self, keys: &'a [(MapId, Key)]) -> Pending<'a, Vec<Option<Record>>> {
-        let read = |(map, key): &(MapId, Key)| {
+    fn read_rows<'a>(&'a self, keys: &'a [WantedRow]) -> Pending<'a, Vec<Option<Record>>> {
+        let read = |WantedRow { map, key, .. }: &WantedRow| {
             let partition = embergrid_base::topology::partition_of(key, PARTITIONS);
             self.0.lock().read(partition, *map, |table| table.find(key.packed()))
         };

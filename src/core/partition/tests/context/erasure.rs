@@ -15,7 +15,7 @@ use crate::{
     binding::{Compiled, Scores},
     catalog::{BindingFile, Job, JobChange, JobPart, JobTask, NewJob, WhenFull},
     erasure::Subjects,
-    job::{EventPage, EventQuery, Host, Pass, Pending, tests::finish},
+    job::{EventPage, EventQuery, Host, Pass, Pending, WantedRow, tests::finish},
     partition::{
         Barrier, JobBatch, JobWork, MapView, Origin, RecordOp, SourceBatch, SourceRecord, SplitRange,
         SplitView, Successor, Ticket, WorkReply,
@@ -87,7 +87,7 @@ impl Host for Node {
         unreachable!()
     }
 
-    fn read_rows<'a>(&'a self, _: &'a [(MapId, Key)]) -> Pending<'a, Vec<Option<Record>>> {
+    fn read_rows<'a>(&'a self, _: &'a [WantedRow]) -> Pending<'a, Vec<Option<Record>>> {
         Box::pin(ready(Ok(Vec::new())))
     }
 

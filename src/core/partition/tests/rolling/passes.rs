@@ -13,7 +13,7 @@ use super::*;
 use crate::{
     binding::{Compiled, Scores},
     catalog::{Job, JobPart, JobStage, JobTask},
-    job::{EventPage, EventQuery, Host, Pass, Pending, tests::Recorder},
+    job::{EventPage, EventQuery, Host, Pass, Pending, WantedRow, tests::Recorder},
     partition::{Barrier, JobBatch, JobWork, MapView, Origin, WorkReply},
     store::{Reader, TableReader},
 };
@@ -63,7 +63,7 @@ impl Host for Relay {
         ))
     }
 
-    fn read_rows<'a>(&'a self, _: &'a [(MapId, Key)]) -> Pending<'a, Vec<Option<Record>>> {
+    fn read_rows<'a>(&'a self, _: &'a [WantedRow]) -> Pending<'a, Vec<Option<Record>>> {
         Box::pin(ready(Ok(Vec::new())))
     }
 
