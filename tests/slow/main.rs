@@ -8,6 +8,8 @@
 #[cfg(target_os = "linux")]
 mod flood;
 mod health;
+#[cfg(target_os = "linux")]
+mod lookups;
 mod lost_log;
 mod memory;
 mod restart;

@@ -29,6 +29,7 @@ mod input;
 mod int_map;
 mod jobs;
 mod limits;
+mod lookup_memory;
 mod primary;
 mod producers;
 mod replica;
@@ -59,6 +60,7 @@ pub use jobs::{
     swap::RebuiltState,
 };
 pub use limits::{KeyAdmission, KeyLimit, Limits};
+pub use lookup_memory::{LookupMemory, MemoryPermit};
 pub use producers::{
     removals::{KeyState, KeyVersion},
     source_batch::{

@@ -78,6 +78,7 @@ pub struct Worker {
     pub(super) frames: Frames,
     pub(super) links: Links,
     pub(super) router: Router,
+    pub(super) lookup_memory: Option<Arc<dyn partition::LookupMemory>>,
     /// Units whose cores took an input in this tick.
     pub(super) touched: Vec<usize>,
     /// Units whose feeds have something to tell, in turn.
@@ -113,6 +114,7 @@ impl Worker {
             frames: Frames::default(),
             links: Links::default(),
             router: Router::default(),
+            lookup_memory: None,
             touched: Vec::new(),
             published: VecDeque::new(),
             feed_steps: StepBudget::new(setup.feed_steps),
@@ -120,6 +122,13 @@ impl Worker {
             from_core: Vec::new(),
             events: Vec::new(),
         }
+    }
+
+    /// Makes the writes of all its future replicas reserve their long looked-up values in this budget.
+    #[must_use]
+    pub fn with_lookup_memory(mut self, memory: Arc<dyn partition::LookupMemory>) -> Self {
+        self.lookup_memory = Some(memory);
+        self
     }
 
     /// Takes one input; appends what is to be done, in order.

@@ -76,6 +76,7 @@ impl Worker {
         let mut core =
             if self.is_durable { self.durable_core(now, unit, setup, effects) } else { Core::new(setup) };
         core.set_publishing(self.setup.reports_commits);
+        core.set_lookup_memory(self.lookup_memory.clone());
         self.units[unit].replica = Some(Replica::new(join, core, self.is_durable));
         self.feed_core(now, unit, Input::Keys(self.full.keys), effects);
         self.feed_core(now, unit, Input::FullDisks(self.full.disks.clone()), effects);

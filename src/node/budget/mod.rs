@@ -28,7 +28,10 @@ pub use embergrid_core::catalog::supervisor::MemoryOwner as Owner;
 
 use self::{holds::Holds, ledger::Ledger};
 use embergrid_base::types::{KeyUser, Result};
-use embergrid_core::{catalog::supervisor::BytesByOwner, partition::KeyLimit};
+use embergrid_core::{
+    catalog::supervisor::BytesByOwner,
+    partition::{KeyLimit, LookupMemory, MemoryPermit},
+};
 
 /// The bytes of each request and answer that do not count. Rows of the usual size always pass, and take no lock.
 pub const FREE_BYTES: usize = 16 << 10;
@@ -181,6 +184,14 @@ impl Budget {
             );
             clients.iter().for_each(|disconnect| disconnect());
         }
+    }
+}
+
+impl LookupMemory for Budget {
+    fn try_reserve(&self, bytes: usize) -> Option<MemoryPermit> {
+        // A partition does not know the user of a write.
+        let reservation = self.reserve(Owner::Requests, Tenant::ANONYMOUS, bytes).ok()?;
+        Some(Box::new(reservation))
     }
 }
 

@@ -383,6 +383,7 @@ fn create_workers(shared: &Arc<Shared>, setup: worker::Setup, on_disk: Recovered
         let own = found.extract_if(.., |(partition, _)| shared.worker_of(*partition) == number);
         let journal = shared.storage.as_ref().map(|handle| Journal::new(handle.storage.clone()));
         let worker = if journal.is_some() { Worker::durable(setup, own) } else { Worker::new(setup) };
+        let worker = worker.with_lookup_memory(Arc::new(shared.budget.clone()));
         Combiner::new(Driver::new(number, worker, journal, shared), shared.clock)
     };
     // Cannot fail: this is the only call.

@@ -29,6 +29,8 @@ pub enum Exchange {
         /// A packed row that has only the values; none if there will be none.
         row: Option<Bytes>,
     },
+    /// The answer to a read whose looked-up values have this many bytes, which it does not allow.
+    TooLong(ReadId, usize),
     /// Says that a read has arrived, and waits for its turn.
     Held(ReadId),
     /// Gives up a turn for which no read will come.
@@ -88,6 +90,8 @@ pub struct Read {
     pub turn: Option<Turn>,
     /// Whether it has stopped waiting for the turns before its own.
     pub is_overdue: bool,
+    /// The most bytes of texts that a lookup may answer with (protocol rule 111).
+    pub max_bytes: usize,
 }
 
 impl Read {
@@ -204,7 +208,7 @@ impl Exchange {
             Exchange::Inquire(_, rows) | Exchange::Confirm(_, rows) => size_of_val(&**rows),
             Exchange::Values { row, .. } => row.as_ref().map_or(0, Bytes::len),
             Exchange::Deliver(delivery) => delivery.events.iter().map(|event| event.0.size()).sum(),
-            Exchange::Held(_) | Exchange::Skip(_) | Exchange::Delivered { .. } => 0,
+            Exchange::TooLong(..) | Exchange::Held(_) | Exchange::Skip(_) | Exchange::Delivered { .. } => 0,
         }
     }
 }

@@ -11,8 +11,8 @@ use crate::{
     enrich::{Enricher, Section, Windows},
     expr::{Source, StepBudget},
     partition::{
-        Effect, Exchange, Read, producers::positions::Positions, replica::window_states::window_state_in,
-        replication::Phase,
+        Effect, Exchange, Read, draft::text_bytes, producers::positions::Positions,
+        replica::window_states::window_state_in, replication::Phase,
     },
     rolling::WindowState,
     store::Record,
@@ -85,6 +85,11 @@ impl<'a> Exchanges<'a> {
         let (store, in_flight, now_us) =
             (&self.log.state.store, &mut self.log.maintenance.in_flight, self.log.env.now.mono_us);
         let record = store.read(section.table(), store.hash(read.key.packed()), read.key.packed());
+        if let Some(bytes) = excess_bytes(section, record.as_ref(), read) {
+            effects.push(Effect::exchange(from, Exchange::TooLong(read.id, bytes)));
+            return true;
+        }
+
         let turn_without_event = read.turn.filter(|_| read.announcement.is_none());
         let answer = match section.windows().filter(|_| read.counts_pending) {
             Some(windows) => {
@@ -103,6 +108,16 @@ impl<'a> Exchanges<'a> {
         effects.push(Effect::exchange(from, Exchange::Values { id: read.id, row }));
         true
     }
+}
+
+/// The bytes that a lookup would copy from a row, if they are more than the read allows.
+fn excess_bytes(section: &Section, record: Option<&Record>, read: &Read) -> Option<usize> {
+    let row = record?.value();
+    if row.len() <= read.max_bytes || section.windows().is_some() {
+        return None;
+    }
+    let bytes = text_bytes(&section.read(Some(row), read.at, read.ready, None)?.values());
+    (bytes > read.max_bytes).then_some(bytes)
 }
 
 /// The values of a section, as a packed row. It has a status only if windows over labels have lost a value (protocol rule 94).

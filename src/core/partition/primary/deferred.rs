@@ -35,7 +35,9 @@ impl Primary<'_> {
             | Input::Job(_)
             | Input::Invoked { .. }
             | Input::Source(..)
-            | Input::Exchange(_, Exchange::Values { .. }) => self.primary.deferred.inputs.push_back(input),
+            | Input::Exchange(_, Exchange::Values { .. } | Exchange::TooLong(..)) => {
+                self.primary.deferred.inputs.push_back(input)
+            }
             Input::Tick => {
                 self.time_out_deferred(effects);
                 self.exchanges().tend_outbox(effects);

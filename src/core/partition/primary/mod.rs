@@ -268,6 +268,7 @@ impl Primary<'_> {
     fn handle_exchange(&mut self, from: PartitionId, message: Exchange, effects: &mut Vec<Effect>) {
         match message {
             Exchange::Read(read) => self.exchanges().handle_read(from, read, effects),
+            Exchange::TooLong(id, bytes) => self.write_path().handle_too_long(id, bytes, effects),
             Exchange::Held(id) => self.write_path().handle_held(id),
             Exchange::Skip(turn) => self.exchanges().handle_skip(turn, effects),
             Exchange::Inquire(map, rows) => self.write_path().answer_inquiry(from, map, rows, effects),

@@ -13,7 +13,7 @@ use embergrid_base::{
 use crate::{
     catalog::{Configuration, Replica, WhenFull},
     partition::{
-        Effect, KeyLimit, Limits, Proposal, View,
+        Effect, KeyLimit, Limits, LookupMemory, Proposal, View,
         replication::{Body, Frame, Timing},
     },
 };
@@ -44,6 +44,8 @@ pub(crate) struct ReplicaEnv {
     pub(crate) full_disks: Arc<BTreeSet<NodeId>>,
     /// The idempotency keys that this node has memory for.
     pub(crate) keys: KeyLimit,
+    /// The budget for long looked-up values; without one, they are not limited.
+    pub(crate) lookup_memory: Option<Arc<dyn LookupMemory>>,
     /// Frames that were dropped because they were of another epoch, or of an unknown replica.
     pub(crate) fenced: u64,
     /// The time of the present input.

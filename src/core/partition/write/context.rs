@@ -1,9 +1,9 @@
-//! The stage `Context`: a write asks the partitions of its sections for their values (protocol rules 59 to 61).
+//! The stage `Context`: a write asks the partitions of its sections for their values (protocol rules 59 to 61, and 111).
 
 use embergrid_base::{
     mutant::Mutant,
     row::{Editor, RowRef, Scalar, enrichment::ContextStatus, with_scores},
-    types::{SchemaId, Timestamp, Turn},
+    types::{Error, SchemaId, Timestamp, Turn},
 };
 
 use super::{
@@ -16,8 +16,11 @@ use super::{
 };
 use crate::{
     enrich::{Enricher, Incident, Section},
-    partition::{Effect, ReadId, delivery::turns::skip_turns},
+    partition::{Effect, MemoryPermit, ReadId, delivery::turns::skip_turns},
 };
+
+/// The copies of a looked-up value while it is written: in the answer, the draft, the stored row and the entry for the backups.
+const COPIES: usize = 4;
 
 impl WritePath<'_> {
     /// Sends the open reads of a write, and waits until they are answered or due again. Once none is open or their time is up, the
@@ -33,11 +36,26 @@ impl WritePath<'_> {
         if let Some(enricher) = &write.map.enricher {
             // A cut-over may have retired a lookup, which nobody answers any more.
             reads.open.retain(|open| enricher.section(open.section).is_some());
+            let needed_bytes = reads.needed_bytes();
             if !reads.open.is_empty() && now_us < reads.until_us {
-                let until_us =
-                    Some(reads.send((self.table.id_for(op), op), &write, enricher, &self.log, effects));
+                let id = self.table.id_for(op);
+                if needed_bytes > 0 {
+                    if self.reserve_lookups(op, COPIES * needed_bytes, &mut write.lookup_permits) {
+                        reads.note_reserved(enricher, op, now_us);
+                    } else {
+                        self.table.awaiting_memory.insert(id);
+                    }
+                }
+                let until_us = Some(reads.send((id, op), &write, enricher, &self.log, effects));
                 return Next::Wait { stage: Stage::Context(write, reads), until_us };
             }
+
+            // A client can retry a refused write. An admitted event is never refused (rule 29), nor is a record that later ones
+            // of its batch may have overtaken: those miss the lookup.
+            if needed_bytes > 0 && write.event.is_none() && !op.policy.is_batched {
+                return Next::Go(Stage::refusal(no_memory(needed_bytes)));
+            }
+
             let missed = section_names(enricher, |section| reads.has_missed(section));
             if op.policy.is_counted {
                 let incidents = missed.iter().map(|name| Incident::MissedRead((*name).to_owned()));
@@ -51,6 +69,35 @@ impl WritePath<'_> {
         write.is_unordered = reads.is_unordered;
         op.score_from_us = now_us;
         Next::Go(Stage::Compute(write))
+    }
+
+    /// Reserves memory for the looked-up values of a write, and adds the permit. Returns false if the write must wait.
+    fn reserve_lookups(&self, op: &Operation, bytes: usize, permits: &mut Vec<MemoryPermit>) -> bool {
+        // Writes get memory in their order. A later event could otherwise hold it while it waits for an earlier one.
+        let id = self.table.id_for(op);
+        if self.table.awaiting_memory.first().is_some_and(|first| *first < id) {
+            return false;
+        }
+        // Admitted events are stored even on a full node, so they must not grow there.
+        if op.policy.stores && self.log.refusing_node().is_some() {
+            return false;
+        }
+
+        let Some(memory) = &self.log.env.lookup_memory else { return true };
+        let Some(permit) = memory.try_reserve(bytes) else { return false };
+        permits.push(permit);
+        true
+    }
+
+    /// Takes the size of looked-up values that were too long for their read.
+    pub(crate) fn handle_too_long(&mut self, read: ReadId, bytes: usize, effects: &mut Vec<Effect>) {
+        let id = OpId(read.operation);
+        if let Some(Parked { op, stage: Stage::Context(_, reads), .. }) = self.table.parked.get_mut(&id)
+            && reads.note_too_long(read, bytes, op, self.log.env.now.mono_us)
+            && !reads.awaits_answer()
+        {
+            self.wake(id, Wake::Values, effects);
+        }
     }
 
     /// Takes the notice that a read waits for its turn.
@@ -72,6 +119,14 @@ impl WritePath<'_> {
             self.wake(id, Wake::Values, effects);
         }
     }
+}
+
+fn no_memory(bytes: usize) -> Error {
+    Error::overloaded(format!(
+        "the node has no memory for the {} KiB that the write looks up",
+        bytes.div_ceil(1_024)
+    ))
+    .hint("retry with fewer writes at a time, look up shorter columns, or raise `node.memory_limit`")
 }
 
 /// The names of some sections, each once.
@@ -111,7 +166,7 @@ fn with_zeros(enricher: &Enricher, packed: &[u8]) -> Option<Vec<u8>> {
     with_scores(&enricher.schema, packed, &Vec::from_iter(zeros)).ok()
 }
 
-/// Puts the values of one section into the row of a write. Returns whether that was its last open read.
+/// Puts the values of one section into the row of a write. Returns whether that was the last answer that it waited for.
 fn take_values(
     write: &mut Write,
     reads: &mut Reads,
@@ -137,5 +192,5 @@ fn take_values(
     }
     let answered = reads.open.remove(index);
     turns.retain(|turn| !answered.takes(turn));
-    reads.open.is_empty()
+    !reads.awaits_answer()
 }

@@ -40,6 +40,10 @@ impl WritePath<'_> {
             table.ingestion.line().all(|id| table.parked.contains_key(&id)),
             "a queued record is not parked"
         );
+        assert!(
+            table.awaiting_memory.iter().all(|id| table.parked.contains_key(id)),
+            "a write that waits for memory is not parked"
+        );
         for Parked { op, stage, until_us } in table.parked.values() {
             let is_blocked = match stage {
                 Stage::Lock => !table.locks.is_free(op.lock_key()),

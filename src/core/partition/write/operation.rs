@@ -17,7 +17,7 @@ use super::{
 use crate::{
     binding::{Compiled, Mode, OnDeadline},
     partition::{
-        MapView, Op, Origin, ProcessorOutput, Request, View,
+        MapView, MemoryPermit, Op, Origin, ProcessorOutput, Request, View,
         delivery::outbox::Outgoing,
         draft::Draft,
         primary::{entities::AdmittedEvent, log_writer::LogWriter},
@@ -156,6 +156,8 @@ pub(crate) struct Write {
     pub(super) ignored: Vec<String>,
     /// The events for the windows of other entities.
     pub(super) outgoing: Outgoing,
+    /// The memory of its long looked-up values.
+    pub(super) lookup_permits: Vec<MemoryPermit>,
     /// Whether the row is history that awaits its replay, and is not scored before.
     pub(super) is_pending: bool,
     /// The revision that serves the row, in a map with a candidate.
@@ -182,6 +184,7 @@ impl Write {
             uncounted: None,
             ignored: Vec::new(),
             outgoing: Outgoing::default(),
+            lookup_permits: Vec::new(),
             is_pending: false,
             assignment: None,
             kept: KeptScores::default(),

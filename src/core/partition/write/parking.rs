@@ -1,7 +1,7 @@
 //! Parked operations, and the resources that they hold: a key lock, a timer, a share of the admission limits, and their places in
 //! the queues of their entity and their batch.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 
 use embergrid_base::{
     mutant::Mutant,
@@ -34,6 +34,8 @@ pub(crate) struct OperationTable {
     /// The run queue: operations that another one has unblocked. It is drained before the next input.
     pub(super) ready: VecDeque<(OpId, Wake)>,
     pub(super) predecessors: Predecessors,
+    /// The parked writes that wait for the memory of their looked-up values.
+    pub(super) awaiting_memory: BTreeSet<OpId>,
     pub(crate) ingestion: Ingestion,
     pub(crate) updates: Updates,
     last_id: u64,
@@ -182,6 +184,7 @@ impl WritePath<'_> {
         if let Some(until_us) = until_us {
             self.table.deadlines.remove((until_us, id));
         }
+        self.table.awaiting_memory.remove(&id);
         self.log.admission.leave(Cost::of(&op.request));
         if let Some(write) = stage.write() {
             self.log.score_requests.cancel(&write.scores);

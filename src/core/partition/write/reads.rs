@@ -1,8 +1,11 @@
-//! The context reads of one write: their messages, repeats and deadlines (protocol rules 59, 60, 92 and 93).
+//! The context reads of one write: their messages, repeats and deadlines (protocol rules 59, 60, 92, 93 and 111).
 
 use std::mem;
 
-use embergrid_base::types::{CatalogVersion, Epoch, Generation, Key, SchemaId, Timestamp, Turn, WindowKey};
+use embergrid_base::{
+    row::MAX_ROW_BYTES,
+    types::{CatalogVersion, Epoch, Generation, Key, SchemaId, Timestamp, Turn, WindowKey},
+};
 use smallvec::SmallVec;
 
 use super::{
@@ -24,6 +27,10 @@ const MAX_PAUSE_US: u64 = 250_000;
 /// A write waits for its turns for as long as the map's deadline, within these bounds in microseconds.
 const MIN_TURN_WAIT_US: u64 = 1_000_000;
 const MAX_TURN_WAIT_US: u64 = 3_000_000;
+/// The bytes of texts that a lookup may copy without a reservation.
+const SHORT_VALUES_BYTES: usize = 8 << 10;
+/// The longest wait of a write for the memory of longer values, in microseconds.
+const MAX_MEMORY_WAIT_US: u64 = 3_000_000;
 
 pub(super) type OpenReads = SmallVec<[OpenRead; 3]>;
 
@@ -35,6 +42,10 @@ pub(super) struct OpenRead {
     purpose: Purpose,
     /// Whether its target has not responded to the last attempt.
     is_unacknowledged: bool,
+    /// The bytes of looked-up texts that the write has memory for.
+    max_bytes: usize,
+    /// The bytes that the target has reported instead of the values, until they are reserved.
+    needed_bytes: Option<usize>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -46,7 +57,14 @@ enum Purpose {
 
 impl OpenRead {
     pub(super) fn new(section: u8, key: Key) -> Self {
-        OpenRead { section, key, purpose: Purpose::Read, is_unacknowledged: false }
+        OpenRead {
+            section,
+            key,
+            purpose: Purpose::Read,
+            is_unacknowledged: false,
+            max_bytes: SHORT_VALUES_BYTES,
+            needed_bytes: None,
+        }
     }
 
     /// Whether a turn is for the window state that it reads.
@@ -88,6 +106,8 @@ pub(super) struct Reads {
     pub(super) until_us: u64,
     /// When the write stops waiting for its turns; none once it has, and if it has no turns.
     overdue_us: Option<u64>,
+    /// When the write stops waiting for memory; none until a read has needed some.
+    memory_until_us: Option<u64>,
     /// Whether a turn was still open then.
     pub(super) is_unordered: bool,
     /// The columns that an overwrite takes; none for a new row, which takes all.
@@ -114,6 +134,7 @@ impl Reads {
                 missed: SmallVec::new(),
                 refresh: None,
                 is_unordered: false,
+                memory_until_us: None,
                 began: (env.configuration.generation, env.configuration.epoch),
                 catalog: log.head.catalog,
                 at: at.unwrap_or(Timestamp(0)),
@@ -145,7 +166,7 @@ impl Reads {
             earliest: log.next_position(),
             event: event.event.clone(),
         };
-        effects.extend(self.open.iter_mut().map(|open| {
+        effects.extend(self.open.iter_mut().filter(|open| open.needed_bytes.is_none()).map(|open| {
             let (section, only_announces) = (open.section, open.only_announces());
             let windows = enricher.section(section).and_then(Section::windows);
             let needs_row = !only_announces && windows.is_some_and(|windows| windows.plan.needs_row());
@@ -172,6 +193,7 @@ impl Reads {
                 announcement: event.map(announcement),
                 turn: request.turns.iter().copied().find(|turn| open.takes(turn)),
                 is_overdue: self.overdue_us.is_none(),
+                max_bytes: open.max_bytes,
             });
             let is_repeat = mem::replace(&mut open.is_unacknowledged, true);
             Effect::Exchange {
@@ -195,8 +217,47 @@ impl Reads {
     pub(super) fn note_held(&mut self, id: ReadId, enricher: &Enricher, op: &Operation, now_us: u64) {
         if let Some(index) = self.find(id).filter(|_| self.overdue_us.is_some()) {
             self.open[index].is_unacknowledged = false;
-            self.until_us = deadline_us(enricher, op, now_us);
+            self.until_us = self.until_us.max(deadline_us(enricher, op, now_us));
         }
+    }
+
+    /// Records that the values of a read need memory, and extends the deadline for that wait. Returns false for a late or
+    /// repeated answer.
+    pub(super) fn note_too_long(&mut self, id: ReadId, bytes: usize, op: &Operation, now_us: u64) -> bool {
+        let Some(index) = self.find(id) else { return false };
+        let open = &mut self.open[index];
+        if bytes <= open.max_bytes || open.needed_bytes.is_some() {
+            return false;
+        }
+        open.needed_bytes = Some(bytes.min(MAX_ROW_BYTES));
+        open.is_unacknowledged = false;
+
+        // Half of a request's time is left for the rest of the write.
+        let left_us = op.request.deadline_us.unwrap_or(u64::MAX).saturating_sub(now_us);
+        let memory_until_us =
+            *self.memory_until_us.get_or_insert(now_us + MAX_MEMORY_WAIT_US.min(left_us / 2));
+        self.until_us = self.until_us.max(memory_until_us);
+        true
+    }
+
+    /// The bytes of the values that wait for memory.
+    pub(super) fn needed_bytes(&self) -> usize {
+        self.open.iter().filter_map(|open| open.needed_bytes).sum()
+    }
+
+    /// Records that the needed bytes are reserved. The reads are sent again, with a new deadline.
+    pub(super) fn note_reserved(&mut self, enricher: &Enricher, op: &Operation, now_us: u64) {
+        for open in &mut self.open {
+            if let Some(bytes) = open.needed_bytes.take() {
+                open.max_bytes = bytes;
+            }
+        }
+        self.until_us = deadline_us(enricher, op, now_us);
+    }
+
+    /// Whether a read waits for its target, and not for memory.
+    pub(super) fn awaits_answer(&self) -> bool {
+        self.open.iter().any(|open| open.needed_bytes.is_none())
     }
 
     /// Whether a section is unanswered, or has answered without values.

@@ -21,7 +21,7 @@ pub(crate) enum Wake {
     Key,
     /// The entry processor has returned.
     Output(Box<ProcessorOutput>),
-    /// The last context read was answered.
+    /// The last context read was answered, with its values or with their size.
     Values,
     /// The last score request of a stage of models was answered.
     Scores,

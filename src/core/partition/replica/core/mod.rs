@@ -13,7 +13,7 @@ use super::{env::ReplicaEnv, state::ReplicaState};
 use crate::{
     catalog::Configuration,
     partition::{
-        Backlog, Effect, Evicted, Eviction, Input, Limits, Log, View,
+        Backlog, Effect, Evicted, Eviction, Input, Limits, Log, LookupMemory, View,
         primary::{Primary, PrimaryState},
         replication::{Body, Follower, Frame, Learner, Phase, Role, RoleKind, Timing, not_primary},
     },
@@ -89,6 +89,7 @@ impl Core {
             full_partitions: Arc::default(),
             full_disks: Arc::default(),
             keys: Default::default(),
+            lookup_memory: None,
             fenced: 0,
             now: Now::default(),
         };
@@ -99,6 +100,11 @@ impl Core {
             RoleKind::Outside => Role::Outside,
         };
         Core { env, state, role }
+    }
+
+    /// Sets the budget in which writes reserve their long looked-up values.
+    pub(crate) fn set_lookup_memory(&mut self, memory: Option<Arc<dyn LookupMemory>>) {
+        self.env.lookup_memory = memory;
     }
 
     /// Handles one input. Appends the effects, in order.

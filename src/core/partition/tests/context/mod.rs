@@ -10,6 +10,7 @@ mod definitions;
 mod deliveries;
 mod erasure;
 mod labels;
+mod long_lookups;
 mod origins;
 mod pending;
 mod read_by;
