@@ -9,7 +9,10 @@ use super::{
     scan::Scan,
     unpacked::Unpacked,
 };
-use crate::{filter::RowFilter, store::Record};
+use crate::{
+    filter::RowFilter,
+    store::{NotServing, Record},
+};
 use embergrid_base::{
     mutant::Mutant,
     types::{Error, Position},
@@ -216,6 +219,10 @@ impl Subscriber {
                 Reading::Gone => self.phase = Phase::Beginning { overrun: true },
             }
             return Ok(self.send(batch, messages));
+        }
+        // A snapshot waits for the removal of overdue rows (rule 108). The commit of each `Expire` entry resumes it.
+        if source.reader.check_not_overdue(self.filter.map()) == Err(NotServing::Overdue) {
+            return Ok(false);
         }
         if scan.next_shard(source, self.filter.map())? {
             return Ok(true);

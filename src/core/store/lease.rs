@@ -1,8 +1,10 @@
 //! The lease that readers check: one for each tenure of a primary, that is for each (join id, epoch).
 
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 
-use embergrid_base::types::{Epoch, JoinId};
+use embergrid_base::types::{Epoch, JoinId, MapId, Timestamp};
+
+use super::Record;
 
 /// The lease of one tenure. A reader keeps the lease that it was made with. So a reader of epoch e never
 /// passes the check by a lease of e+2, whatever the store holds by then.
@@ -10,11 +12,33 @@ pub(super) struct Lease {
     pub(super) join: JoinId,
     pub(super) epoch: Epoch,
     until_us: AtomicU64,
+    /// The partition time at which the tenure began to serve. Rows that expire before it are overdue.
+    serving_since: AtomicI64,
 }
 
 impl Lease {
     pub(super) fn new(join: JoinId, epoch: Epoch) -> Self {
-        Lease { join, epoch, until_us: AtomicU64::new(0) }
+        Lease {
+            join,
+            epoch,
+            until_us: AtomicU64::new(0),
+            serving_since: AtomicI64::new(Timestamp::UNKNOWN.0),
+        }
+    }
+
+    pub(super) fn serving_since(&self) -> Timestamp {
+        Timestamp(self.serving_since.load(Ordering::Acquire))
+    }
+
+    pub(super) fn set_serving_since(&self, time: Timestamp) {
+        self.serving_since.store(time.0, Ordering::Release);
+    }
+
+    /// Whether a row is overdue (protocol rule 108). The records of hidden tables never are: window states, for example, have
+    /// an expiry time that no entry keeps to.
+    #[inline]
+    pub(super) fn is_overdue(&self, table: MapId, row: &Record) -> bool {
+        row.expires_before(self.serving_since()) && table < MapId::HIDDEN
     }
 
     /// Sets the end of the lease; zero ends it at once.

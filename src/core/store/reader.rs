@@ -20,6 +20,9 @@ pub enum NotServing {
     /// dropped.
     #[error("the partition does not have this map at its catalog version")]
     NoMap,
+    /// The read would include a row that expired before this primary began to serve, and is about to be removed.
+    #[error("the partition's new primary is still removing rows that expired before it took over")]
+    Overdue,
 }
 
 impl From<NotServing> for Error {
@@ -71,7 +74,19 @@ impl Reader {
             table.map(|table| table.read(self.shared.seed.hash(key), key))
         };
         self.check(now_mono_us())?;
-        found
+        match found {
+            Ok(Some(row)) if self.lease.is_overdue(map, &row) => Err(NotServing::Overdue),
+            found => found,
+        }
+    }
+
+    /// Checks that a map has no overdue rows (protocol rule 108). Call it before a scan or a count for a client.
+    pub fn check_not_overdue(&self, map: MapId) -> Result<(), NotServing> {
+        let table = self.shared.tables.read().get(&map).cloned().ok_or(NotServing::NoMap)?;
+        if map < MapId::HIDDEN && table.has_expiry_before(self.lease.serving_since()) {
+            return Err(NotServing::Overdue);
+        }
+        Ok(())
     }
 
     /// Reads one shard of a map, and returns the cursor of the next one. A scan begins at
@@ -89,8 +104,8 @@ impl Reader {
 
     /// The cursor of the shard that holds `key`, if the map exists.
     pub fn cursor_of(&self, map: MapId, key: &[u8]) -> Option<Cursor> {
-        let tables = self.shared.tables.read();
-        tables.get(&map).map(|table| Cursor(table.shard_of(self.shared.seed.hash(key))))
+        let has_map = self.shared.tables.read().contains_key(&map);
+        has_map.then(|| Cursor(self.shared.seed.hash(key).shard()))
     }
 
     /// The number of rows of a map in this partition.

@@ -214,6 +214,18 @@ impl Record {
         lineage.has_notes() && lineage.unpack().any(|from| from.owed_reasons.is_some())
     }
 
+    /// Whether a score or its reasons will be added to the row later.
+    #[inline]
+    pub(crate) fn is_incomplete(&self) -> bool {
+        self.unscored() || self.is_owed_reasons()
+    }
+
+    /// Whether the row has an expiry time, and that is before `time`.
+    #[inline]
+    pub(crate) fn expires_before(&self, time: Timestamp) -> bool {
+        self.expires_at().is_some_and(|at| at < time)
+    }
+
     /// The origin of each score in the row.
     #[inline]
     pub fn lineage(&self) -> impl ExactSizeIterator<Item = Lineage<'_>> {

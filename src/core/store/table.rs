@@ -14,8 +14,11 @@ use hashbrown::raw::RawTable;
 use smallvec::SmallVec;
 use xxhash_rust::xxh3::{Xxh3DefaultBuilder, xxh3_64_with_seed};
 
-use super::{AffinityIndex, PREFETCH_BATCH, Record, RecordRef, ages::Ages, queue::RecordQueue, uses::Uses};
-use embergrid_base::types::{MapId, RowVersion, affinity_of};
+use super::{
+    AffinityIndex, PREFETCH_BATCH, Record, RecordRef, ages::Ages, queue::RecordQueue, summary::Summary,
+    uses::Uses,
+};
+use embergrid_base::types::{MapId, RowVersion, Timestamp, affinity_of};
 
 /// The shards of a table. Few, because there is a table for every map and partition.
 pub(crate) const SHARDS: usize = 4;
@@ -37,13 +40,19 @@ pub(super) type Shard = RawTable<(Record, SharedValue<()>)>;
 pub(super) struct Seed(pub(super) u64);
 
 /// The hash of a packed key under the partition's seed. It is computed once for each operation.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct KeyHash(pub(super) u64);
 
 impl KeyHash {
     /// The hash as a number.
     pub fn number(self) -> u64 {
         self.0
+    }
+
+    /// The index of the key's shard. A shard uses the highest seven bits and the lowest ones, so this takes the next highest.
+    #[inline]
+    pub(crate) fn shard(self) -> usize {
+        ((self.0 << 7) >> (u64::BITS - SHARDS.ilog2())) as usize
     }
 }
 
@@ -69,6 +78,7 @@ pub(super) struct Table {
     bytes: AtomicU64,
     /// The number of keys with an affinity. Only the writer changes it.
     affinities: AtomicU64,
+    summary: Summary,
     index: Option<Box<AffinityIndex>>,
     /// None until the first eviction.
     uses: OnceLock<Uses>,
@@ -91,6 +101,7 @@ impl Table {
             checksum: AtomicU64::new(0),
             bytes: AtomicU64::new(0),
             affinities: AtomicU64::new(0),
+            summary: Summary::default(),
             index: is_indexed.then(Box::default),
             uses: OnceLock::new(),
             ages: OnceLock::new(),
@@ -111,6 +122,10 @@ impl Table {
     /// The sum of the records' sizes.
     pub(super) fn bytes(&self) -> u64 {
         self.bytes.load(Ordering::Relaxed)
+    }
+
+    pub(super) fn summary(&self) -> &Summary {
+        &self.summary
     }
 
     pub(super) fn index(&self) -> Option<&AffinityIndex> {
@@ -146,6 +161,21 @@ impl Table {
             None => find(&self.locate(hash)?.read(), hash, key),
             Some(queue) => queue.read().find(key),
         }
+    }
+
+    /// The rows whose keys have this hash: one at most, unless keys collide.
+    pub(super) fn find_by_hash(&self, hash: KeyHash) -> SmallVec<[Record; 1]> {
+        let mut found = SmallVec::new();
+        if let Some(shard) = self.locate(hash) {
+            // No candidate is accepted, so that the lookup visits all of them.
+            shard.read().get(hash.0, |(row, _)| {
+                if self.seed.hash(row.key()) == hash {
+                    found.push(row.clone());
+                }
+                false
+            });
+        }
+        found
     }
 
     /// Finds a row for a client, which counts as a use of it.
@@ -232,13 +262,16 @@ impl Table {
         let mut shard = shard(self.records(), hash).write();
         if let Some((stored, _)) = shard.get_mut(hash.0, |(stored, _)| stored.key() == key) {
             visit_old(stored);
+            self.summary.remove(stored);
             if stored.size() <= MAX_IN_PLACE_BYTES && !row.is_shared() {
                 self.note(added, self.share((&*stored).into()));
                 if !stored.overwrite(&row) {
                     *stored = row.to_record();
                 }
+                self.summary.add(hash.shard(), stored);
             } else {
                 let old = std::mem::replace(stored, row.to_record());
+                self.summary.add(hash.shard(), stored);
                 drop(shard);
                 self.note(added, self.share((&old).into()));
             }
@@ -248,7 +281,9 @@ impl Table {
             if self.is_due_to_grow(&shard) {
                 self.grow(&mut shard);
             }
-            self.add(&mut shard, hash, row.to_record());
+            let record = row.to_record();
+            self.summary.add(hash.shard(), &record);
+            self.add(&mut shard, hash, record);
         }
     }
 
@@ -280,7 +315,12 @@ impl Table {
 
     pub(super) fn remove(&self, hash: KeyHash, key: &[u8]) -> Option<Record> {
         let record = match &self.queue {
-            None => self.locate(hash)?.write().remove_entry(hash.0, |(stored, _)| stored.key() == key)?.0,
+            None => {
+                let mut shard = self.locate(hash)?.write();
+                let (record, _) = shard.remove_entry(hash.0, |(stored, _)| stored.key() == key)?;
+                self.summary.remove(&record);
+                record
+            }
             Some(queue) => queue.write().remove(key)?,
         };
         if let Some(index) = &self.index {
@@ -333,11 +373,41 @@ impl Table {
         rows
     }
 
-    /// Visits every record. The handles of one shard at a time are copied, and visited without a lock.
-    pub(super) fn for_each(&self, mut visit: impl FnMut(&Record)) {
-        for index in 0..SHARDS {
-            self.shard(index).into_iter().flatten().for_each(|record| visit(&record));
+    /// Visits the rows of one shard under its lock, and returns their number. The scan also corrects the shard's earliest expiry
+    /// in the summary.
+    pub(super) fn scan_shard(&self, index: usize, mut visit: impl FnMut(&Record)) -> usize {
+        let Some(shard) = self.records.get().and_then(|records| records.shards().get(index)) else {
+            return 0;
+        };
+        let shard = shard.read();
+
+        let mut earliest: Option<Timestamp> = None;
+        let mut rows = rows_of(&shard).peekable();
+        while rows.peek().is_some() {
+            let batch: SmallVec<[&Record; 2 * PREFETCH_BATCH]> =
+                rows.by_ref().take(2 * PREFETCH_BATCH).collect();
+            Record::prefetch(&batch);
+            for row in batch {
+                if let Some(at) = row.expires_at() {
+                    earliest = Some(earliest.map_or(at, |earliest| earliest.min(at)));
+                }
+                visit(row);
+            }
         }
+
+        self.summary.correct(index, earliest);
+        shard.len()
+    }
+
+    /// Whether any row expires before `time`. Only the shards whose bounds allow that are scanned.
+    pub(super) fn has_expiry_before(&self, time: Timestamp) -> bool {
+        let is_before = |index: usize| self.summary.earliest_expiry(index).is_some_and(|at| at < time);
+        (0..SHARDS).any(|index| {
+            if is_before(index) {
+                self.scan_shard(index, |_| ());
+            }
+            is_before(index)
+        })
     }
 
     pub(super) fn has_shard(&self, index: usize) -> bool {
@@ -350,15 +420,18 @@ impl Table {
             .as_ref()
             .map_or_else(|| shards.iter().map(|shard| shard.read().len()).sum(), |queue| queue.read().len())
     }
-
-    pub(super) fn shard_of(&self, hash: KeyHash) -> usize {
-        self.records().determine_shard(hash.0 as usize)
-    }
 }
 
 /// The shard of a key.
 fn shard(records: &Records, hash: KeyHash) -> &RwLock<Shard> {
-    &records.shards()[records.determine_shard(hash.0 as usize)]
+    &records.shards()[hash.shard()]
+}
+
+/// The rows of a shard. A clone of the shard would avoid `unsafe`, but write to the reference count of every row twice.
+#[allow(unsafe_code)]
+fn rows_of(shard: &Shard) -> impl Iterator<Item = &Record> {
+    // SAFETY: the iterator and the references borrow the table, so it outlives them and does not change meanwhile.
+    unsafe { shard.iter().map(|bucket| &bucket.as_ref().0) }
 }
 
 fn find(shard: &Shard, hash: KeyHash, key: &[u8]) -> Option<Record> {

@@ -2,13 +2,15 @@
 
 use std::sync::Arc;
 
+use smallvec::SmallVec;
+
 use super::{
     KeyHash, Reader, Record, RecordRef, RowPrefetch, Shared, Tables,
     lease::Lease,
     prefetch_value,
     table::{Seed, Table},
 };
-use embergrid_base::types::{Epoch, JoinId, MapId, RowVersion};
+use embergrid_base::types::{Epoch, JoinId, MapId, RowVersion, Timestamp};
 
 /// The only handle that can change a replica's rows. The partition's core owns it.
 pub struct Writer {
@@ -49,6 +51,22 @@ impl Writer {
     /// Whether the lease of this tenure is valid at `mono_us`.
     pub fn leased(&self, mono_us: u64) -> bool {
         self.lease.covers(mono_us)
+    }
+
+    /// The partition time at which this tenure began to serve.
+    pub(crate) fn serving_since(&self) -> Timestamp {
+        self.lease.serving_since()
+    }
+
+    /// Sets that time, before the first lease. Readers then refuse the rows that expire before it.
+    pub(crate) fn set_serving_since(&mut self, time: Timestamp) {
+        self.lease.set_serving_since(time);
+    }
+
+    /// Whether a row of this table should have expired before this tenure began to serve.
+    #[inline]
+    pub(crate) fn is_overdue(&self, table: MapId, row: &Record) -> bool {
+        self.lease.is_overdue(table, row)
     }
 
     /// Begins a new tenure. The previous lease ends for ever, and with it the readers that have it.
@@ -145,11 +163,24 @@ impl Writer {
         self.tables.keys().copied()
     }
 
-    /// Visits every row of the maps and of their [marks](MapId::marks), one shard at a time.
-    pub fn for_each(&self, mut visit: impl FnMut(MapId, &Record)) {
-        for (map, table) in self.tables.iter().filter(|(id, _)| **id < MapId::HIDDEN || **id == id.marks()) {
-            table.for_each(|record| visit(*map, record));
-        }
+    /// Visits the rows of one shard of a map without copying their handles, and returns their number.
+    pub(crate) fn scan_shard(&self, map: MapId, index: usize, visit: impl FnMut(&Record)) -> usize {
+        self.tables.get(&map).map_or(0, |table| table.scan_shard(index, visit))
+    }
+
+    /// The committed rows whose keys have this hash: one at most, unless keys collide.
+    pub(crate) fn find_by_hash(&self, map: MapId, hash: KeyHash) -> SmallVec<[Record; 1]> {
+        self.tables.get(&map).map_or_else(SmallVec::new, |table| table.find_by_hash(hash))
+    }
+
+    /// A lower bound of the expiry times in one shard of a map. None if no row there expires.
+    pub(crate) fn earliest_expiry(&self, map: MapId, index: usize) -> Option<Timestamp> {
+        self.tables.get(&map)?.summary().earliest_expiry(index)
+    }
+
+    /// Whether any row of a map lacks a score or its reasons.
+    pub(crate) fn has_incomplete_rows(&self, map: MapId) -> bool {
+        self.tables.get(&map).is_some_and(|table| table.summary().incomplete_rows() > 0)
     }
 
     /// The rows of one shard of a map, counted from 0. None past the last shard, or if there is no such map.

@@ -31,6 +31,7 @@ impl Grid {
         let shared = &self.inner.shared;
         shared.read(partition, |reader| {
             reader.begun()?;
+            reader.check_not_overdue(map)?;
             let (records, next) = reader.scan(map, from)?;
             reader.check(shared.clock.mono_us())?;
             Ok::<_, NotServing>(Shard { replica: reader.join(), records, next })
@@ -53,11 +54,27 @@ impl Grid {
         shared.read(partition, |reader| reader.read_table(map, read, || shared.clock.mono_us()))
     }
 
+    /// Like [`read_table`](Self::read_table), for rows that a client will see: it fails while the map has overdue rows there.
+    pub fn query_table<T>(
+        &self,
+        map: MapId,
+        partition: PartitionId,
+        read: impl FnOnce(&TableReader) -> T,
+    ) -> Result<T> {
+        let shared = &self.inner.shared;
+        shared.read(partition, |reader| {
+            reader.begun()?;
+            reader.check_not_overdue(map)?;
+            reader.read_table(map, read, || shared.clock.mono_us())
+        })
+    }
+
     /// The number of rows of a map in a partition that this node leads.
     pub fn size_of(&self, map: MapId, partition: PartitionId) -> Result<u64> {
         let shared = &self.inner.shared;
         shared.read(partition, |reader| {
             reader.begun()?;
+            reader.check_not_overdue(map)?;
             let rows = reader.len(map)?;
             reader.check(shared.clock.mono_us())?;
             Ok::<_, NotServing>(rows as u64)

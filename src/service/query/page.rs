@@ -202,7 +202,7 @@ impl<S: Scanner> PageReader<S> {
         }
         let CompiledScan { map, access, .. } = &*self.scan;
         let rows =
-            self.grid.read_table(*map, *partition, |table| access.read(*partition, table, max_rows))?;
+            self.grid.query_table(*map, *partition, |table| access.read(*partition, table, max_rows))?;
         if !self.scan.is_current(&self.grid) {
             // The retry compiles the scan again.
             return Err(

@@ -85,6 +85,8 @@ impl<'a> Exchanges<'a> {
         let (store, in_flight, now_us) =
             (&self.log.state.store, &mut self.log.maintenance.in_flight, self.log.env.now.mono_us);
         let record = store.read(section.table(), store.hash(read.key.packed()), read.key.packed());
+        // A lookup cannot wait for the removal of an overdue row, and treats it as removed already (rule 108).
+        let record = record.filter(|row| !store.is_overdue(section.table(), row));
         if let Some(bytes) = excess_bytes(section, record.as_ref(), read) {
             effects.push(Effect::exchange(from, Exchange::TooLong(read.id, bytes)));
             return true;

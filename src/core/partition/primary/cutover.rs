@@ -11,7 +11,7 @@ use super::{Primary, log_writer::NewEntry};
 use crate::{
     partition::{
         Change, Cutover, Definition, Effect, View, producers::positions::Positions,
-        upkeep::queues::Maintenance,
+        upkeep::expiry_queue::ExpiryQueue,
     },
     rolling::Layout,
 };
@@ -77,7 +77,8 @@ impl Primary<'_> {
     fn reset_time(&mut self) {
         self.primary.head.time = self.env.now.wall;
         // The queue has rows that were postponed to a moment after the old time.
-        self.primary.maintenance.expiry = Maintenance::rebuild(self.state, self.env).expiry;
+        self.primary.maintenance.expiry = ExpiryQueue::of(&self.state.store);
+        self.log().follow_time_back();
     }
 
     /// The changes that give window states the series of a catalog version. Those of a new map need no backfill, unless its

@@ -61,6 +61,14 @@ pub(crate) struct LogHead {
 }
 
 impl LogHead {
+    /// Partition time if an entry were appended at this cluster time.
+    pub(crate) fn partition_time(&self, wall: Timestamp) -> Timestamp {
+        if Mutant::TimeGoesBack.is_on() {
+            return wall;
+        }
+        self.time.max(wall)
+    }
+
     /// The definition of a map's window states.
     pub(crate) fn definition(&self, map: MapId) -> Result<Arc<Definition>, Error> {
         let missing = || Error::internal(format!("the window states of the map {map} are not defined"));
@@ -107,10 +115,16 @@ impl LogWriter<'_> {
 
     /// Partition time if an entry were appended now.
     pub(crate) fn partition_time(&self) -> Timestamp {
-        if Mutant::TimeGoesBack.is_on() {
-            return self.env.now.wall;
+        self.head.partition_time(self.env.now.wall)
+    }
+
+    /// Keeps the start of this tenure from lying in the future after partition time was set back. Otherwise rows would count as
+    /// overdue that are not due yet, and could not be read until they are.
+    pub(crate) fn follow_time_back(&mut self) {
+        let now = self.partition_time();
+        if now < self.state.store.serving_since() {
+            self.state.store.set_serving_since(now);
         }
-        self.head.time.max(self.env.now.wall)
     }
 
     /// When a row expires that is written now.
@@ -303,26 +317,23 @@ impl LogWriter<'_> {
         }
         let mut admitted = None;
         for change in &entry.changes {
-            match change {
-                Change::Window { map, change } => {
-                    let entity = change.record().key();
-                    admitted = self.head.entities.commit(*map, entity);
-                    if *map != map.owner() {
-                        self.maintenance.in_flight.pending.commit(
-                            *map,
-                            entity,
-                            entry.position.seq,
-                            &self.head.definitions,
-                        );
-                    }
+            if let Change::Window { map, change } = change {
+                let entity = change.record().key();
+                admitted = self.head.entities.commit(*map, entity);
+                if *map != map.owner() {
+                    self.maintenance.in_flight.pending.commit(
+                        *map,
+                        entity,
+                        entry.position.seq,
+                        &self.head.definitions,
+                    );
                 }
-                change => self.maintenance.note_replaced(change),
             }
         }
         self.state.apply(entry, admitted.as_mut());
         let mut concerns_outbox = false;
         for change in &entry.changes {
-            self.maintenance.note_expiry(change, &self.state.store);
+            self.maintenance.note_expiry(change, &self.state.store, entry.time);
             match change {
                 Change::Put { map, .. } => concerns_outbox |= map.is_outbox(),
                 Change::Catalog(_) => concerns_outbox = true,

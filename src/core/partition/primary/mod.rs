@@ -37,7 +37,7 @@ use super::{
     scores::requests::{Requester, ScoreRequests},
     upkeep::{
         expiration::Expiration, explaining::Explaining, idempotency_keys, idle_entities, idle_rows::IdleRows,
-        queues::Maintenance, rescoring::Rescoring,
+        incomplete_rows::IncompleteRows, queues::Maintenance, rescoring::Rescoring,
     },
     write::{WritePath, parking::OperationTable},
 };
@@ -95,7 +95,7 @@ impl PrimaryState {
             operations: OperationTable::default(),
             deferred: DeferredInputs::default(),
             score_requests: ScoreRequests::new(epoch),
-            maintenance: Maintenance::rebuild(state, env),
+            maintenance: Maintenance::new(state, env),
         };
         Primary { env, state, primary: &mut primary }.log().adopt_tail();
         primary
@@ -141,8 +141,9 @@ impl PrimaryState {
     }
 
     fn next_due_us(&self, env: &ReplicaEnv, state: &ReplicaState) -> Option<u64> {
+        let now = self.head.partition_time(env.now.wall);
         let sleep_until = |at: Timestamp| {
-            let ms = u64::try_from(at.0.saturating_sub(env.now.wall.0)).unwrap_or(0);
+            let ms = u64::try_from(at.0.saturating_sub(now.0)).unwrap_or(0);
             env.now.mono_us.saturating_add(ms.saturating_mul(1_000).min(MAX_EXPIRY_SLEEP_US))
         };
         let Maintenance { rescoring, reasons, sweeps, outbox, idle_rows, .. } = &self.maintenance;
@@ -152,6 +153,7 @@ impl PrimaryState {
             self.operations.next_deadline_us(),
             rescoring.next_due_us(),
             reasons.next_due_us(),
+            self.maintenance.incomplete_rows.next_due_us(env.now.mono_us),
             sweeps.next_due_us(),
             self.maintenance.in_flight.sweep_us,
             outbox.next_due_us(&self.phase),
@@ -228,6 +230,7 @@ impl Primary<'_> {
             Input::Tick if self.is_serving() => {
                 self.write_path().wake_expired(effects);
                 self.expiration().expire_due(effects);
+                IncompleteRows::scan(&mut self.write_path());
                 idempotency_keys::expire_keys(&mut self.log(), effects);
                 IdleRows::sweep(&mut self.write_path(), effects);
                 idle_entities::sweep(&mut self.log(), effects);

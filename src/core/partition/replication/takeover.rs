@@ -55,6 +55,11 @@ impl Primary<'_> {
         if !has_committed || !is_informed || !self.has_lease_after_hand_over() {
             return;
         }
+
+        // The rows that have expired by now are removed while this primary serves, and nobody reads them meanwhile (rule 108).
+        let now = self.log().partition_time();
+        self.state.store.set_serving_since(now);
+        self.primary.maintenance.begin_scans(&self.state.store);
         self.serve(effects);
     }
 

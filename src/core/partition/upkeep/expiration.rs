@@ -1,11 +1,17 @@
-//! Row expiry: a row disappears through an entry of the log, never by a reader's clock (rule 24).
+//! Row expiry: a row disappears through an entry of the log, never by a reader's clock (rules 24 and 108).
 
-use embergrid_base::{mutant::Mutant, types::Timestamp};
+use embergrid_base::{
+    mutant::Mutant,
+    types::{MapId, Timestamp},
+};
 
-use super::expiry_queue::Due;
-use crate::partition::{
-    Effect,
-    write::{WritePath, key_locks::MapKeyHash},
+use super::{expiry_queue::Due, queues::ScanBudget};
+use crate::{
+    partition::{
+        Effect,
+        write::{WritePath, key_locks::MapKeyHash},
+    },
+    store::Record,
 };
 
 /// Rows that expire in one tick at most, so that a tick stays short.
@@ -20,25 +26,47 @@ pub(crate) struct Expiration<'a> {
 
 impl Expiration<'_> {
     pub(crate) fn expire_due(&mut self, effects: &mut Vec<Effect>) {
-        let now = self.path.log.partition_time();
-        for _ in 0..EXPIRED_PER_TICK {
-            let Some(due) = self.path.log.maintenance.expiry.pop(now) else { return };
-            self.expire(due, now, effects);
+        let log = &mut self.path.log;
+        log.follow_time_back();
+        let now = log.partition_time();
+        if log.maintenance.expiry.next().is_none_or(|next| next > now) {
+            return;
+        }
+
+        // The next shard is scanned only when the queued rows are gone. If all rows are due at once, as after a long outage,
+        // the queue then holds one shard at a time.
+        let mut rows_left = EXPIRED_PER_TICK;
+        let mut budget = ScanBudget::default();
+        loop {
+            for (map, due) in self.path.log.maintenance.expiry.take_due(now, rows_left) {
+                rows_left -= 1;
+                for row in self.path.log.state.store.find_by_hash(map, due.hash) {
+                    self.expire(map, due, &row, now, effects);
+                }
+            }
+            if rows_left == 0 || budget.is_spent() {
+                return;
+            }
+
+            let log = &mut self.path.log;
+            let Some(visited) = log.maintenance.expiry.scan_next(&log.state.store, now) else { return };
+            budget.spend(visited);
         }
     }
 
-    fn expire(&mut self, due: Due, now: Timestamp, effects: &mut Vec<Effect>) {
+    /// Expires a committed row, unless its latest version has another time or an operation holds its key.
+    fn expire(&mut self, map: MapId, due: Due, row: &Record, now: Timestamp, effects: &mut Vec<Effect>) {
         let WritePath { log, table, .. } = &mut self.path;
-        let hash = log.state.store.hash(due.key.packed());
-        let Some(old) = log.latest(due.map, hash, due.key.packed()) else { return };
+        let Some(old) = log.latest(map, due.hash, row.key()) else { return };
         if old.expires_at().is_none_or(|at| at > now) && !Mutant::ExpiresAnyway.is_on() {
             return;
         }
-        if table.locks.is_free(MapKeyHash::of(due.map, hash)) || Mutant::ExpiresBusyRows.is_on() {
-            self.path.append_expiry(due.map, old, effects);
+
+        if table.locks.is_free(MapKeyHash::of(map, due.hash)) || Mutant::ExpiresBusyRows.is_on() {
+            self.path.append_expiry(map, old, effects);
         } else {
             let at = Timestamp(now.0.saturating_add(LOCKED_RETRY_MS));
-            log.maintenance.expiry.postpone(Due { at, ..due });
+            log.maintenance.expiry.push(map, Due { at, ..due }, &log.state.store, now);
         }
     }
 }

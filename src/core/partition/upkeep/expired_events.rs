@@ -29,7 +29,7 @@ type Seconds = u64;
 
 impl WritePath<'_> {
     /// Appends the expiry of a row. A tombstone outlives the row that it retains, and a latest row turns silent first.
-    pub(super) fn append_expiry(&mut self, map: MapId, old: Record, effects: &mut Vec<Effect>) {
+    pub(crate) fn append_expiry(&mut self, map: MapId, old: Record, effects: &mut Vec<Effect>) {
         if let Some(flagged) = self.log.flag_silent(map, &old) {
             return self.log.append(NewEntry::of(flagged), effects);
         }

@@ -8,6 +8,7 @@ pub(super) mod explaining;
 pub(super) mod idempotency_keys;
 pub(super) mod idle_entities;
 pub(super) mod idle_rows;
+pub(super) mod incomplete_rows;
 pub(super) mod queues;
 pub(super) mod reasons_queue;
 pub(super) mod rescore_queue;

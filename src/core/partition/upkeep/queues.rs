@@ -1,18 +1,19 @@
 //! Background work on stored rows: scores and reasons that are missing, rows that expire, entities that are idle, events that
 //! are not delivered.
 //!
-//! The queues follow from the rows themselves, so they are not replicated: a new primary rebuilds them (rule
-//! 23).
+//! The queues follow from the rows themselves, so they are not replicated: a new primary refills them while it serves
+//! (rules 23 and 24).
 
 use embergrid_base::{
     mutant::Mutant,
-    types::{Key, MapId, Timestamp},
+    types::{Key, Timestamp},
 };
 
 use super::{
     expiry_queue::{Due, ExpiryQueue},
     idle_entities::Sweeps,
     idle_rows::IdleRows,
+    incomplete_rows::IncompleteRows,
     reasons_queue::ReasonsQueue,
     rescore_queue::RescoreQueue,
 };
@@ -27,11 +28,32 @@ use crate::{
     store::{Record, Writer},
 };
 
+/// Limits the rows that a search visits in one tick. A shard is scanned as a whole, so a large one has a tick to itself.
+#[derive(Debug, Default)]
+pub(super) struct ScanBudget {
+    visited: usize,
+}
+
+impl ScanBudget {
+    const ROWS_PER_TICK: usize = 4_096;
+    /// The fixed cost of a scan, in rows.
+    const ROWS_PER_SCAN: usize = 64;
+
+    pub(super) fn spend(&mut self, rows: usize) {
+        self.visited += rows + Self::ROWS_PER_SCAN;
+    }
+
+    pub(super) fn is_spent(&self) -> bool {
+        self.visited >= Self::ROWS_PER_TICK
+    }
+}
+
 /// The queues of rows that the primary has to come back to.
 #[derive(Debug)]
 pub(crate) struct Maintenance {
     pub(crate) rescoring: RescoreQueue,
     pub(crate) reasons: ReasonsQueue,
+    pub(crate) incomplete_rows: IncompleteRows,
     pub(crate) expiry: ExpiryQueue,
     pub(crate) idle_rows: IdleRows,
     pub(crate) sweeps: Sweeps,
@@ -42,12 +64,12 @@ pub(crate) struct Maintenance {
 }
 
 impl Maintenance {
-    /// Fills the queues from the committed rows.
-    pub(crate) fn rebuild(state: &ReplicaState, env: &ReplicaEnv) -> Self {
-        let now_us = env.now.mono_us;
+    /// The queues of a replica that is promoted now. It reads the undelivered events, but no row of a map.
+    pub(crate) fn new(state: &ReplicaState, env: &ReplicaEnv) -> Self {
         let mut queues = Maintenance {
             rescoring: RescoreQueue::new(env.limits.rescoring),
             reasons: ReasonsQueue::default(),
+            incomplete_rows: IncompleteRows::default(),
             expiry: ExpiryQueue::default(),
             idle_rows: IdleRows::default(),
             sweeps: Sweeps::default(),
@@ -59,22 +81,15 @@ impl Maintenance {
         for (map, definition) in &state.window_states.definitions {
             queues.sweeps.begin(*map, definition, env);
         }
-        state.store.for_each(|map, record| {
-            if !Mutant::ForgetsOwedReasons.is_on() {
-                queues.reasons.note(map, None, Some(record), now_us);
-            }
-            if !record.unscored() && record.expires_at().is_none() {
-                return;
-            }
-            let Some(key) = key_of(record) else { return };
-            if let Some(at) = record.expires_at().filter(|_| !Mutant::ForgetsExpiry.is_on()) {
-                queues.expiry.push(Due { at, map, key: key.clone() }, |_| true);
-            }
-            if record.unscored() && !Mutant::ForgetsDebts.is_on() {
-                queues.rescoring.enqueue((map, key), record.row_version(), now_us);
-            }
-        });
         queues
+    }
+
+    /// Begins to search the committed rows for those that expire, or lack a score or its reasons. Later ticks do the scans.
+    pub(crate) fn begin_scans(&mut self, store: &Writer) {
+        if !Mutant::ForgetsExpiry.is_on() {
+            self.expiry = ExpiryQueue::of(store);
+        }
+        self.incomplete_rows = IncompleteRows::of(store);
     }
 
     /// Updates the rescore queue for a change that was appended to the log. Returns the score requests that
@@ -101,15 +116,8 @@ impl Maintenance {
         }
     }
 
-    /// Updates the expiry queue for the row that a committed change is about to replace.
-    pub(crate) fn note_replaced(&mut self, change: &Change) {
-        if change.row().and_then(|(_, old, _)| old?.expires_at()).is_some() {
-            self.expiry.forget_one();
-        }
-    }
-
     /// Updates the expiry queue for a change that was applied.
-    pub(crate) fn note_expiry(&mut self, change: &Change, store: &Writer) {
+    pub(crate) fn note_expiry(&mut self, change: &Change, store: &Writer, now: Timestamp) {
         if let Change::Catalog(catalog) = change
             && !catalog.dropped.is_empty()
         {
@@ -117,10 +125,8 @@ impl Maintenance {
         }
         if let Some((map, _, Some(new))) = change.row()
             && let Some(at) = new.expires_at()
-            && let Some(key) = key_of(new)
         {
-            self.expiry
-                .push(Due { at, map, key }, |due| expires_at(store, due.map, &due.key) == Some(due.at));
+            self.expiry.push(map, Due { at, hash: store.hash(new.key()) }, store, now);
         }
     }
 }
@@ -134,8 +140,4 @@ fn gains_late_scores(old: &Record, new: &Record) -> bool {
 /// A stored record's key. Records are only made of keys.
 fn key_of(record: &Record) -> Option<Key> {
     Key::from_packed(record.key()).ok()
-}
-
-fn expires_at(store: &Writer, map: MapId, key: &Key) -> Option<Timestamp> {
-    store.find(map, store.hash(key.packed()), key.packed())?.expires_at()
 }

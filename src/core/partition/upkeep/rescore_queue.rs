@@ -59,6 +59,10 @@ impl RescoreQueue {
         self.items.len()
     }
 
+    pub(crate) fn contains(&self, row: &RowKey) -> bool {
+        self.items.contains_key(row)
+    }
+
     /// Adds a row that lacks scores, or replaces an earlier version of it. Returns the requests for the
     /// earlier version, which are obsolete.
     pub(crate) fn enqueue(&mut self, row: RowKey, row_version: RowVersion, now_us: u64) -> Option<ScoreSet> {

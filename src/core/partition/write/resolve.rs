@@ -42,7 +42,8 @@ impl WritePath<'_> {
             self.detach_idempotency_key(op, effects);
             return Next::Go(Stage::refusal(error));
         }
-        let completion = match self.take_action(op) {
+        let current = self.current_row(op, effects);
+        let completion = match self.take_action(op, current) {
             Ok(Continue(stage)) => return Next::Go(stage),
             Ok(Break(mut completion)) => {
                 self.trace_removal(op, &mut completion);
@@ -56,7 +57,21 @@ impl WritePath<'_> {
         self.append(op, completion, effects)
     }
 
-    fn take_action(&self, op: &Operation) -> Result<ControlFlow<Completion, Stage>> {
+    /// The latest version of an operation's row. An overdue row expires first, so that the operation does not see it (rule 108).
+    #[inline]
+    fn current_row(&mut self, op: &Operation, effects: &mut Vec<Effect>) -> Option<Record> {
+        let map = op.request.map;
+        let row = op.latest_row(&self.log)?;
+        let is_due =
+            self.log.state.store.is_overdue(map, &row) && row.expires_before(self.log.partition_time());
+        if !is_due || !self.view.maps.contains_key(&map) {
+            return Some(row);
+        }
+        self.append_expiry(map, row, effects);
+        op.latest_row(&self.log)
+    }
+
+    fn take_action(&self, op: &Operation, current: Option<Record>) -> Result<ControlFlow<Completion, Stage>> {
         let (log, request, map) = (&self.log, &*op.request, op.request.map);
         let view = self.view.maps.get(&map).ok_or_else(|| {
             let (partition, version) = (log.env.partition, self.view.version);
@@ -66,7 +81,6 @@ impl WritePath<'_> {
             view.map.check_writable()?;
         }
         self.table.ingestion.check_guard(op, log)?;
-        let current = op.latest_row(log);
         if self.is_skipped_by_job(op, current.as_ref())? {
             return Ok(Break(Completion::answer(Ok(Outcome::default()))));
         }

@@ -6,6 +6,7 @@ mod compare;
 mod control;
 mod dice;
 mod eligible;
+mod expiry;
 mod feeds;
 mod fill;
 mod frames;

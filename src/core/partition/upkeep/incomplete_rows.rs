@@ -1,0 +1,73 @@
+//! A new primary's search for the rows that lack a score or its reasons (protocol rules 23 and 79).
+//!
+//! The store counts such rows, so only the maps that have any are scanned. The primary serves meanwhile, and scans about one
+//! shard in a tick. Rows that are written in the meantime enter the queues as usual.
+
+use embergrid_base::{
+    mutant::Mutant,
+    types::{Key, MapId},
+};
+
+use super::queues::ScanBudget;
+use crate::{
+    partition::write::WritePath,
+    store::{Record, SHARDS, Writer},
+};
+
+/// The shards that are still to be scanned, by map and index.
+#[derive(Debug, Default)]
+pub(crate) struct IncompleteRows(Vec<(MapId, usize)>);
+
+impl IncompleteRows {
+    /// The search in the committed rows of a store. It visits none of them yet.
+    pub(crate) fn of(store: &Writer) -> Self {
+        let maps = store.maps().filter(|map| store.has_incomplete_rows(*map));
+        IncompleteRows(maps.flat_map(|map| (0..SHARDS).map(move |shard| (map, shard))).collect())
+    }
+
+    pub(crate) fn next_due_us(&self, now_us: u64) -> Option<u64> {
+        (!self.0.is_empty()).then_some(now_us)
+    }
+
+    /// Scans the next shards, and queues the rows that it finds.
+    pub(crate) fn scan(path: &mut WritePath<'_>) {
+        let mut budget = ScanBudget::default();
+        while !budget.is_spent()
+            && let Some((map, shard)) = path.log.maintenance.incomplete_rows.0.pop()
+        {
+            // The store still has the rows of a map whose drop is not committed yet.
+            if !path.view.maps.contains_key(&map) {
+                continue;
+            }
+
+            let mut found = Vec::new();
+            let visited = path.log.state.store.scan_shard(map, shard, |row| {
+                if row.is_incomplete() {
+                    found.push(row.clone());
+                }
+            });
+            budget.spend(visited);
+
+            for committed in found {
+                if let Some(latest) = path.log.latest_by_key(map, committed.key()) {
+                    enqueue(path, map, &latest);
+                }
+            }
+        }
+    }
+}
+
+/// Queues the latest version of a row for what it lacks. A row that is queued already keeps its requests in flight.
+fn enqueue(path: &mut WritePath<'_>, map: MapId, record: &Record) {
+    let now_us = path.log.env.now.mono_us;
+    let queues = &mut *path.log.maintenance;
+    if !Mutant::ForgetsOwedReasons.is_on() {
+        queues.reasons.note(map, None, Some(record), now_us);
+    }
+
+    let Ok(key) = Key::from_packed(record.key()) else { return };
+    let row = (map, key);
+    if record.unscored() && !queues.rescoring.contains(&row) && !Mutant::ForgetsDebts.is_on() {
+        queues.rescoring.enqueue(row, record.row_version(), now_us);
+    }
+}
