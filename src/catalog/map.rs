@@ -37,6 +37,9 @@ pub struct Map {
     pub kind: MapKind,
     /// The policy for writes at the memory limit.
     pub when_full: WhenFull,
+    /// The limit of its rows and window states in the whole cluster, in bytes.
+    #[serde(default)]
+    pub max_memory: Option<u64>,
     /// Its rolling features.
     pub rolling: Option<Rolling>,
     /// Its labels, context and computed columns.

@@ -41,4 +41,6 @@ pub enum ErrorDetail {
     Reference {},
     /// A batch was refused whole because of its element at this index.
     Element(usize),
+    /// The map of this name has reached its `max_memory`.
+    FullMap(String),
 }

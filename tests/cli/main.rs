@@ -22,6 +22,7 @@ mod history;
 mod inputs;
 mod job;
 mod loads;
+mod max_memory;
 mod misconfiguration;
 mod node;
 mod parameters;

@@ -208,4 +208,10 @@ pub struct MapUsage {
     pub entities: u64,
     /// Bytes of those window states.
     pub window_state_bytes: u64,
+    /// The limit of `bytes` and `window_state_bytes` together; null if the map has none.
+    #[serde(default)]
+    pub max_memory: Option<u64>,
+    /// Whether a node has used up its share of that limit, and refuses writes that add bytes to the map.
+    #[serde(default)]
+    pub full: bool,
 }

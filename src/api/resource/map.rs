@@ -17,6 +17,7 @@ use embergrid_base::{
         enrichment::Enrichment,
         label::time_columns,
         schema_file::{MapFile, WhenFull, check_column, check_letters},
+        size,
     },
     types::{Error, KeyKind, Result, SchemaId, shown_name},
 };
@@ -24,7 +25,7 @@ use embergrid_base::{
 pub(super) type Checked<T> = std::result::Result<T, SpecError>;
 
 /// Rows by key. An existing map takes new nullable columns, new scores, new labels, other rolling features, windows, lookups and
-/// computed columns, a new or extended `rolling.latest`, and other values of `ttl`, `max_idle`, `lateness`, `keep`, `future`, `deadline_ms` and `static`. Any other change
+/// computed columns, a new or extended `rolling.latest`, and other values of `ttl`, `max_idle`, `max_memory`, `lateness`, `keep`, `future`, `deadline_ms` and `static`. Any other change
 /// is a conflict.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
@@ -45,7 +46,11 @@ pub struct MapSpec {
     /// The columns that bindings write. One that is left out stays.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub scores: Vec<ScoreSpec>,
-    /// The treatment of a write at the memory limit.
+    /// The limit of the map's rows and window states in the whole cluster, without backups, such as `2 GiB`. Each node enforces
+    /// the share of the partitions that it leads. By default there is no limit.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub max_memory: Option<String>,
+    /// The treatment of a write at a node's memory limit, or at `max_memory`.
     #[serde(default)]
     pub when_full: WhenFull,
     /// A row expires so long after a put, such as `90d`. By default it never does.
@@ -190,6 +195,7 @@ impl MapSpec {
             computed: ComputedSpec::all(&file.enrichment),
             context: ContextSpec::of(&file.enrichment),
             scores: columns().filter(|column| column.is_score).map(score).collect(),
+            max_memory: file.max_memory.map(size::format),
             when_full: file.when_full,
             ttl: file.expiry.ttl_ms.map(time),
             max_idle: file.expiry.max_idle_ms.map(time),
@@ -231,6 +237,7 @@ impl MapSpec {
             None if self.context.is_none() && self.computed.is_empty() => Enrichment::default(),
             None => return Err(Error::invalid("a plain map has no context and no computed columns").into()),
         };
+        let max_memory = self.max_memory.as_deref().map(size::parse_max_memory).transpose();
         Ok(MapFile {
             map: name.to_owned(),
             key_name: self.key.as_ref().map(|key| key.name.clone()),
@@ -241,6 +248,7 @@ impl MapSpec {
             rolling,
             enrichment,
             expiry: self.expiry()?,
+            max_memory: max_memory.map_err(SpecError::at("max_memory"))?,
         })
     }
 
@@ -448,6 +456,8 @@ scores = [{ name = "malignant", type = "f32" }]
             ("\"id\"", "\"i\\u2066d\"", "s.toml: `i\\u2066d` cannot name a key"),
             ("\"feature\"", "\"plain\"", "s.toml: a plain map has no columns"),
             ("format = 1", "format = 1\nttl = \"0s\"", "s.toml:2: rows would expire at once"),
+            ("format = 1", "format = 1\nmax_memory = \"much\"", "s.toml:2: `much` is not a size"),
+            ("format = 1", "format = 1\nmax_memory = \"0 GB\"", "s.toml:2: the map could hold no row"),
             ("format = 1", "format = 1\nmax_idle = \"5\"", "s.toml:2: `5` is not a length of time"),
             ("key = {", "# {", "s.toml: the key `key` is missing"),
             ("format = 1", "format = 1\nwhen_full = \"evict\"", "s.toml: a feature map does not evict rows"),

@@ -42,6 +42,7 @@ mod schema;
 pub mod schema_file;
 mod ser;
 mod shallow;
+pub mod size;
 pub mod text;
 pub mod tuple;
 

@@ -32,6 +32,9 @@ pub struct MapFile {
     /// When rows expire.
     #[serde(default)]
     pub expiry: Expiry,
+    /// The limit of its rows and window states in the whole cluster, in bytes.
+    #[serde(default)]
+    pub max_memory: Option<u64>,
 }
 
 /// The policy for a write that adds bytes while a node that must store them is at its memory limit.
@@ -41,7 +44,7 @@ pub enum WhenFull {
     /// It is refused.
     #[default]
     Refuse,
-    /// The map, which must be plain, is a cache: its rows that are seldom read are removed for the writes to any map.
+    /// The map, which must be plain, is a cache: its rows that are seldom read are removed for the writes to any map, and to keep it within its `max_memory`.
     Evict,
 }
 
@@ -58,6 +61,7 @@ impl MapFile {
             rolling: None,
             enrichment: Enrichment::default(),
             expiry: Expiry::default(),
+            max_memory: None,
         }
     }
 

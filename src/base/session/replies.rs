@@ -9,7 +9,7 @@ use super::{
 };
 use crate::{
     mutant::Mutant,
-    types::{Class, Error},
+    types::{Class, Error, ErrorDetail},
 };
 
 impl<O: Operation> Session<O> {
@@ -61,7 +61,10 @@ impl<O: Operation> Session<O> {
         let until_us = now_us + delay_us;
         // A retry that is in flight at the deadline turns `overloaded` into an unknown outcome, so it needs time for its reply.
         let reply_us = if is_misrouted { 0 } else { delay_us };
-        if until_us + reply_us >= pending.deadline_us {
+        let is_too_late = until_us + reply_us >= pending.deadline_us;
+        // A full map may stay full for long. Its retries would take up the session's capacity, and so stall other maps.
+        let is_map_full = matches!(refusal.detail.as_deref(), Some(ErrorDetail::FullMap(_)));
+        if is_too_late || is_map_full {
             let error = pending.failure(refusal);
             if let Some(caller) = self.remove(tag) {
                 answers.push((caller, Err(error)));

@@ -4,15 +4,17 @@ use embergrid_base::row::{
     Column, Expiry, duration,
     enrichment::{Enrichment, Lookup},
     rolling_file::{Aggregate, FutureEvents, Rolling},
+    size,
 };
 
 use super::listing;
-use crate::Map;
+use crate::{Map, WhenFull};
 
 /// One sentence for each difference between two definitions of a map.
 pub(crate) fn describe(before: &Map, after: &Map) -> Vec<String> {
     let mut changes =
         vec![columns(before, after), ttl(before.expiry, after.expiry), max_idle(before.expiry, after.expiry)];
+    changes.push(max_memory(before, after));
     if let (Some(old), Some(new)) = (&before.rolling, &after.rolling) {
         let has_quantile = before.features().any(|feature| feature.aggregate == Aggregate::Quantile);
         changes.extend([lateness(old, new), keep(old, new, has_quantile), future(old, new)]);
@@ -48,6 +50,16 @@ fn max_idle(old: Expiry, new: Expiry) -> Option<String> {
         None => "stored rows no longer expire for being idle",
     };
     setting("max_idle", time_or_none(old.max_idle_ms), time_or_none(new.max_idle_ms), effect)
+}
+
+fn max_memory(before: &Map, after: &Map) -> Option<String> {
+    let effect = match (after.max_memory, after.when_full) {
+        (None, _) => "only the memory of the nodes limits the map",
+        (Some(_), WhenFull::Refuse) => "stored rows stay, and writes that add bytes are refused beyond it",
+        (Some(_), WhenFull::Evict) => "stored rows are evicted until the map is within it",
+    };
+    let shown = |map: &Map| map.max_memory.map_or_else(|| "none".to_owned(), size::format);
+    setting("max_memory", shown(before), shown(after), effect)
 }
 
 fn lateness(old: &Rolling, new: &Rolling) -> Option<String> {

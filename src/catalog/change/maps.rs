@@ -71,6 +71,7 @@ pub(super) fn add(catalog: &mut Catalog, file: &MapFile, latest_of: Option<MapId
         has_affinity_index: file.has_affinity_index,
         kind,
         when_full: file.when_full,
+        max_memory: file.max_memory,
         rolling: file.rolling.clone(),
         enrichment: file.enrichment.clone(),
         expiry: file.expiry,
@@ -95,8 +96,8 @@ fn check_key_name(key: Option<&str>, schema: &Schema) -> Result<()> {
     }
 }
 
-/// Applies a file to an existing map: it may add columns and labels, add or retire derived columns, and change settings of expiry,
-/// `[rolling]` and `[context]`. Anything else is a conflict.
+/// Applies a file to an existing map: it may add columns and labels, add or retire derived columns, and change `max_memory` and the settings of
+/// expiry, `[rolling]` and `[context]`. Anything else is a conflict.
 pub(super) fn evolve(catalog: &mut Catalog, map: &Map, file: &MapFile) -> Result<()> {
     let place = format!("map `{}`", map.name);
     check_same_key(map, file).map_err(|error| error.within(&place))?;
@@ -106,7 +107,7 @@ pub(super) fn evolve(catalog: &mut Catalog, map: &Map, file: &MapFile) -> Result
     if map.when_full != file.when_full {
         return Err(Error::conflict(format!("{place} has another `when_full`")).hint(KEEP_HINT));
     }
-    let altered = Map { expiry: file.expiry, ..map.clone() };
+    let altered = Map { expiry: file.expiry, max_memory: file.max_memory, ..map.clone() };
     let (schemas, asked) = match (&map.kind, &file.schema) {
         (MapKind::Plain, None) => {
             replace(catalog, map, altered);

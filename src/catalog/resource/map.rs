@@ -50,6 +50,7 @@ impl Kind for MapSpec {
             rolling: map.rolling.clone(),
             enrichment: map.enrichment.clone(),
             expiry: map.expiry,
+            max_memory: map.max_memory,
         })
     }
 

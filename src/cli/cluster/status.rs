@@ -291,9 +291,20 @@ fn memory_owners(status: &ClusterStatus) -> Table {
 }
 
 fn maps(status: &ClusterStatus) -> Table {
-    let mut maps = Table::new(["MAP", "BYTES OF ROWS", "ENTITIES", "BYTES OF WINDOW STATES"]);
+    let mut maps = Table::new(["MAP", "BYTES OF ROWS", "ENTITIES", "BYTES OF WINDOW STATES", "MAX MEMORY"]);
     for map in &status.maps {
-        maps.row([map.map.clone(), bytes(map.bytes), count(map.entities), bytes(map.window_state_bytes)]);
+        let limit = match map.max_memory {
+            Some(limit) if map.full => format!("{} (full)", bytes(limit)),
+            Some(limit) => bytes(limit),
+            None => String::new(),
+        };
+        maps.row([
+            map.map.clone(),
+            bytes(map.bytes),
+            count(map.entities),
+            bytes(map.window_state_bytes),
+            limit,
+        ]);
     }
     maps
 }
@@ -465,6 +476,8 @@ mod tests {
             bytes: 3 << 29,
             entities: 7,
             window_state_bytes: 5 << 20,
+            max_memory: Some(1 << 30),
+            full: true,
         }];
         let status = ClusterStatus { leader: Some("a".into()), nodes, maps, ..Default::default() };
         let whole = PartitionSummary { total: 9, healthy: 9, ..Default::default() };
@@ -484,9 +497,13 @@ mod tests {
             warnings(&short)
         );
         let text = text(&status);
-        for shown in
-            ["300.00 MiB of 400.00 MiB", "payments  1.50 GiB", "5.00 MiB", "rows 9.00 MiB, queries 1.00 MiB"]
-        {
+        for shown in [
+            "300.00 MiB of 400.00 MiB",
+            "payments  1.50 GiB",
+            "5.00 MiB",
+            "1.00 GiB (full)",
+            "rows 9.00 MiB, queries 1.00 MiB",
+        ] {
             assert!(text.contains(shown), "{shown} is not in\n{text}");
         }
     }

@@ -15,13 +15,13 @@ use embergrid_api::{
         map::{MapSpec, ValueKind},
     },
 };
-use embergrid_base::row::Expiry;
+use embergrid_base::row::{Expiry, size};
 
 /// Create or alter a map: a feature map (typed columns) from its schema file, or a plain map (raw bytes).
 ///
 /// Creating it again with the same definition does nothing. New nullable columns, scores, rolling features, context and computed
 /// columns are added, and a job computes them for the stored rows (lookups only if they are `static`). Rolling features, context and
-/// computed columns that the file lacks are retired. `ttl`, `max_idle`,
+/// computed columns that the file lacks are retired. `ttl`, `max_idle`, `max_memory`,
 /// `lateness`, `keep` and `future` become what the definition says, or their defaults. Any other change is a conflict. The answer
 /// says whether the map was created, altered or unchanged, and what holds for the rows and windows that exist.
 #[derive(Debug, Args)]
@@ -36,6 +36,9 @@ pub(super) struct Create {
     /// A plain map: values are opaque bytes.
     #[arg(long)]
     plain: bool,
+    /// The limit of a plain map's rows in the whole cluster, without backups, such as `2GiB`.
+    #[arg(long, value_name = "SIZE", conflicts_with = "schema", value_parser = size::parse_max_memory)]
+    max_memory: Option<u64>,
     /// A plain map's policy at the memory limit: `refuse` new rows, or `evict` rarely read rows to free memory for any map.
     #[arg(long, value_name = "HOW", conflicts_with = "schema", value_parser = ["refuse", "evict"])]
     when_full: Option<String>,
@@ -85,6 +88,7 @@ impl Create {
     fn plain_schema(&self) -> Option<String> {
         let mut settings = Expiry { ttl_ms: self.ttl, max_idle_ms: self.max_idle }.to_toml();
         settings.extend(self.when_full.iter().map(|how| format!("when_full = \"{how}\"\n")));
+        settings.extend(self.max_memory.map(|bytes| format!("max_memory = \"{}\"\n", size::format(bytes))));
         let map = toml::Value::from(self.map.as_str());
         (!settings.is_empty()).then(|| format!("format = 1\nmap = {map}\nkind = \"plain\"\n{settings}"))
     }

@@ -41,6 +41,7 @@ fn map() -> Map {
         expiry: Default::default(),
         was_rebuilt: false,
         had_expiry: false,
+        max_memory: None,
         erasures: 0,
         latest_of: None,
     }

@@ -88,7 +88,7 @@ pub use scores::{
     unscored::{Cause, Unscored},
 };
 pub use upkeep::eviction::{Evicted, Eviction};
-pub use view::{Cutover, MapView, View, drift::NewLabel, redaction::redact_error};
+pub use view::{Cutover, MapView, View, drift::NewLabel, memory_pool::MemoryPool, redaction::redact_error};
 pub use write::invocation::{ProcessorOutput, ProcessorTask, RowEdit};
 
 pub(crate) use jobs::journal::journalled;

@@ -39,6 +39,7 @@ fn map(key: &str) -> Map {
         expiry: file.expiry,
         was_rebuilt: false,
         had_expiry: false,
+        max_memory: None,
         erasures: 0,
         latest_of: None,
     }

@@ -18,7 +18,7 @@ use crate::{
 use embergrid_base::types::{NodeId, Now, Seq};
 
 /// Rows that are evicted in one tick, about, so that a tick stays short.
-const EVICTED_PER_TICK: usize = 16_384;
+pub(super) const EVICTED_PER_TICK: usize = 16_384;
 /// About what a row takes beside its bytes: its slot in the table, and the allocator's rounding.
 const ROW_OVERHEAD: i64 = 32;
 /// The pause between two background evictions.
@@ -135,7 +135,7 @@ impl Worker {
         let Some(bytes) = self.balances.owed_by(core.configuration()) else { return 0 };
         let uncommitted = Seq(core.position().seq.0 + 1);
         let spares_from = self.balances.debited_from.get(&unit).copied().unwrap_or(uncommitted);
-        let evicted = core.evict(now, Eviction { bytes, spares_from }, &mut self.from_core);
+        let evicted = core.evict(now, Eviction { map: None, bytes, spares_from }, &mut self.from_core);
         if evicted.rows > 0 {
             self.balances
                 .add(core.configuration(), evicted.bytes as i64 + evicted.rows as i64 * ROW_OVERHEAD);

@@ -64,6 +64,8 @@ pub struct Worker {
     pub(super) placement: Arc<Catalog>,
     pub(super) full: FullNodes,
     pub(super) balances: Balances,
+    /// A cache still exceeds its `max_memory`, and the next tick may evict more of it.
+    pub(super) has_caches_to_shrink: bool,
     /// The bytes of rows, as of the last flush.
     pub(super) rows: BytesPerUnit,
     /// The part of those that idempotency keys take.
@@ -109,6 +111,7 @@ impl Worker {
             placement: Arc::default(),
             full: FullNodes::default(),
             balances: Balances::default(),
+            has_caches_to_shrink: false,
             is_durable: false,
             writes: Vec::new(),
             frames: Frames::default(),
@@ -190,6 +193,7 @@ impl Worker {
         if !self.balances.is_empty() {
             self.evict_for_full_nodes(now, effects);
         }
+        self.shrink_caches(now, effects);
         let most = self.setup.limits.node_answer_bytes / self.setup.workers;
         if self.answers.total() > most as u64
             && let Some(unit) = self.answers.largest()
@@ -228,6 +232,7 @@ impl Worker {
         self.stream(now, unit);
         let Some(replica) = &mut self.units[unit].replica else { return };
         self.deadlines.set(unit, replica.core.next_deadline().unwrap_or(u64::MAX));
+        replica.flushed = replica.core.end().seq;
         self.rows.note(unit, replica.core.row_bytes());
         self.keys.note(unit, replica.core.key_bytes());
         if replica.publish_commits() {
@@ -240,6 +245,9 @@ impl Worker {
     /// When to hand in [`Input::Tick`] at the latest, on the clock of `mono_us`; `u64::MAX` if nothing is due. Feeds that are left
     /// are another matter: see [`Worker::has_feeds_left`].
     pub fn next_deadline(&self) -> u64 {
+        if self.has_caches_to_shrink {
+            return 0;
+        }
         let eviction_us = self.balances.next_deadline().unwrap_or(u64::MAX);
         self.deadlines.earliest().min(self.links.next_deadline()).min(eviction_us)
     }

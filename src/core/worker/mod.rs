@@ -29,6 +29,7 @@ mod eviction;
 mod exchanges;
 mod feeds;
 mod frames;
+mod full_caches;
 mod full_nodes;
 mod input;
 mod link;

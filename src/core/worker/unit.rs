@@ -28,11 +28,20 @@ pub(super) struct Replica {
     is_published: bool,
     /// The last committed entry when the feed was last told of one.
     noted: Seq,
+    /// The last entry, committed or not, at the end of the previous tick.
+    pub(super) flushed: Seq,
 }
 
 impl Replica {
     pub(super) fn new(join: JoinId, core: Core, is_durable: bool) -> Self {
-        Replica { join, core, feed: Feed::new(is_durable), is_published: false, noted: Seq(0) }
+        Replica {
+            join,
+            core,
+            feed: Feed::new(is_durable),
+            is_published: false,
+            noted: Seq(0),
+            flushed: Seq(0),
+        }
     }
 
     /// True if entries were committed that the feed is to be served for, and it was not to be served before.

@@ -16,6 +16,7 @@ pub(super) struct Maps {
     map_bytes: Family<Gauge>,
     map_entities: Family<Gauge>,
     map_window_state_bytes: Family<Gauge>,
+    map_max_memory_bytes: Family<Gauge>,
     pub(super) untimely_events: Family<Counter>,
 }
 
@@ -48,6 +49,12 @@ impl Maps {
                 &["map"],
                 Gauge::default,
             ),
+            map_max_memory_bytes: Family::new(
+                "embergrid_map_max_memory_bytes",
+                "This node's share of the map's `max_memory`, which limits the bytes of its rows and window states together.",
+                &["map"],
+                Gauge::default,
+            ),
             untimely_events: Family::new(
                 "embergrid_rolling_untimely_events_total",
                 "Events out of order: `late`, `too_late` for features, or from the `future`.",
@@ -64,7 +71,13 @@ impl Maps {
         maps: impl IntoIterator<Item = (&'a str, u64, MapUsage)>,
     ) {
         self.catalog_version.with(&[]).set(catalog_version);
-        for family in [&self.map_rows, &self.map_bytes, &self.map_entities, &self.map_window_state_bytes] {
+        for family in [
+            &self.map_rows,
+            &self.map_bytes,
+            &self.map_entities,
+            &self.map_window_state_bytes,
+            &self.map_max_memory_bytes,
+        ] {
             family.clear();
         }
         for (map, rows, usage) in maps {
@@ -72,6 +85,9 @@ impl Maps {
             self.map_bytes.with(&[map]).set(usage.row_bytes);
             self.map_entities.with(&[map]).set(usage.entities);
             self.map_window_state_bytes.with(&[map]).set(usage.window_state_bytes);
+            if usage.max_memory_share > 0 {
+                self.map_max_memory_bytes.with(&[map]).set(usage.max_memory_share);
+            }
         }
     }
 
@@ -81,6 +97,7 @@ impl Maps {
         self.map_bytes.write(out)?;
         self.map_entities.write(out)?;
         self.map_window_state_bytes.write(out)?;
+        self.map_max_memory_bytes.write(out)?;
         self.untimely_events.write(out)
     }
 }

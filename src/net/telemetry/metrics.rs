@@ -370,7 +370,13 @@ mod tests {
         model.executed(64, 5, 40);
         model.failed(2);
         metrics.binding("fraud", "payments", 1).count(Outcome::Ok, 64);
-        let usage = crate::telemetry::MapUsage { row_bytes: 100, entities: 2, window_state_bytes: 30 };
+        let usage = crate::telemetry::MapUsage {
+            row_bytes: 100,
+            entities: 2,
+            window_state_bytes: 30,
+            max_memory_share: 200,
+            is_full: false,
+        };
         metrics.observe(7, [("payments", 64, usage)]);
         metrics.observe(8, [("other", 1, usage)]);
         metrics.memory(300, Some(400));
@@ -389,6 +395,7 @@ mod tests {
             "embergrid_map_bytes{map=\"other\"} 100",
             "embergrid_map_entities{map=\"other\"} 2",
             "embergrid_map_window_state_bytes{map=\"other\"} 30",
+            "embergrid_map_max_memory_bytes{map=\"other\"} 200",
             "embergrid_memory_used_bytes 300",
             "embergrid_memory_limit_bytes 400",
         ] {

@@ -14,6 +14,10 @@ pub struct MapUsage {
     pub entities: u64,
     /// The bytes of those window states.
     pub window_state_bytes: u64,
+    /// The share of its `max_memory` that these partitions have, in bytes; 0 without a limit.
+    pub max_memory_share: u64,
+    /// Whether any of these partitions refuses writes because of `max_memory`.
+    pub is_full: bool,
 }
 
 impl AddAssign for MapUsage {
@@ -21,5 +25,7 @@ impl AddAssign for MapUsage {
         self.row_bytes += other.row_bytes;
         self.entities += other.entities;
         self.window_state_bytes += other.window_state_bytes;
+        self.max_memory_share += other.max_memory_share;
+        self.is_full |= other.is_full;
     }
 }

@@ -102,8 +102,15 @@ impl Grid {
                         .iter()
                         .map(|table| reader.bytes(*table).unwrap_or(0))
                         .sum(),
+                    ..MapUsage::default()
                 })
             })?;
+        }
+
+        if let Some(pool) = view.memory_pools.get(&map) {
+            usage.max_memory_share = pool.share();
+            // A node that leads no partition has an empty share, but no write to refuse.
+            usage.is_full = pool.is_full() && self.led().next().is_some() && !view.caches.contains(&map);
         }
         Ok(usage)
     }

@@ -129,9 +129,16 @@ fn add_memory(
         });
     }
     let map = |map: &Arc<Map>| {
-        let telemetry::MapUsage { row_bytes, entities, window_state_bytes } =
+        let telemetry::MapUsage { row_bytes, entities, window_state_bytes, is_full, .. } =
             maps.get(&map.id).copied().unwrap_or_default();
-        MapUsage { map: map.name.clone(), bytes: row_bytes, entities, window_state_bytes }
+        MapUsage {
+            map: map.name.clone(),
+            bytes: row_bytes,
+            entities,
+            window_state_bytes,
+            max_memory: map.max_memory,
+            full: is_full,
+        }
     };
     status.maps = catalog.maps().map(map).collect();
 }

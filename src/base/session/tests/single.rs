@@ -1,6 +1,7 @@
 //! One node.
 
 use super::*;
+use crate::types::ErrorDetail;
 
 fn opened() -> (Rig, LinkId) {
     let mut rig = Rig::new();
@@ -90,6 +91,16 @@ fn an_overloaded_write_is_retried_under_its_number() {
     assert_eq!(rig.session.unanswered(), 0);
     rig.put(1);
     assert_eq!(rig.frame(link), (vec![(0, 2)], 2));
+}
+
+#[test]
+fn a_write_to_a_full_map_is_not_retried() {
+    let (mut rig, link) = opened();
+    rig.put(0);
+    rig.sent(link);
+    let full = refusal(Class::Overloaded).detail(ErrorDetail::FullMap("events".to_owned()));
+    assert_eq!(rig.reply(link, 0, Err(full.clone())), [(caller(0), Err(full))]);
+    assert_eq!(rig.session.unanswered(), 0);
 }
 
 fn classes(answers: Answered) -> Vec<Class> {

@@ -28,6 +28,7 @@ impl Primary<'_> {
         }
         let before = std::mem::replace(&mut self.primary.view, view.clone());
         self.primary.maintenance.idle_rows.cut_over(&view, self.env, &self.state.store);
+        self.primary.head.charges.cut_over(&view, self.env, self.state);
         self.primary.operations.ingestion.cut_over(&view);
         if view.version == self.primary.head.catalog {
             // A previous primary has cut over to this version.

@@ -13,6 +13,7 @@ use smallvec::{SmallVec, smallvec};
 
 use super::{
     admission::{Admission, Cost},
+    charges::Charges,
     entities::PendingEntities,
     pending::{OnCommit, PendingCommits, PendingReply},
 };
@@ -58,6 +59,8 @@ pub(crate) struct LogHead {
     pub(crate) definitions: Definitions,
     /// The window states with all that was admitted.
     pub(crate) entities: PendingEntities,
+    /// The bytes of the maps with a `max_memory`, uncommitted rows included.
+    pub(crate) charges: Charges,
 }
 
 impl LogHead {
@@ -243,6 +246,7 @@ impl LogWriter<'_> {
         for change in &changes {
             self.note_appended(change);
         }
+        self.head.charges.note_appended(&changes, &self.state.store);
         let seq = position.seq;
         let mut entry = Entry { position, time: self.head.time, view: self.head.catalog, answered, changes };
         let committed = self.state.committed().seq;
@@ -330,7 +334,9 @@ impl LogWriter<'_> {
                 }
             }
         }
+        self.head.charges.note_committed(&entry.changes);
         self.state.apply(entry, admitted.as_mut());
+        self.head.charges.update_used(&entry.changes, &self.state.store);
         let mut concerns_outbox = false;
         for change in &entry.changes {
             self.maintenance.note_expiry(change, &self.state.store, entry.time);

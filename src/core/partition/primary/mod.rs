@@ -8,6 +8,7 @@
 //! [`Primary`] itself: dispatch, catalog cut-over, take-over and hand-over of the role.
 
 pub(super) mod admission;
+mod charges;
 mod cutover;
 pub(super) mod deferred;
 pub(super) mod entities;
@@ -24,6 +25,7 @@ use embergrid_base::{
 
 use self::{
     admission::Admission,
+    charges::Charges,
     deferred::DeferredInputs,
     entities::PendingEntities,
     log_writer::{LogHead, LogWriter},
@@ -90,6 +92,7 @@ impl PrimaryState {
                 pending: PendingCommits::default(),
                 definitions: state.window_states.definitions.clone(),
                 entities: PendingEntities::default(),
+                charges: Charges::default(),
             },
             admission: Admission::new(&env.limits),
             operations: OperationTable::default(),

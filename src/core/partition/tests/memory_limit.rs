@@ -117,10 +117,30 @@ fn a_write_is_taken_where_caches_are_evicted() {
 #[test]
 fn rows_whose_removal_is_yet_to_commit_are_not_evicted_again() {
     let mut bench = cache(2, 0..2);
-    let eviction = Eviction { bytes: 1_000, spares_from: Seq(u64::MAX) };
+    let eviction = Eviction { map: None, bytes: 1_000, spares_from: Seq(u64::MAX) };
     let evicted: usize =
         (0..20).map(|_| bench.core.evict(Now::default(), eviction, &mut Vec::new()).rows).sum();
     let lines = acknowledge_all(&mut bench, 2);
     let removed = lines.iter().filter(|line| line.contains("evict k00")).count();
     assert!(removed == evicted && (1..=2).contains(&evicted), "{evicted}: {lines:?}");
+}
+
+#[test]
+fn uncommitted_rows_count_against_max_memory_until_the_primary_is_gone() {
+    let mut bench = Bench::of(2, Limits::default());
+    bench.apply(Command::apply_map(&MapFile { max_memory: Some(20), ..MapFile::plain("limited") }));
+    bench.cut_over();
+    let map = bench.catalog.map("limited").unwrap().id;
+    let pool = bench.core.view().memory_pools[&map].clone();
+
+    (1..=2).for_each(|key| drop(bench.request(cached(map, key))));
+    let excess = pool.excess();
+    assert!(pool.is_full() && bench.core.bytes_of(map) == 0);
+    let mut lines = bench.request(cached(map, 3));
+    lines.extend(acknowledge_all(&mut bench, 2));
+    assert!(lines.iter().any(|line| line.starts_with("reply 3 overloaded: the map `limited`")), "{lines:?}");
+    assert_eq!((pool.excess(), bench.core.bytes_of(map)), (excess, 20 + excess));
+
+    drop(bench);
+    assert_eq!((pool.share(), pool.excess()), (0, 0));
 }

@@ -1,4 +1,5 @@
-//! Eviction: a primary removes rows of a cache to free memory on a full node. Backups get them through the log.
+//! Eviction: a primary removes rows of a cache to free memory on a full node, or to keep the cache within its
+//! `max_memory`. Backups get the removals through the log.
 //!
 //! The [worker](crate::worker) chooses how much is evicted, and in which partitions.
 
@@ -25,6 +26,8 @@ const TRIES: usize = 4;
 /// Asks a primary to evict rows.
 #[derive(Clone, Copy, Debug)]
 pub struct Eviction {
+    /// The cache to evict from. By default it is the largest one of the partition.
+    pub map: Option<MapId>,
     /// The bytes that are wanted. One eviction may free fewer, or a row more.
     pub bytes: u64,
     /// Rows that were written by this entry or later are spared: the eviction frees memory for them.
@@ -41,10 +44,12 @@ pub struct Evicted {
 }
 
 impl WritePath<'_> {
-    /// Removes rows that are seldom read from the largest cache of the partition.
+    /// Removes rows that are seldom read from a cache of the partition.
     pub(crate) fn evict(&mut self, eviction: Eviction, effects: &mut Vec<Effect>) -> Evicted {
         let store = &self.log.state.store;
-        let Some(map) = self.view.caches.iter().copied().max_by_key(|map| store.bytes_of(*map)) else {
+        let caches =
+            self.view.caches.iter().copied().filter(|map| eviction.map.is_none_or(|only| only == *map));
+        let Some(map) = caches.max_by_key(|map| store.bytes_of(*map)) else {
             return Evicted::default();
         };
         let victims = self.victims(map, eviction);

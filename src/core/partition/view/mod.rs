@@ -5,6 +5,7 @@ pub(super) mod drift;
 pub(super) mod entities;
 pub(super) mod latest;
 mod loads;
+pub(super) mod memory_pool;
 pub(super) mod redaction;
 pub(super) mod sources;
 
@@ -42,6 +43,8 @@ pub struct View {
     pub max_idle_ms: BTreeMap<MapId, u64>,
     /// The maps whose rows may be evicted.
     pub caches: Vec<MapId>,
+    /// The pools of the maps with a `max_memory`. They belong to the node, and later versions of the view share them.
+    pub memory_pools: BTreeMap<MapId, Arc<memory_pool::MemoryPool>>,
     /// Whether any map has `[rolling.latest]`.
     pub has_latest_maps: bool,
     /// The open splits of all sources.
@@ -213,12 +216,17 @@ impl View {
         let layouts =
             maps.values().flat_map(|map| map.plans()).map(|(id, plan)| (id, plan.layout.clone())).collect();
         let max_idle_ms = catalog.maps().filter_map(|map| Some((map.id, map.expiry.max_idle_ms?))).collect();
+        let limited = catalog.maps().filter(|map| map.max_memory.is_some());
+        let memory_pools = limited
+            .map(|map| (map.id, self.memory_pools.get(&map.id).cloned().unwrap_or_default()))
+            .collect();
 
         Ok(View {
             version: catalog.version,
             maps,
             layouts,
             max_idle_ms,
+            memory_pools,
             caches: catalog.maps().filter(|map| map.when_full == WhenFull::Evict).map(|map| map.id).collect(),
             has_latest_maps: catalog.maps().any(|map| map.latest_of.is_some()),
             splits: catalog

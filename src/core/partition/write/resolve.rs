@@ -240,9 +240,13 @@ impl WritePath<'_> {
         value: &Bytes,
         lifetime: Lifetime,
     ) -> Result<ControlFlow<Completion, Stage>> {
-        if let Some(node) = self.log.full_node(old.as_ref(), value).filter(|_| op.policy.stores) {
-            return Err(memory_limit_error(node, self.log.env.partition));
+        if op.policy.stores {
+            self.log.head.charges.check(&view.map, old.as_ref(), value)?;
+            if let Some(node) = self.log.full_node(old.as_ref(), value) {
+                return Err(memory_limit_error(node, self.log.env.partition));
+            }
         }
+
         if adds_values(view) || !op.policy.stores {
             return Ok(Continue(Stage::Prepare(Write::new(value.clone(), lifetime, view.clone(), old))));
         }

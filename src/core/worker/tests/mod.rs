@@ -5,6 +5,7 @@ mod cluster;
 mod eviction;
 mod frames;
 mod links;
+mod max_memory;
 mod proposals;
 mod sole;
 mod supervision;

@@ -4,8 +4,7 @@ use std::{fmt, str::FromStr};
 
 use serde::{Deserialize, Serialize};
 
-use super::size;
-use embergrid_base::types::Error;
+use embergrid_base::{row::size, types::Error};
 use embergrid_net::telemetry::available_bytes;
 
 /// The amount of memory that a node may use.

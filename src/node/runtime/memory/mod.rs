@@ -4,7 +4,6 @@ mod definitions;
 mod keys;
 mod limit;
 mod models;
-mod size;
 
 use std::sync::atomic::Ordering;
 

@@ -6,7 +6,7 @@ mod prefetch;
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use embergrid_base::types::{CatalogVersion, JoinId, KeyUser, Now, PartitionId, Position};
+use embergrid_base::types::{CatalogVersion, JoinId, KeyUser, MapId, Now, PartitionId, Position};
 
 pub use self::prefetch::PrefetchStep;
 use super::{env::ReplicaEnv, state::ReplicaState};
@@ -321,6 +321,11 @@ impl Core {
     /// The bytes of all committed rows, and of the answers of idempotency keys: what counts against the memory limit.
     pub fn row_bytes(&self) -> u64 {
         self.state.store.bytes() + self.key_bytes()
+    }
+
+    /// The bytes of the committed rows of one map.
+    pub fn bytes_of(&self, map: MapId) -> u64 {
+        self.state.store.bytes_of(map)
     }
 
     /// About how many bytes idempotency keys and their answers take.

@@ -41,7 +41,10 @@ export function MapTable({ definitions: { maps, bindings }, status }) {
 /** The status leaves out the partitions that nobody serves. */
 function memory({ maps, partitions }, name) {
   const used = maps.find(({ map }) => map === name);
-  return used && partitions.unavailable + partitions.lost === 0 ? bytes(used.bytes + used.window_state_bytes) : html`<span class="null">unknown</span>`;
+  if (!used || partitions.unavailable + partitions.lost > 0) return html`<span class="null">unknown</span>`;
+  const held = bytes(used.bytes + used.window_state_bytes);
+  if (!used.max_memory) return held;
+  return `${held} of ${bytes(used.max_memory)}${used.full ? " (full)" : ""}`;
 }
 
 /**

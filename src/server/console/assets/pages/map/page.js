@@ -35,13 +35,14 @@ function FindRow({ map }) {
 }
 
 function Schema({ map }) {
-  const { ttl, max_idle: maxIdle } = map.spec;
+  const { ttl, max_idle: maxIdle, max_memory: maxMemory } = map.spec;
   const facts = [
     ["Rows", useRowCounts([map.name])(map.name)],
     ["Key", `${map.key.name} (${map.key.type ?? "any type"})`],
     map.entity && ["Partitioned by", map.entity.name],
     ttl && ["Time to live", ttl],
     maxIdle && ["Expires if idle for", maxIdle],
+    maxMemory && ["Memory limit", maxMemory],
     ["Writes", html`<a href=${href(["live"], { map: map.name })}>Watch live</a>`],
   ];
   const columns = [

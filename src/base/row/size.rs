@@ -1,11 +1,13 @@
 //! Parses and formats sizes such as `512 MiB` or `1.5 GB`.
 
+use crate::types::{Error, Result, shown_name};
+
 /// The unit prefixes, in ascending order: the nth stands for 1000^n, or for 1024^n if `i` follows.
 const PREFIXES: [char; 6] = ['K', 'M', 'G', 'T', 'P', 'E'];
 
 /// Parses a decimal number with an optional unit, in any case. Returns bytes, rounded up; `None` if the text
 /// is malformed or the size exceeds `u64`.
-pub(super) fn parse(text: &str) -> Option<u64> {
+pub fn parse(text: &str) -> Option<u64> {
     let text = text.trim();
     let end = text.find(|c: char| !c.is_ascii_digit() && c != '.').unwrap_or(text.len());
     let (number, unit) = text.split_at(end);
@@ -22,6 +24,17 @@ pub(super) fn parse(text: &str) -> Option<u64> {
     u64::try_from(bits.div_ceil(8)).ok()
 }
 
+/// Parses the `max_memory` of a map, and returns bytes.
+pub fn parse_max_memory(text: &str) -> Result<u64> {
+    match parse(text) {
+        Some(0) => Err(Error::invalid("the map could hold no row")
+            .hint("leave `max_memory` out for a map without a limit")),
+        Some(bytes) => Ok(bytes),
+        None => Err(Error::invalid(format!("`{}` is not a size", shown_name(text)))
+            .hint("write for example `512 MiB` or `2 GB`")),
+    }
+}
+
 /// The bits in an upper-case unit: an optional prefix, then `B`, `BIT`, `BITS`, or nothing for bytes.
 fn unit_bits(unit: &str) -> Option<u128> {
     let prefixed = (1..).zip(PREFIXES).find_map(|(power, prefix)| {
@@ -36,7 +49,7 @@ fn unit_bits(unit: &str) -> Option<u128> {
 }
 
 /// Formats a size exactly, in the largest unit that divides it.
-pub(super) fn format(bytes: u64) -> String {
+pub fn format(bytes: u64) -> String {
     let units = (1..)
         .zip(PREFIXES)
         .flat_map(|(power, prefix)| [(1000_u64.pow(power), prefix, ""), (1024_u64.pow(power), prefix, "i")]);
