@@ -14,8 +14,11 @@
 //! Each write returns the value before it, which must be that of the last acknowledged write of its key; after the last
 //! round another client reads every key. Writes that were refused are counted, and may have taken effect or not.
 //!
+//! With `--rows N`, it compares two such clusters instead: see [`sizes`].
+//!
 //! ```sh
 //! cargo bench --bench failover -- --kills 50 --json
+//! cargo bench --bench failover -- --rows 10000000 --rounds 3
 //! EMBERGRID_NODE__BACKUP_COUNT=2 EMBERGRID_NODE__MIN_IN_SYNC=2 cargo bench --bench failover    # as the compose cluster
 //! ```
 
@@ -26,6 +29,7 @@ mod figures;
 mod harness;
 mod keys;
 mod ledger;
+mod sizes;
 mod target;
 mod waits;
 mod writers;
@@ -37,7 +41,7 @@ use cluster::{Cluster, wait_until};
 use figures::Kill;
 use harness::{Arguments, Cell, Payments, Report};
 use target::{Target, is_healthy};
-use writers::Writers;
+use writers::{Totals, Writers};
 
 /// Payments in the file.
 const ROWS: u64 = 1_000;
@@ -48,20 +52,20 @@ const CALM: Duration = Duration::from_secs(1);
 
 fn main() {
     let arguments = Arguments::read();
+    if let Some(rows) = arguments.rows {
+        return sizes::compare(rows / arguments.divisor, &arguments);
+    }
+
     let kills = arguments.kills / arguments.divisor;
     let mut cluster = Cluster::found(&[]);
-    let payments = Payments::prepare(ROWS);
-    Payments::deploy(&cluster.nodes[0]);
-    Payments::bind(&cluster.nodes[0]);
-    let partitions = cluster.wait_for("the cluster is healthy", false, is_healthy).partitions.total;
-    let partitions = u16::try_from(partitions).expect("few");
-    let writers = cluster.runtime.block_on(Writers::start(&cluster.client, &payments, partitions));
-    let writers = writers.expect("the map was created");
-    let killed: Vec<Kill> = (0..kills).map(|kill| cluster.kill_one(&writers, kill, kills)).collect();
-    let totals = cluster.runtime.block_on(async {
-        let reader = cluster.connect().await;
-        writers.stop(&reader).await.expect("every key can be read")
-    });
+    let writers = cluster.start_writers(&Payments::prepare(ROWS));
+    let kill_one = |kill| {
+        std::thread::sleep(CALM);
+        let target = cluster.next_target(kill);
+        cluster.kill_one(&writers, target, &format!("kill {} of {kills}", kill + 1))
+    };
+    let killed: Vec<Kill> = (0..kills).map(kill_one).collect();
+    let totals = cluster.stop_writers(writers);
 
     let mut report = Report::new("failover");
     figures::add(&mut report, &killed);
@@ -75,10 +79,31 @@ fn main() {
 }
 
 impl Cluster {
-    /// Kills a node, and has it back.
-    fn kill_one(&mut self, writers: &Writers, kill: u64, of: u64) -> Kill {
-        std::thread::sleep(CALM);
-        let target = Target::choose(&self.wait_for("the cluster is healthy", false, is_healthy), kill);
+    /// Deploys the model, and starts a caller for each partition.
+    fn start_writers(&self, payments: &Payments) -> Writers {
+        Payments::deploy(&self.nodes[0]);
+        Payments::bind(&self.nodes[0]);
+        let partitions = self.wait_for("the cluster is healthy", false, is_healthy).partitions.total;
+        let partitions = u16::try_from(partitions).expect("few");
+        let writers = self.runtime.block_on(Writers::start(&self.client, payments, partitions));
+        writers.expect("the map was created")
+    }
+
+    /// Stops the callers, and reads their keys back.
+    fn stop_writers(&self, writers: Writers) -> Totals {
+        self.runtime.block_on(async {
+            let reader = self.connect().await;
+            writers.stop(&reader).await.expect("every key can be read")
+        })
+    }
+
+    /// The node that the kill with this number hits.
+    fn next_target(&self, kill: u64) -> Target {
+        Target::choose(&self.wait_for("the cluster is healthy", false, is_healthy), kill)
+    }
+
+    /// Kills a node at once, and has it back.
+    fn kill_one(&mut self, writers: &Writers, target: Target, label: &str) -> Kill {
         let node = self.nodes.iter().position(|node| node.address() == target.address);
         let node = node.expect("a node of ours");
         writers.waits(|waits| waits.begin(now()));
@@ -102,9 +127,8 @@ impl Cluster {
         let Target { name, leads_control, primaries, .. } = target;
         let role = if leads_control { "the control leader, " } else { "" };
         eprintln!(
-            "kill {} of {of}: {name} ({role}primary of {primaries}): callers waited {:.2} s at most, {slow} of them \
+            "{label}: {name} ({role}primary of {primaries}): callers waited {:.2} s at most, {slow} of them \
              over {SLOW:?}; healthy {:.1?} after its start, waits of {wait_at_return:.0?} meanwhile",
-            kill + 1,
             wait.as_secs_f64(),
             restarted.elapsed()
         );

@@ -11,7 +11,7 @@ pub(crate) enum Format {
     Markdown,
 }
 
-/// `--json`, `--markdown`, `--rounds N`, `--kills N`, `--moves N`, `--quick`; what cargo adds by itself is passed over.
+/// `--json`, `--markdown`, `--rounds N`, `--kills N`, `--moves N`, `--rows N`, `--quick`; what cargo adds by itself is passed over.
 pub(crate) struct Arguments {
     /// How the report is printed.
     pub(crate) format: Format,
@@ -19,6 +19,8 @@ pub(crate) struct Arguments {
     pub(crate) rounds: usize,
     /// How often `failover` kills a node.
     pub(crate) kills: u64,
+    /// If given, `failover` compares a cluster with so many expiring rows with an empty one.
+    pub(crate) rows: Option<u64>,
     /// How much `migration` moves.
     pub(crate) moves: u64,
     /// Divides the work: 1 in full, more for a look.
@@ -33,18 +35,20 @@ impl Arguments {
 
     /// Reads these words. A later option overrides an earlier one.
     pub(crate) fn parse(mut words: impl Iterator<Item = String>) -> Self {
-        let mut read = Self { format: Format::Text, rounds: 5, kills: 50, moves: 300, divisor: 1 };
+        let mut read =
+            Self { format: Format::Text, rounds: 5, kills: 50, rows: None, moves: 300, divisor: 1 };
         while let Some(word) = words.next() {
             match word.as_str() {
                 "--json" => read.format = Format::Json,
                 "--markdown" => read.format = Format::Markdown,
                 "--rounds" => read.rounds = words.next().and_then(|n| n.parse().ok()).expect("--rounds N"),
                 "--kills" => read.kills = words.next().and_then(|n| n.parse().ok()).expect("--kills N"),
+                "--rows" => read.rows = Some(words.next().and_then(|n| n.parse().ok()).expect("--rows N")),
                 "--moves" => read.moves = words.next().and_then(|n| n.parse().ok()).expect("--moves N"),
                 "--quick" => (read.rounds, read.divisor) = (1, 10),
                 "--bench" => {}
                 other => panic!(
-                    "unknown argument {other}: known are --json, --markdown, --rounds N, --kills N, --moves N, --quick"
+                    "unknown argument {other}: known are --json, --markdown, --rounds N, --kills N, --moves N, --rows N, --quick"
                 ),
             }
         }
