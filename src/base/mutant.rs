@@ -327,6 +327,16 @@ mutants! {
     /// Rule 49: a node whose disk stays full or hangs stays in sync.
     KeepsFaultyDisk,
 
+    // Bad network links.
+    /// Rule 105: a control leader at one end of a bad link stays the leader.
+    LeadsAcrossBadLink,
+    /// Rule 106: no node is drained because of a bad link.
+    IgnoresBadLinks,
+    /// Rule 106: a node that is drained because of a bad link leaves the partitions of which it has the last copy.
+    DrainsLastCopy,
+    /// Rule 106: a partition gets a learner that its primary cannot reach.
+    FillsAcrossBadLink,
+
     // Context.
     /// Rule 60: a read that is missed gives the values of an entity without events.
     ZeroForMissedRead,

@@ -16,7 +16,44 @@ impl Catalog {
         let held: Vec<Option<Holders>> = self.configurations.iter().map(|held| self.holders(held)).collect();
         let staying = self.staying();
         let crowded = if self.restart.is_some() { &staying } else { crowded };
-        rebalance(&staying, crowded, &self.zones(), self.replicas_wanted(), &held)
+        let planned = rebalance(&staying, crowded, &self.zones(), self.replicas_wanted(), &held);
+
+        let possible = planned.into_iter().filter_map(|(partition, planned)| {
+            let held = self.configuration(partition)?;
+            Some((partition, self.around_bad_links(held, planned, &staying, crowded)?))
+        });
+        possible.collect()
+    }
+
+    /// The move to make in place of a planned one, because the plan knows nothing of bad links (rule 106).
+    fn around_bad_links(
+        &self,
+        held: &Configuration,
+        planned: Move,
+        staying: &BTreeSet<NodeId>,
+        crowded: &BTreeSet<NodeId>,
+    ) -> Option<Move> {
+        let (Move::Add(target) | Move::HandOver(target)) = planned else { return Some(planned) };
+        let primary = held.primary_node()?;
+
+        if !self.is_cut(primary, target) {
+            // With three copies on three nodes, only the node between the two ends of the link can keep all in sync.
+            let loses_copy = planned == Move::HandOver(target)
+                && staying.contains(&primary)
+                && staying.len() < self.replicas_wanted()
+                && held.in_sync.iter().any(|replica| self.is_cut(target, replica.node));
+            return (!loses_copy).then_some(planned);
+        }
+
+        // The drained primary cannot reach the target, so the partition goes there by way of a node that it reaches.
+        let reachable = || staying.iter().copied().filter(|node| !self.is_cut(primary, *node));
+        if let Some(backup) =
+            reachable().find(|node| held.in_sync.iter().any(|replica| replica.node == *node))
+        {
+            return Some(Move::HandOver(backup));
+        }
+        let holders = held.nodes();
+        reachable().find(|node| !holders.contains(node) && !crowded.contains(node)).map(Move::Add)
     }
 
     /// Whether a draining node can be stopped without harm. It must be primary of no partition. And each

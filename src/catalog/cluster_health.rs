@@ -5,7 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::{Catalog, Configuration, Health, Member, voters};
+use super::{Catalog, Configuration, Health, Member, supervisor::NetworkLink, voters};
 use embergrid_base::types::{NodeId, PartitionId};
 
 /// A node's observations that are not in the catalog.
@@ -25,6 +25,8 @@ pub struct Observations {
     pub lacks_voter: bool,
     /// The other members to which this node has no connection. They may have failed a moment ago.
     pub unreached: BTreeSet<NodeId>,
+    /// The bad network links between live nodes.
+    pub bad_links: BTreeSet<NetworkLink>,
 }
 
 /// The state of a node.
@@ -38,6 +40,8 @@ pub enum NodeState {
     Drained,
     /// Its disk is full or hangs: other nodes take over its partitions until the disk recovers.
     DiskFault,
+    /// It cannot reach some live nodes: other nodes take over its partitions until its links work again.
+    LinkFault,
     /// It has stopped for a planned restart, and the cluster waits for it.
     Restarting,
     /// It has failed.
@@ -56,6 +60,7 @@ pub struct ClusterHealth {
     voters: BTreeSet<NodeId>,
     pub(super) lacks_voter: bool,
     pub(super) unreached: BTreeSet<NodeId>,
+    bad_links: BTreeSet<NetworkLink>,
 }
 
 impl NodeState {
@@ -66,6 +71,7 @@ impl NodeState {
             NodeState::Draining => "draining",
             NodeState::Drained => "drained",
             NodeState::DiskFault => "disk_fault",
+            NodeState::LinkFault => "link_fault",
             NodeState::Restarting => "restarting",
             NodeState::Down => "down",
             NodeState::Left => "left",
@@ -74,7 +80,14 @@ impl NodeState {
 
     /// Whether the node runs.
     pub fn is_up(self) -> bool {
-        matches!(self, NodeState::Up | NodeState::Draining | NodeState::Drained | NodeState::DiskFault)
+        matches!(
+            self,
+            NodeState::Up
+                | NodeState::Draining
+                | NodeState::Drained
+                | NodeState::DiskFault
+                | NodeState::LinkFault
+        )
     }
 }
 
@@ -98,7 +111,13 @@ impl ClusterHealth {
             is_serving: served.contains(&true),
             voters: observed.voters.clone(),
             lacks_voter: observed.lacks_voter,
-            unreached: observed.unreached.clone(),
+            unreached: observed
+                .unreached
+                .iter()
+                .copied()
+                .filter(|node| !observed.has_bad_link(*node))
+                .collect(),
+            bad_links: observed.bad_links.clone(),
         }
     }
 
@@ -134,6 +153,11 @@ impl ClusterHealth {
             .collect()
     }
 
+    /// The bad network links between live nodes.
+    pub fn bad_links(&self) -> &BTreeSet<NetworkLink> {
+        &self.bad_links
+    }
+
     /// The health of each partition.
     pub fn partitions(&self) -> &[Health] {
         &self.partitions
@@ -160,9 +184,15 @@ impl Observations {
         held.in_sync.iter().any(|replica| self.full_disks.contains(&replica.node))
     }
 
+    fn has_bad_link(&self, node: NodeId) -> bool {
+        self.bad_links.iter().any(|link| link.ends().contains(&node))
+    }
+
     fn state(&self, catalog: &Catalog, member: &Member) -> NodeState {
         let node = member.node.id;
-        let is_away = !member.is_up() || self.silent.contains(&node);
+        // A node behind a bad link is silent here, but others reach it.
+        let has_failed = self.silent.contains(&node) && !self.has_bad_link(node);
+        let is_away = !member.is_up() || has_failed;
         if catalog.has_left(member) {
             NodeState::Left
         } else if is_away && catalog.is_restarting(node) {
@@ -171,8 +201,10 @@ impl Observations {
             NodeState::Down
         } else if member.stays() {
             NodeState::Up
-        } else if !member.draining {
+        } else if !member.draining && member.has_disk_fault {
             NodeState::DiskFault
+        } else if !member.draining {
+            NodeState::LinkFault
         } else if catalog.is_safe_to_stop(node) && !self.needed_voters.contains(&node) {
             NodeState::Drained
         } else {

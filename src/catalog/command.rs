@@ -72,6 +72,15 @@ pub enum Command {
         /// The incarnation that sends the command.
         incarnation: Incarnation,
     },
+    /// Drains a node because of bad network links, or ends that drain. It stays up, and leaves no in-sync set by this command.
+    SetLinkFault {
+        /// The node.
+        node: NodeId,
+        /// Its present incarnation.
+        incarnation: Incarnation,
+        /// The nodes that it cannot reach. An empty set ends the drain.
+        cut_from: BTreeSet<NodeId>,
+    },
     /// Removes a member that is down and has no last copy. If it starts again, it joins as a new member.
     ForgetNode {
         /// The node.

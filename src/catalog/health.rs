@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use super::{Catalog, Configuration, Member};
 use embergrid_base::{
+    mutant::Mutant,
     topology::{Loads, Zones},
     types::NodeId,
 };
@@ -79,6 +80,26 @@ impl Catalog {
     pub fn staying(&self) -> BTreeSet<NodeId> {
         let staying = self.members.values().filter(|member| member.stays());
         staying.map(|member| member.node.id).collect()
+    }
+
+    /// The names of these nodes, as a list for a message. A node that is no longer a member is named by its id.
+    pub fn names(&self, nodes: &BTreeSet<NodeId>) -> String {
+        let name = |node: &NodeId| match self.member(*node) {
+            Some(member) => member.node.name.clone(),
+            None => node.to_string(),
+        };
+        nodes.iter().map(name).collect::<Vec<_>>().join(", ")
+    }
+
+    /// Whether one of two nodes is drained because of a bad link to the other.
+    pub(super) fn is_cut(&self, one: NodeId, other: NodeId) -> bool {
+        let names = |node, peer| self.member(node).is_some_and(|member| member.cut_from.contains(&peer));
+        (names(one, other) || names(other, one)) && !Mutant::FillsAcrossBadLink.is_on()
+    }
+
+    /// Whether a bad link keeps the primary of a partition from replicating to a node.
+    pub(super) fn is_cut_from_primary(&self, held: &Configuration, node: NodeId) -> bool {
+        held.primary_node().is_some_and(|primary| self.is_cut(primary, node))
     }
 
     /// The zone in which a partition has several in-sync replicas, if there is one. A move that is under way may add one

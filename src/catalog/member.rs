@@ -1,5 +1,7 @@
 //! The members of the cluster.
 
+use std::collections::BTreeSet;
+
 use serde::{Deserialize, Serialize};
 
 use super::{ConnectorSupport, Durability, Format};
@@ -44,6 +46,10 @@ pub struct Member {
     pub draining: bool,
     /// Whether its disk is full or hangs: it has left every partition that has another in-sync replica.
     pub has_disk_fault: bool,
+    /// The nodes that it cannot reach, if it is drained because of that (rule 106). It is empty otherwise, also if the node
+    /// at the other end of its bad link is drained.
+    #[serde(default)]
+    pub cut_from: BTreeSet<NodeId>,
     /// Whether one of its replicas has lacked committed entries, so that its data directory is an old copy (rule 46).
     pub is_stale: bool,
 }
@@ -68,6 +74,7 @@ impl Member {
             state: MemberState::Up,
             draining: false,
             has_disk_fault: false,
+            cut_from: BTreeSet::new(),
             is_stale: false,
         }
     }
@@ -82,8 +89,18 @@ impl Member {
         self.state == MemberState::Up
     }
 
-    /// Whether it may get replicas: it is up, it is not draining, and its disk is healthy.
+    /// Whether it is up, and not drained because of a bad link to `node`. That node treats it as down otherwise.
+    pub fn is_up_for(&self, node: NodeId) -> bool {
+        self.is_up() && !self.cut_from.contains(&node)
+    }
+
+    /// Whether it is drained because of a bad network link.
+    pub fn has_link_fault(&self) -> bool {
+        !self.cut_from.is_empty()
+    }
+
+    /// Whether it may get replicas: it is up, it is not draining, and neither its disk nor a link has a fault.
     pub fn stays(&self) -> bool {
-        self.is_up() && !self.draining && !self.has_disk_fault
+        self.is_up() && !self.draining && !self.has_disk_fault && !self.has_link_fault()
     }
 }

@@ -196,7 +196,7 @@ pub fn lacks_voter(voters: &[BTreeSet<NodeId>], catalog: &Catalog, silent: &BTre
     let standing = |member: &Member| match member.is_up() && !silent.contains(&member.node.id) {
         false => Standing::Silent,
         // It gets no vote, and counts while it has one.
-        true if member.draining => Standing::Behind,
+        true if member.draining || member.has_link_fault() => Standing::Behind,
         true => Standing::Ready,
     };
     let members: BTreeMap<_, _> =

@@ -8,23 +8,31 @@
 
 use super::election_timer::REPLACED_STEPS;
 
-/// The time for which a leader keeps sending without responses from a majority: 500 ms.
+/// The time for which a new or resuming leader sends without responses from a majority: 500 ms.
 const SENDING_STEPS: u32 = 10;
+/// The same for a leader that had such responses. They count as recent for 300 ms, so it also sends for 500 ms in all.
+const GRACE_STEPS: u32 = 4;
 /// The pause that follows, long enough for the followers to elect a new leader.
-const SILENT_STEPS: u32 = REPLACED_STEPS + SENDING_STEPS;
+pub(super) const SILENT_STEPS: u32 = REPLACED_STEPS + SENDING_STEPS;
 
 /// Decides whether a leader may send heartbeats and entries.
 #[derive(Debug, Default)]
 pub(super) struct CheckQuorum {
-    /// Steps since a majority last responded.
+    /// The position in the cycle of sending and silence. It advances while no majority responds.
     unanswered: u32,
 }
 
 impl CheckQuorum {
+    /// Starts over, because this node is not the leader.
+    pub(super) fn reset(&mut self) {
+        self.unanswered = 0;
+    }
+
     /// Advances one step. `answers` is whether a majority has responded recently. Returns whether the leader
     /// may send during the next step.
     pub(super) fn step(&mut self, answers: bool) -> bool {
-        self.unanswered = if answers { 0 } else { self.unanswered.saturating_add(1) };
+        self.unanswered =
+            if answers { SENDING_STEPS - GRACE_STEPS } else { self.unanswered.saturating_add(1) };
         self.unanswered % (SENDING_STEPS + SILENT_STEPS) < SENDING_STEPS
     }
 }
@@ -48,6 +56,7 @@ mod tests {
         let mut check_quorum = CheckQuorum::default();
         while check_quorum.step(false) {}
         assert!(check_quorum.step(true));
-        assert!((1..SENDING_STEPS).all(|_| check_quorum.step(false)));
+        assert!((1..GRACE_STEPS).all(|_| check_quorum.step(false)));
+        assert!(!check_quorum.step(false));
     }
 }

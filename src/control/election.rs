@@ -13,6 +13,7 @@ use serde::{Deserialize, Serialize};
 use tokio::task::JoinSet;
 
 use super::{
+    abdication::Abdication,
     check_quorum::CheckQuorum,
     data_dir::random,
     election_timer::STEP_MS,
@@ -94,17 +95,24 @@ pub(super) fn answer(group: &Arc<Group>, net: &Net) {
 }
 
 /// Runs the election timer until the group shuts down. On the leader, it sends the heartbeats, and clears `may_send` if no majority
-/// responds or the leader is no longer a voter, so that another node gets elected.
+/// responds, or the leader is no longer a voter or avoids leading, so that another node gets elected.
 pub(super) async fn watch(group: Weak<Group>, may_send: Arc<AtomicBool>) {
     let mut check_quorum = CheckQuorum::default();
+    let mut abdication = Abdication::new();
     // Time for which this process was paused does not count as silence of the leader.
     let mut steps = on_beat(Duration::from_millis(STEP_MS));
     for step in 0_u64.. {
         steps.tick().await;
         let Some(group) = group.upgrade() else { return };
         let leads = group.leads();
-        let has_quorum = check_quorum.step(!leads || group.is_answered());
-        may_send.store(has_quorum && !(leads && group.has_handed_over_vote()), Ordering::Relaxed);
+        if !leads {
+            check_quorum.reset();
+        }
+        let has_quorum = check_quorum.step(leads && group.is_answered());
+        let abdicates = abdication.step(leads && group.election_timer.lock().avoids_leading());
+        let steps_down = abdicates || (leads && group.has_handed_over_vote());
+        may_send.store(has_quorum && !steps_down, Ordering::Relaxed);
+
         if leads {
             if step.is_multiple_of(HEARTBEAT_MS / STEP_MS) {
                 // Fails only once Raft has stopped.

@@ -20,6 +20,8 @@ pub(super) const LEASE_STEPS: u32 = 7;
 const JITTER_STEPS: u32 = 3;
 /// The time allowed for an election, after this node has started one or granted a pre-vote.
 const ELECTING_STEPS: u32 = 5;
+/// The head start that a node which avoids leading gives to the other candidates.
+const HEAD_START_STEPS: u32 = 2 * ELECTING_STEPS;
 /// The time within which a silent leader is replaced, if the others can elect one.
 pub(super) const REPLACED_STEPS: u32 = LEASE_STEPS + JITTER_STEPS + ELECTING_STEPS;
 
@@ -32,6 +34,8 @@ pub(super) struct ElectionTimer {
     /// Steps until the next pre-vote. Counts down only after the lease has expired.
     wait: u32,
     is_asking: bool,
+    /// Another voter would be a better leader (protocol rule 105).
+    avoids_leading: bool,
     /// The log was read from disk, and no leader has confirmed yet that it is complete (protocol rule 47).
     is_unverified: bool,
     /// The last entry that another node has reported as committed, and that node.
@@ -52,12 +56,29 @@ impl ElectionTimer {
             silent: 0,
             wait: jitter(random),
             is_asking: false,
+            avoids_leading: false,
             is_unverified: has_restarted,
             committed: None,
             has_refused: false,
             patience,
             waited: None,
         }
+    }
+
+    /// Sets whether this node lets other candidates go first. It still stands if none of them is elected.
+    pub(super) fn avoid_leading(&mut self, avoids: bool) {
+        self.avoids_leading = avoids;
+    }
+
+    /// Whether another voter would be a better leader.
+    pub(super) fn avoids_leading(&self) -> bool {
+        self.avoids_leading
+    }
+
+    /// Draws the steps until the next pre-vote.
+    fn delay(&self, random: u64) -> u32 {
+        let head_start = if self.avoids_leading { HEAD_START_STEPS } else { 0 };
+        jitter(random) + head_start
     }
 
     /// Records that this node has every entry that a leader has committed.
@@ -96,7 +117,7 @@ impl ElectionTimer {
     /// Resets the timer on contact with the leader.
     pub(super) fn heard(&mut self, random: u64) {
         self.silent = 0;
-        self.wait = jitter(random);
+        self.wait = self.delay(random);
         self.is_asking = false;
         self.waited = None;
     }
@@ -124,7 +145,7 @@ impl ElectionTimer {
         let stands = self.is_asking && would_win;
         if self.is_asking {
             self.is_asking = false;
-            self.wait = jitter(random).saturating_add(if stands { ELECTING_STEPS } else { 0 });
+            self.wait = self.delay(random).saturating_add(if stands { ELECTING_STEPS } else { 0 });
         }
         stands
     }
@@ -137,7 +158,7 @@ impl ElectionTimer {
         let would = self.has_lost_leader() && has_as_much && !goes_first;
         if would {
             self.is_asking = false;
-            self.wait = ELECTING_STEPS.saturating_add(jitter(random));
+            self.wait = ELECTING_STEPS.saturating_add(self.delay(random));
         }
         would
     }
@@ -182,6 +203,15 @@ mod tests {
         assert_eq!(steps(&mut timer, 40), Some(ELECTING_STEPS + 3));
         timer.heard(0);
         assert!(!timer.finish_pre_vote(true, 0));
+    }
+
+    #[test]
+    fn a_node_that_avoids_leading_asks_after_the_others() {
+        let mut timer = node(1);
+        timer.avoid_leading(true);
+        timer.heard(0);
+        assert_eq!(steps(&mut timer, REPLACED_STEPS), None);
+        assert!(steps(&mut timer, 40).is_some(), "it stands if no other node is elected");
     }
 
     #[test]

@@ -227,10 +227,12 @@ impl Control {
     }
 
     /// The voters without which the group would lose its quorum, given the `silent` nodes. Nodes that the
-    /// catalog marks as down count as absent too: one that has just exited may not be silent yet.
+    /// catalog marks as down count as absent too: one that has just exited may not be silent yet. So do nodes
+    /// with a link fault, which may be unable to vote with the rest.
     pub fn needed_voters(&self, silent: &BTreeSet<NodeId>) -> BTreeSet<NodeId> {
         let catalog = self.catalog();
-        let staying = catalog.members().filter(|member| member.is_up() && !member.draining);
+        let staying =
+            catalog.members().filter(|member| member.is_up() && !member.draining && !member.has_link_fault());
         let staying = staying.map(|member| member.node.id).filter(|node| !silent.contains(node)).collect();
         let configs = self.group.voter_sets();
         let mut needed = voters::needed(&configs, &staying);
@@ -248,6 +250,12 @@ impl Control {
     /// Gives up this node's vote even if it still holds replicas, because it is about to exit.
     pub fn resign(&self) {
         self.group.has_resigned.store(true, Ordering::Relaxed);
+    }
+
+    /// Sets whether another voter would be a better leader. If so, this node steps down, and lets the others go first in
+    /// elections.
+    pub fn avoid_leading(&self, avoids: bool) {
+        self.group.election_timer.lock().avoid_leading(avoids);
     }
 
     /// The leader; `None` during an election, or while it has no quorum.

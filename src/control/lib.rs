@@ -21,6 +21,7 @@
 //! crate that uses them, so the public functions return boxed futures, and [`MetadataJson`] encodes metadata
 //! for other crates.
 
+mod abdication;
 mod administrator;
 mod blobs;
 mod bootstrap;

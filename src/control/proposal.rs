@@ -17,7 +17,7 @@ use super::{
     leadership::leader_replaced,
 };
 use embergrid_base::types::{Backoff, CallError, Error, NodeId, Result};
-use embergrid_catalog::{Catalog, Command, Response, Restart, Submission, SubmissionId};
+use embergrid_catalog::{Catalog, Command, Response, Restart, Step, Submission, SubmissionId};
 use embergrid_net::{Call, Net};
 
 /// The time for which a proposal is retried.
@@ -29,6 +29,8 @@ const APPLY_TIMEOUT: Duration = Duration::from_secs(10);
 /// The number of attempts to confirm leadership. openraft ignores responses that take longer than a heartbeat
 /// interval, which happens on a busy machine.
 const CONFIRMATIONS: u32 = 3;
+/// The timeout of a [`Ping`].
+const PING_TIMEOUT: Duration = Duration::from_secs(1);
 /// The delays between attempts. A change of leader ends a delay early.
 const RETRY: Backoff = Backoff::new(Duration::from_millis(50), Duration::from_millis(200));
 /// The maximum size of a command: a log entry must fit into one message.
@@ -56,8 +58,18 @@ impl Call for Propose {
     type Answer = Outcome;
 }
 
+/// A round trip to the leader, which shows that the caller still receives packets.
+#[derive(Serialize, Deserialize)]
+struct Ping;
+
+impl Call for Ping {
+    const NAME: &'static str = "control.ping";
+    type Answer = ();
+}
+
 /// Registers the handler of proposals from other nodes.
 pub(super) fn answer(group: &Arc<Group>, net: &Net) {
+    group.answer(net, async |group, from, Ping| group.belongs(from));
     group.answer(net, async |group, from, Propose(Json(submission))| {
         group.belongs(from)?;
         Ok(group.commit(submission).await)
@@ -143,10 +155,19 @@ impl Group {
         let seen = self.seen();
         let to = hint.or_else(|| self.leader()).filter(|node| seen.contains_key(node));
         let (Some(to), Some(net)) = (to, &self.net) else { return Outcome::Elsewhere(None, no_leader()) };
+        let needs_ping = submission.command().is_some_and(blames_silence);
         let proposal = Propose(Json(submission));
+        let call = async {
+            // A node that sends but does not receive finds all its backups silent. If it could remove them, it would
+            // be left with the last copies, and no other node could take over (protocol rule 107).
+            if needs_ping && let Err(error) = net.call(to, &Ping, PING_TIMEOUT).await {
+                return Ok(Outcome::Elsewhere(None, error));
+            }
+            net.call(to, &proposal, COMMIT_TIMEOUT + APPLY_TIMEOUT).await
+        };
         // The connection to a paused or partitioned leader times out long after a new leader is elected.
         let answer = tokio::select! {
-            answer = net.call(to, &proposal, COMMIT_TIMEOUT + APPLY_TIMEOUT) => answer,
+            answer = call => answer,
             () = leader_replaced(self.leadership.clone(), to, term) => {
                 Err(Error::unavailable(format!("node {to} is no longer the leader of the control group")))
             }
@@ -199,7 +220,7 @@ impl Group {
         let Some(command) = submission.command() else { return self.write(submission).await };
         // A partitioned leader sees all other nodes as silent. If such a command reached their logs, the next
         // leader would commit it. So confirm the quorum first.
-        if let Command::FailNode { .. } = command
+        if blames_silence(command)
             && let Err(error) = self.confirmed().await
         {
             return Outcome::Elsewhere(None, error);
@@ -305,6 +326,17 @@ fn in_doubt(error: Error) -> Error {
     }
 }
 
+/// Whether the command removes a node or a replica because its proposer does not hear from it.
+fn blames_silence(command: &Command) -> bool {
+    match command {
+        Command::FailNode { .. } => true,
+        Command::Configure(changes) => {
+            changes.iter().any(|change| matches!(change.step, Step::Remove { .. }))
+        }
+        _ => false,
+    }
+}
+
 /// Whether the command changes resources of a kind that concerns data.
 fn is_metadata(command: &Command) -> bool {
     match command {
@@ -330,6 +362,7 @@ fn is_metadata(command: &Command) -> bool {
         | Command::EndRestart(_)
         | Command::FailDisk { .. }
         | Command::RestoreDisk { .. }
+        | Command::SetLinkFault { .. }
         | Command::ForgetNode { .. }
         | Command::Lead
         | Command::Upgrade(_)

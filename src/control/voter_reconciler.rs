@@ -113,7 +113,7 @@ impl Group {
             let node = member.node.id;
             let heard = if self.is_leaving(catalog, member) {
                 Standing::Leaving
-            } else if is_ready(node) {
+            } else if is_ready(node) && !member.has_link_fault() {
                 Standing::Ready
             } else {
                 Standing::Behind

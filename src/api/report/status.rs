@@ -36,6 +36,8 @@ pub struct ClusterStatus {
     pub foreign_seed: Option<String>,
     /// The members.
     pub nodes: Vec<NodeStatus>,
+    /// The pairs of live nodes that cannot reach each other.
+    pub bad_links: Vec<BadLink>,
     /// The health of the partitions.
     pub partitions: PartitionSummary,
     /// The memory of each map.
@@ -54,6 +56,13 @@ pub struct Backlog {
     pub age_ms: u64,
 }
 
+/// A network link that is down in one or both directions, or was so within the last ten seconds.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+pub struct BadLink {
+    /// The names of the two nodes at its ends.
+    pub nodes: Vec<String>,
+}
+
 /// A member of the cluster.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct NodeStatus {
@@ -67,7 +76,7 @@ pub struct NodeStatus {
     pub voter: bool,
     /// The version of its release, such as `0.1.0`.
     pub release: String,
-    /// `up`, `draining`, `drained` (safe to stop), `restarting`, `disk_fault`, `down` or `left` (stopped after a drain).
+    /// `up`, `draining`, `drained` (safe to stop), `restarting`, `disk_fault`, `link_fault`, `down` or `left` (stopped after a drain).
     pub state: String,
     /// The address for clients.
     pub addr: String,

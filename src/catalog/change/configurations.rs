@@ -69,6 +69,9 @@ fn add_learner(catalog: &mut Catalog, next: &mut Configuration, node: NodeId) ->
     if next.protects_copy(node) {
         return Err(Error::conflict(format!("the node {node} keeps a copy that may be newer")));
     }
+    if catalog.is_cut_from_primary(next, node) {
+        return Err(Error::conflict(format!("its primary cannot reach the node {node}")));
+    }
     next.learners.push(fresh_replica(&mut catalog.next.join, node));
     Ok(())
 }

@@ -64,6 +64,9 @@ pub(super) fn apply(catalog: &mut Catalog, command: &Command) -> Result<Response
         Command::EndRestart(restart) => restarts::end(catalog, *restart),
         Command::FailDisk { node, incarnation } => nodes::fail_disk(catalog, *node, *incarnation),
         Command::RestoreDisk { node, incarnation } => nodes::restore_disk(catalog, *node, *incarnation),
+        Command::SetLinkFault { node, incarnation, cut_from } => {
+            nodes::set_link_fault(catalog, *node, *incarnation, cut_from)
+        }
         Command::ForgetNode { node, force } => forget::node(catalog, *node, *force),
         Command::Lead => nodes::lead(catalog),
         Command::Configure(changes) => configurations::configure(catalog, changes),

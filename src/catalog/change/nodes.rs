@@ -1,6 +1,6 @@
 //! Nodes: founding the cluster, starts, failures, returns, drains.
 
-use std::sync::Arc;
+use std::{collections::BTreeSet, sync::Arc};
 
 use super::{
     Change, bump_placement,
@@ -13,6 +13,7 @@ use crate::{
     MemberState, Node, Response, check_name,
 };
 use embergrid_base::{
+    mutant::Mutant,
     topology::Loads,
     types::{Epoch, Error, Generation, Incarnation, NodeId, Result, SupervisorTerm},
 };
@@ -87,7 +88,9 @@ pub(super) fn start(
         held.sole_node() == Some(node.id) && !(held.former.is_empty() && held.eligible.is_empty())
     };
     let is_stale = member.is_stale && catalog.configurations.iter().any(is_unconfirmed);
-    *member = Member { is_stale, ..Member::started(node, incarnation) };
+    // Nor does it repair the network.
+    let cut_from = std::mem::take(&mut member.cut_from);
+    *member = Member { is_stale, cut_from, ..Member::started(node, incarnation) };
     // Its files are missing, and may be put back.
     let missing = Inventory::missing();
     let found = found.or((was_durable && member.is_durable()).then_some(&missing));
@@ -175,6 +178,42 @@ pub(super) fn restore_disk(catalog: &mut Catalog, node: NodeId, incarnation: Inc
         bump_placement(catalog);
     }
     Ok((Response::Node { changed }, false))
+}
+
+/// Drains a node because of its bad links, or ends the drain (rule 106). Its replicas stay in sync until they are moved
+/// as in any drain: the primaries have removed the backups that they cannot reach, so it often has last copies.
+pub(super) fn set_link_fault(
+    catalog: &mut Catalog,
+    node: NodeId,
+    incarnation: Incarnation,
+    cut_from: &BTreeSet<NodeId>,
+) -> Change {
+    let member = member_at(catalog, node, incarnation)?;
+    if member.cut_from == *cut_from {
+        return Ok((Response::Node { changed: false }, false));
+    }
+    member.cut_from.clone_from(cut_from);
+    if member.has_link_fault() {
+        restarts::note_failure(catalog, node);
+    }
+
+    // A learner behind a bad link would hold up its partition until the long timeout of learners.
+    let mut configurations = catalog.configurations().to_vec();
+    for held in &mut configurations {
+        let mut learners = held.learners.clone();
+        learners.retain(|learner| !catalog.is_cut_from_primary(held, learner.node));
+        if Mutant::DrainsLastCopy.is_on() && held.sole_node() == Some(node) {
+            held.remove_node(node);
+            held.begin_epoch();
+        } else if learners != held.learners {
+            held.learners = learners;
+            held.begin_epoch();
+        }
+    }
+    catalog.configurations = Arc::new(configurations);
+
+    bump_placement(catalog);
+    Ok((Response::Node { changed: true }, false))
 }
 
 /// Sets the state of a member. Returns whether it has changed.

@@ -9,6 +9,10 @@ use embergrid_base::{
     types::{Incarnation, NodeId},
 };
 
+/// After this time without heartbeats from a node, this one says that it does not hear it, even if the configured timeout
+/// is longer. That node's own timeout only begins then, so a node that does not receive would otherwise need two to fail.
+const MAX_HEARING_TIMEOUT_US: u64 = 500_000;
+
 /// Records the heartbeats of members. Those of other nodes are ignored, so the memory is bounded.
 #[derive(Debug)]
 pub(super) struct FailureDetector {
@@ -148,8 +152,9 @@ impl FailureDetector {
 
     /// Whether heartbeats of a node arrive here, even if the node does not hear this one.
     pub(super) fn hears(&self, now_us: u64, node: NodeId) -> bool {
-        let record = self.nodes.get(&node);
-        record.is_some_and(|record| now_us < record.any_us.saturating_add(self.timeout_us(record)))
+        let Some(record) = self.nodes.get(&node) else { return false };
+        let timeout_us = record.timeout.timeout_us(self.failure_timeout_us.min(MAX_HEARING_TIMEOUT_US));
+        now_us < record.any_us.saturating_add(timeout_us)
     }
 
     /// Whether a node has capacity for more replicas, according to its last heartbeat.
@@ -181,6 +186,16 @@ impl FailureDetector {
                 && record.beacon.is_some()
                 && now_us < record.at_us.saturating_add(self.timeout_us(record))
         })
+    }
+
+    /// The last heartbeat of a node that hears this one, unless it is older than the configured timeout.
+    ///
+    /// The timeout does not adapt here. Otherwise the nodes would notice a crash at very different times, and in between
+    /// it would look like a bad link.
+    pub(super) fn recent_beacon(&self, now_us: u64, node: NodeId) -> Option<&Beacon> {
+        let received = self.nodes.get(&node)?.beacon.as_ref()?;
+        let is_recent = now_us < received.at_us.saturating_add(self.failure_timeout_us);
+        is_recent.then_some(&received.beacon)
     }
 
     /// The last heartbeat of this incarnation of a node.

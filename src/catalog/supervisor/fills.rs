@@ -22,7 +22,9 @@ pub(super) fn due(env: &LeaderEnv<'_>, budget: &mut TransferBudget) -> Vec<Confi
         let Some(primary) = configuration.primary_node().filter(|node| env.present.contains(node)) else {
             continue;
         };
-        let Some(node) = loads.next_replica(primary, &configuration.nodes()) else { continue };
+        let mut excluded = configuration.nodes();
+        excluded.extend(staying.iter().filter(|node| catalog.is_cut_from_primary(configuration, **node)));
+        let Some(node) = loads.next_replica(primary, &excluded) else { continue };
         loads.add_replica(primary, node);
         if budget.take(primary, node) {
             changes.push(configuration.change(*partition, Step::AddLearner { node }));

@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use super::{
     Effect, LeaderEnv, ProposalId, Settings, disks, fills,
     lease_table::LeaseTable,
+    link_faults::LinkFaults,
     moves, promotions,
     proposals::{Kind, Proposals},
     returns,
@@ -28,6 +29,7 @@ pub(super) struct Leadership {
     term: Option<OwnTerm>,
     proposals: Proposals,
     leases: LeaseTable,
+    link_faults: LinkFaults,
     /// Nodes whose partitions are being given to others. They get no lease meanwhile.
     moving: BTreeSet<NodeId>,
     /// When a node was last up that does not know the next format.
@@ -58,6 +60,7 @@ impl Leadership {
             term: None,
             proposals: Proposals::default(),
             leases: LeaseTable::default(),
+            link_faults: LinkFaults::default(),
             moving: BTreeSet::new(),
             outdated_us: now_us,
         }
@@ -138,6 +141,8 @@ impl Leadership {
         }
         self.begin_term(env, next, effects);
         self.fail_one(env, next, effects);
+        // A node that returns behind a bad link is drained first, so that it gets no replicas in between.
+        self.propose(Kind::Link, env, next, effects, |leadership| leadership.link_faults.due(env));
         self.restore_one(env, next, effects);
         self.end_restart(env, next, effects);
         self.propose(Kind::Disk, env, next, effects, |_| disks::due(env));

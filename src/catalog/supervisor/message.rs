@@ -1,10 +1,10 @@
 //! Inputs and effects of a supervisor.
 
-use std::sync::Arc;
+use std::{collections::BTreeSet, sync::Arc};
 
 use serde::{Deserialize, Serialize};
 
-use super::MemoryUse;
+use super::{MemoryUse, Reach};
 use crate::{Catalog, Command, Response};
 use embergrid_base::types::{Incarnation, NodeId, PlacementVersion, Result};
 
@@ -18,6 +18,8 @@ pub enum Input {
     Beacon(Beacon),
     /// Another version of the catalog.
     Catalog(Arc<Catalog>),
+    /// The voters of the control group, as this node knows them.
+    Voters(BTreeSet<NodeId>),
     /// This node has become the control leader, and the first entry of its Raft term is applied.
     Leading(Arc<Catalog>),
     /// This node is no longer the control leader.
@@ -57,6 +59,8 @@ pub struct Beacon {
     /// Whether the sender receives the heartbeats of the receiver. A node that sends but does not receive (a
     /// one-way partition) counts as failed, because it cannot follow configurations.
     pub hears_you: bool,
+    /// The members that the sender reaches.
+    pub reach: Reach,
     /// The sender's memory usage. A node without capacity gets no new replicas, and no writes that add bytes.
     pub memory: MemoryUse,
 }

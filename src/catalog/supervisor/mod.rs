@@ -3,7 +3,7 @@
 //! Every node runs a [`Supervisor`], which records the heartbeats of all nodes, so that a new control leader
 //! knows them at once. It acts only while its node is the control leader. It proposes to remove
 //! failed nodes from their partitions, to fill missing replicas, and to rebalance partitions. And it grants
-//! leases to the nodes that hold a partition alone.
+//! leases to the nodes that hold a partition alone. If two live nodes cannot reach each other, it drains one of them.
 //!
 //! Rule 14 of the protocol rests on the supervisor's *term*, a number in the catalog that each new
 //! control leader raises before it grants a lease or moves anything (a fencing token). A lease is granted for
@@ -17,6 +17,8 @@ mod failure_detector;
 mod fills;
 mod leadership;
 mod lease_table;
+mod link_faults;
+mod link_monitor;
 mod memory;
 mod memory_owner;
 mod message;
@@ -24,6 +26,7 @@ mod moves;
 mod placement_index;
 mod promotions;
 mod proposals;
+mod reach;
 mod restart_timer;
 mod returns;
 mod settings;
@@ -33,17 +36,22 @@ mod transfer_budget;
 
 use std::{collections::BTreeSet, sync::Arc};
 
+pub use link_monitor::NetworkLink;
 pub use memory::{DiskUse, Headroom, MemoryUse};
 pub use memory_owner::{BytesByOwner, MemoryOwner};
 pub use message::{Beacon, Effect, Grant, Input, ProposalId};
+pub use reach::Reach;
 pub use settings::Settings;
 
 use self::{
-    failure_detector::FailureDetector, leadership::Leadership, placement_index::PlacementIndex,
-    restart_timer::RestartTimer,
+    failure_detector::FailureDetector, leadership::Leadership, link_monitor::LinkMonitor,
+    placement_index::PlacementIndex, restart_timer::RestartTimer,
 };
 use super::{Catalog, Member};
-use embergrid_base::types::{NodeId, Now};
+use embergrid_base::{
+    mutant::Mutant,
+    types::{NodeId, Now},
+};
 
 /// The supervisor of one node.
 #[derive(Debug)]
@@ -51,6 +59,10 @@ pub struct Supervisor {
     me: NodeId,
     settings: Settings,
     detector: FailureDetector,
+    links: LinkMonitor,
+    voters: BTreeSet<NodeId>,
+    /// See [`Supervisor::avoids_leading`]. It is renewed with each heartbeat of this node.
+    avoids_leading: bool,
     placement: PlacementIndex,
     restart_timer: RestartTimer,
     leadership: Option<Leadership>,
@@ -62,6 +74,8 @@ pub struct Supervisor {
 struct LeaderEnv<'a> {
     settings: &'a Settings,
     detector: &'a FailureDetector,
+    links: &'a LinkMonitor,
+    avoids_leading: bool,
     placement: &'a PlacementIndex,
     restart_timer: RestartTimer,
     me: NodeId,
@@ -78,6 +92,9 @@ impl Supervisor {
             me,
             settings,
             detector,
+            links: LinkMonitor::default(),
+            voters: BTreeSet::new(),
+            avoids_leading: false,
             placement,
             restart_timer: RestartTimer::default(),
             leadership: None,
@@ -93,7 +110,12 @@ impl Supervisor {
             Input::Beacon(beacon) => {
                 self.detector.beacon(now_us, &beacon);
                 self.placement.note_capacity(beacon.from, self.detector.has_capacity(beacon.from));
+                if beacon.from == self.me {
+                    self.links.update(now_us, self.placement.catalog(), &self.detector, &self.settings);
+                    self.avoids_leading = self.knows_better_leader(now_us);
+                }
             }
+            Input::Voters(voters) => self.voters = voters,
             Input::Catalog(catalog) => self.learn(now_us, catalog),
             Input::Leading(catalog) => {
                 self.learn(now_us, catalog);
@@ -122,6 +144,23 @@ impl Supervisor {
         node == self.me || self.detector.hears(now.mono_us, node)
     }
 
+    /// The members with which this node exchanges heartbeats in both directions, and the node itself.
+    pub fn reach(&self, now: Now) -> Reach {
+        let is_reached = |node| node == self.me || self.detector.recent_beacon(now.mono_us, node).is_some();
+        Reach::new(self.placement.catalog(), is_reached)
+    }
+
+    /// The bad links between live nodes (protocol rule 105).
+    pub fn bad_links(&self) -> BTreeSet<NetworkLink> {
+        self.links.bad_between_live_nodes().collect()
+    }
+
+    /// Whether this node should leave the leadership to another one, because it is at one end of a bad link and that
+    /// one is not.
+    pub fn avoids_leading(&self) -> bool {
+        self.avoids_leading
+    }
+
     /// The other members that have failed, as far as this node can tell by itself.
     pub fn silent(&self, now: Now) -> BTreeSet<NodeId> {
         let others = self.placement.catalog().members().filter(|member| member.node.id != self.me);
@@ -142,6 +181,26 @@ impl Supervisor {
                 .fold(due, u64::min),
             None => due,
         }
+    }
+
+    fn knows_better_leader(&self, now_us: u64) -> bool {
+        if !self.links.has_bad_link(self.me) || Mutant::LeadsAcrossBadLink.is_on() {
+            return false;
+        }
+
+        // A leader votes for no other node, so the other voters must be a majority by themselves.
+        let others =
+            self.voters.iter().copied().filter(|node| *node != self.me && self.links.is_alive(*node));
+        let others: Vec<NodeId> = others.collect();
+        if 2 * others.len() <= self.voters.len() {
+            return false;
+        }
+
+        others.into_iter().any(|node| {
+            self.detector.recent_beacon(now_us, node).is_some()
+                && !self.links.has_bad_link(node)
+                && !self.links.has_suspect_link(node)
+        })
     }
 
     /// Adopts a catalog, unless a later one is known.
@@ -175,6 +234,8 @@ impl Supervisor {
         let env = LeaderEnv {
             settings: &self.settings,
             detector,
+            links: &self.links,
+            avoids_leading: self.avoids_leading,
             placement,
             restart_timer: self.restart_timer,
             me: self.me,

@@ -13,6 +13,7 @@ pub(super) enum Kind {
     Return,
     EndRestart,
     Disk,
+    Link,
     Configure,
     Upgrade,
 }

@@ -8,8 +8,9 @@ use embergrid_base::types::NodeId;
 /// A former holder that could return to the partition, or is catching up.
 pub(super) fn candidate(catalog: &Catalog, held: &Configuration) -> Option<NodeId> {
     let is_eligible = |node: &NodeId| held.eligible.iter().any(|replica| replica.node == *node);
-    let mut former = held.former.iter().map(|former| former.node);
+    let former = held.former.iter().map(|former| former.node);
     former
+        .filter(|node| !catalog.is_cut_from_primary(held, *node))
         .find(|node| catalog.stays(*node) && !is_eligible(node) && !held.protects_copy(*node))
         .filter(|_| catalog.has_primary_up(held))
 }

@@ -20,6 +20,11 @@ pub struct Settings {
     pub disk_fault_us: u64,
     /// It returns when its disk has been well for so long.
     pub disk_recovery_us: u64,
+    /// A network link that has been down for so long in all is bad. It is also the least time between two drains
+    /// for bad links.
+    pub link_fault_us: u64,
+    /// The outages of a link are forgotten when it has been up for so long.
+    pub link_recovery_us: u64,
     /// The transfer budget of a node: replicas that it sends at one time, and replicas that it receives.
     /// Hand-overs count too.
     pub fills_per_node: usize,
@@ -38,6 +43,8 @@ impl Default for Settings {
             retry_us: 50_000,
             disk_fault_us: 3_000_000,
             disk_recovery_us: 10_000_000,
+            link_fault_us: 2_000_000,
+            link_recovery_us: 10_000_000,
             fills_per_node: 8,
             moves: 16,
         }

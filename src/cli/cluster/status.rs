@@ -113,6 +113,7 @@ fn health(status: &ClusterStatus) -> String {
     text.push_str(&memory_notices(status, *under_replicated));
     text.extend(status.nodes.iter().filter_map(restart_notice));
     text.extend(status.nodes.iter().filter_map(disk_notice));
+    text.push_str(&link_notices(status));
     text
 }
 
@@ -197,6 +198,24 @@ fn disk_notice(node: &NodeStatus) -> Option<String> {
         ));
     }
     node.disk.full.then(|| format!("\nthe disk of {name} is full or has failed: writes of rows are refused"))
+}
+
+/// Warnings about bad network links, and about the nodes that are drained because of them.
+fn link_notices(status: &ClusterStatus) -> String {
+    let mut text = String::new();
+    for link in &status.bad_links {
+        text.push_str(&format!(
+            "\nthe link between {} is down or unstable: check the firewalls and routes between their peer ports",
+            link.nodes.join(" and ")
+        ));
+    }
+    for node in status.nodes.iter().filter(|node| node.state == "link_fault") {
+        text.push_str(&format!(
+            "\n{} is drained and not ready because of a bad link: it returns by itself when the link works again",
+            node.name
+        ));
+    }
+    text
 }
 
 /// Warnings about nodes that are at or near their memory limit.
@@ -369,7 +388,7 @@ fn notice(partition: &PartitionStatus) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use embergrid_client::report::status::{MapUsage, ReplicaStatus};
+    use embergrid_client::report::status::{BadLink, MapUsage, ReplicaStatus};
 
     #[test]
     fn a_partition_shows_the_progress_of_its_replicas() {
@@ -433,6 +452,18 @@ mod tests {
         assert!(two.contains("\nthe loss of the zone a would stop the cluster"), "{two}");
         assert!(two.ends_with("add a node with a third `node.zone`"), "{two}");
         assert!(notice(["a", "b", "c"]).contains("start the nodes that are down"));
+    }
+
+    #[test]
+    fn a_bad_link_and_its_drained_node_are_named() {
+        let status = ClusterStatus {
+            nodes: vec![NodeStatus { name: "b".into(), state: "link_fault".into(), ..Default::default() }],
+            bad_links: vec![BadLink { nodes: vec!["a".into(), "b".into()] }],
+            ..Default::default()
+        };
+        let text = health(&status);
+        assert!(text.contains("\nthe link between a and b is down"), "{text}");
+        assert!(text.contains("\nb is drained and not ready"), "{text}");
     }
 
     #[test]

@@ -2,7 +2,8 @@
 
 use super::*;
 use embergrid_api::resource::Outcome;
-use embergrid_base::types::{CallError, Class, Error, Incarnation};
+use embergrid_base::types::{CallError, Class, Error, Incarnation, PartitionId};
+use embergrid_catalog::{ConfigurationChange, Step};
 
 /// Removes the leader from `nodes` and returns it.
 async fn leader(nodes: &mut Vec<Node>) -> Node {
@@ -27,6 +28,17 @@ async fn proposals_go_on_when_the_leader_stops() {
     leads.control.confirm_quorum().await.unwrap();
     let follows = nodes.iter().find(|node| !node.control.leadership().borrow().is_me).unwrap();
     assert_eq!(follows.control.confirm_quorum().await.unwrap_err().class, Class::Unavailable);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_leader_that_avoids_leading_is_replaced() {
+    let mut nodes = found(3).await;
+    all_vote(&nodes, 3).await;
+    let former = leader(&mut nodes).await;
+
+    former.control.avoid_leading(true);
+    former.leadership(|leadership| leadership.leader.is_some_and(|leader| leader != former.id())).await;
+    former.create("a").await.unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -65,7 +77,14 @@ async fn without_a_quorum_nothing_is_decided_and_it_is_said() {
     // These never reach the log, because no quorum confirms the leader. It cannot know which side of a
     // partition it is on.
     let fail = Command::FailNode { node: silent, incarnation: Incarnation(1) };
-    for asked in [Command::apply_map(&MapFile::plain("a")), fail] {
+    let held = leader.control.catalog().configurations()[0].clone();
+    let remove = Command::Configure(vec![ConfigurationChange {
+        partition: PartitionId(0),
+        generation: held.generation,
+        epoch: held.epoch,
+        step: Step::Remove { join: held.in_sync[1].join },
+    }]);
+    for asked in [Command::apply_map(&MapFile::plain("a")), fail, remove] {
         let refused = soon(leader.control.propose_once(asked)).await.unwrap_err();
         assert!(matches!(refused, CallError::NotDone(_)), "{refused:?}");
     }

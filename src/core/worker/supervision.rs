@@ -166,7 +166,8 @@ impl Supervision {
         let stepped = self.timekeeper.tick(now, self.clocks_expected());
         effects.extend(stepped.map(|ms| Effect::ClockStepped { ms }));
         let (from, incarnation, sent_us) = (self.me, self.incarnation, now.mono_us);
-        let beacon = Beacon { from, incarnation, sent_us, hears_you: true, memory };
+        let reach = self.supervisor.reach(now);
+        let beacon = Beacon { from, incarnation, sent_us, hears_you: true, reach, memory };
         let others = self.catalog.members().map(|member| member.node.id).filter(|node| *node != from);
         effects.extend(others.map(|to| {
             let hears_you = self.supervisor.hears(now, to);
@@ -225,8 +226,14 @@ impl Supervision {
             silent: self.supervisor.silent(now),
             unserved: unserved.collect(),
             full_disks: self.nodes_where(|memory| memory.disk.is_full),
+            bad_links: self.supervisor.bad_links(),
             ..Observations::default()
         }
+    }
+
+    /// See [`Supervisor::avoids_leading`].
+    pub fn avoids_leading(&self) -> bool {
+        self.supervisor.avoids_leading()
     }
 
     /// When to hand in [`Input::Tick`], unless another input comes first.

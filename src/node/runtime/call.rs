@@ -29,10 +29,16 @@ impl Grid {
 
     /// Calls another node. The call fails as soon as the cluster marks the node as down, because the
     /// connection to a paused or partitioned node times out much later. It is then unknown whether the node
-    /// has executed the call.
+    /// has executed the call. A node that is drained because of its bad link to this one counts as down here.
     pub async fn call_node<C: Call>(&self, node: NodeId, call: &C, within: Duration) -> Result<C::Answer> {
         let net = self.net().ok_or_else(|| Error::unavailable("this node has no network"))?;
-        unless_down(self.follow(), node, net.call(node, call, within)).await
+        tokio::select! {
+            biased;
+            answer = unless_down(self.follow(), node, net.call(node, call, within)) => answer,
+            () = cut_off(self.follow(), node, self.me()) => {
+                Err(Error::unavailable(format!("the network link to node {node} is down")))
+            }
+        }
     }
 
     /// Calls all members at the same time, and returns the answer of each. `local` is the answer of this node.
@@ -89,6 +95,16 @@ pub(super) async fn unless_down<T>(
 /// Waits until a node is down or no longer a member.
 async fn down(mut catalog: watch::Receiver<Arc<Catalog>>, node: NodeId) {
     if catalog.wait_for(|catalog| !catalog.is_up(node)).await.is_err() {
+        // The control group has shut down, so no change will come.
+        std::future::pending().await
+    }
+}
+
+/// Waits until a node is drained because it cannot reach the node `me`.
+async fn cut_off(mut catalog: watch::Receiver<Arc<Catalog>>, node: NodeId, me: NodeId) {
+    let is_cut =
+        |catalog: &Arc<Catalog>| catalog.member(node).is_some_and(|member| member.cut_from.contains(&me));
+    if catalog.wait_for(is_cut).await.is_err() {
         // The control group has shut down, so no change will come.
         std::future::pending().await
     }

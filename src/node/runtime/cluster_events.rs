@@ -3,7 +3,7 @@
 use std::fmt;
 
 use embergrid_base::types::NodeId;
-use embergrid_core::catalog::{Catalog, Configuration, FormerHolder, Node};
+use embergrid_core::catalog::{Catalog, Configuration, FormerHolder, Member, Node};
 
 /// A change between two catalogs that matters to an operator.
 #[derive(Debug, PartialEq, Eq)]
@@ -20,7 +20,9 @@ pub(super) enum ClusterEvent<'a> {
     Overdue(&'a Node),
     /// A member has left its partitions because of a disk fault.
     DiskFault(&'a Node),
-    /// A member is reachable again, or its disk has recovered.
+    /// A member is drained because it cannot reach the nodes of these names.
+    LinkFault(&'a Node, String),
+    /// A member is reachable again, or its disk or its links have recovered.
     Up(&'a Node),
     /// This node has become the primary of this many partitions, other than by handover.
     Took(usize),
@@ -41,6 +43,7 @@ impl ClusterEvent<'_> {
             self,
             ClusterEvent::Down(_)
                 | ClusterEvent::DiskFault(_)
+                | ClusterEvent::LinkFault(..)
                 | ClusterEvent::Overdue(_)
                 | ClusterEvent::Lost(_)
                 | ClusterEvent::Recovered(_)
@@ -69,6 +72,11 @@ impl fmt::Display for ClusterEvent<'_> {
             ClusterEvent::DiskFault(node) => write!(
                 f,
                 "the disk of {} ({}) is full or hangs: the other nodes take over until it recovers",
+                node.name, node.id
+            ),
+            ClusterEvent::LinkFault(node, peers) => write!(
+                f,
+                "{} ({}) cannot reach {peers}: the other nodes take over until the network between them works again",
                 node.name, node.id
             ),
             ClusterEvent::Up(node) => write!(f, "{} ({}) is up again", node.name, node.id),
@@ -107,6 +115,7 @@ pub(super) fn cluster_events<'a>(me: NodeId, before: &Catalog, after: &'a Catalo
     for member in after.members() {
         let was_up = before.member(member.node.id).map(|before| before.is_up());
         let had_disk_fault = before.member(member.node.id).is_some_and(|before| before.has_disk_fault);
+        let had_link_fault = before.member(member.node.id).is_some_and(Member::has_link_fault);
         let is_awaited = |catalog: &Catalog| catalog.is_restarting(member.node.id);
         events.extend(match (was_up, member.is_up()) {
             (None, _) => Some(ClusterEvent::Joined(&member.node)),
@@ -121,8 +130,14 @@ pub(super) fn cluster_events<'a>(me: NodeId, before: &Catalog, after: &'a Catalo
                 Some(ClusterEvent::DiskFault(&member.node))
             }
             (Some(_), _) if !member.has_disk_fault && had_disk_fault => Some(ClusterEvent::Up(&member.node)),
+            (Some(_), _) if !member.has_link_fault() && had_link_fault => {
+                Some(ClusterEvent::Up(&member.node))
+            }
             (Some(_), _) => None,
         });
+        if member.has_link_fault() && !had_link_fault {
+            events.push(ClusterEvent::LinkFault(&member.node, after.names(&member.cut_from)));
+        }
     }
     let begun = |is: &dyn Fn(&Configuration) -> bool| {
         let pairs = before.configurations().iter().zip(after.configurations());

@@ -210,7 +210,7 @@ impl Grid {
             return BTreeSet::new();
         }
         let catalog = self.inner.catalog.borrow();
-        let members = catalog.members().filter(|member| all || member.is_up());
+        let members = catalog.members().filter(|member| all || member.is_up_for(self.me()));
         members.map(|member| member.node.id).filter(|node| *node != self.me()).collect()
     }
 

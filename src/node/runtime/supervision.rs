@@ -228,7 +228,9 @@ impl Supervision {
             self.machine.trust_clock(now);
         }
         self.machine.note_partition_time(self.shared.time.partition_time());
+        self.machine.handle(now, Input::Voters(self.control.voters()), &mut self.effects);
         self.machine.beacon(now, memory, &mut self.effects);
+        self.control.avoid_leading(self.machine.avoids_leading());
         self.shared.time.set(self.machine.offset(), self.machine.clocks(now));
         if is_vouched {
             self.shared.time.end_vouching();

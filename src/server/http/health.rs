@@ -47,7 +47,7 @@ pub(crate) fn live() -> Response {
     probe(Check::Live, None)
 }
 
-/// Readiness: the node serves at least one partition, itself or through another node.
+/// Readiness: the node serves at least one partition, itself or through another node, and no bad link takes it out of service.
 pub(super) fn ready(service: &Service) -> Response {
     probe(Check::Ready, why_not_ready(service.grid()).as_deref())
 }
@@ -60,6 +60,9 @@ pub(crate) fn why_not_ready(grid: &Grid) -> Option<String> {
     if let Err(restoring) = grid.view().check_cluster_not_restoring() {
         return Some(restoring.to_string());
     }
+    if let Some(reason) = why_cut_off(grid, &health) {
+        return Some(reason);
+    }
     if health.is_serving() {
         return None;
     }
@@ -68,6 +71,25 @@ pub(crate) fn why_not_ready(grid: &Grid) -> Option<String> {
     let [unavailable, lost] = [Health::Unavailable, Health::Lost].map(|of| health.count(of));
     Some(format!(
         "the node answers for no partition: {unavailable} are unavailable and {lost} are lost; {cause}"
+    ))
+}
+
+/// The reason why a bad network link takes this node out of service, if one does.
+fn why_cut_off(grid: &Grid, health: &ClusterHealth) -> Option<String> {
+    let catalog = grid.catalog();
+    let mut peers = catalog.member(grid.me())?.cut_from.clone();
+
+    // A node whose bad link leads to the control leader cannot learn that it was taken out.
+    if grid.leader().is_none() {
+        peers.extend(health.bad_links().iter().filter_map(|link| link.peer_of(grid.me())));
+    }
+
+    if peers.is_empty() {
+        return None;
+    }
+    Some(format!(
+        "the node cannot reach {}: repair the network between them, and it returns by itself",
+        catalog.names(&peers)
     ))
 }
 

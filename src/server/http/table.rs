@@ -232,7 +232,7 @@ fn deployed_models() -> Vec<Route> {
 }
 
 fn node() -> Vec<Route> {
-    const READY: &str = "200 when the node answers for any partition, itself or through another node; otherwise 503 with a `reason`.";
+    const READY: &str = "200 when the node answers for any partition, itself or through another node, and is not drained because of a bad link; otherwise 503 with a `reason`.";
     const STARTED: &str = "200 when a rollout may proceed: this node's replicas are complete, and every partition has as many copies as the nodes that are up allow; otherwise 503 with a `reason`.";
     const SAFE: &str = "200 when the node can be stopped by SIGTERM: no row is lost, and the others keep a quorum; otherwise 503 with a `reason`.";
     let live = |name, path| {

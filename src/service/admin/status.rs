@@ -6,8 +6,8 @@ use crate::{Context, Handle, Service, memory, replication};
 use embergrid_api::{
     admin::Status,
     report::status::{
-        Backlog, ClusterStatus, MapUsage, NodeClock, NodeDisk, NodeMemory, NodeStatus, PartitionStatus,
-        PartitionSummary, ReplicaStatus,
+        Backlog, BadLink, ClusterStatus, MapUsage, NodeClock, NodeDisk, NodeMemory, NodeStatus,
+        PartitionStatus, PartitionSummary, ReplicaStatus,
     },
 };
 use embergrid_base::types::{MapId, NodeId, PartitionId, Result};
@@ -57,6 +57,7 @@ fn status(
         leader: leader.map(|leader| name(catalog, leader)),
         leader_id: leader.map(|leader| leader.to_string()),
         nodes: catalog.members().map(|member| node(catalog, health, member)).collect(),
+        bad_links: bad_links(catalog, health),
         partitions: summary(catalog, health, if partitions { each.collect() } else { Vec::new() }),
         format: catalog.format.0.into(),
         restoring: catalog.is_restoring_cluster(),
@@ -78,6 +79,16 @@ fn unique_name(catalog: &Catalog, node: NodeId) -> String {
     let name = name(catalog, node);
     let has_namesake = catalog.members().any(|other| other.node.id != node && other.node.name == name);
     if has_namesake { node.to_string() } else { name }
+}
+
+fn bad_links(catalog: &Catalog, health: &ClusterHealth) -> Vec<BadLink> {
+    let mut links = Vec::new();
+    for link in health.bad_links() {
+        let mut nodes = link.ends().map(|node| unique_name(catalog, node));
+        nodes.sort();
+        links.push(BadLink { nodes: nodes.into() });
+    }
+    links
 }
 
 fn node(catalog: &Catalog, health: &ClusterHealth, member: &Member) -> NodeStatus {

@@ -138,7 +138,14 @@ impl Bench {
         let headroom = self.headroom.get(&node).copied().unwrap_or_default();
         let disk = DiskUse { used: 0, is_full: self.full_disks.contains(&node) };
         let memory = MemoryUse { headroom, disk, ..MemoryUse::default() };
-        let beacon = Beacon { from: NodeId(node), incarnation, sent_us, hears_you: true, memory };
+        let beacon = Beacon {
+            from: NodeId(node),
+            incarnation,
+            sent_us,
+            hears_you: true,
+            reach: Default::default(),
+            memory,
+        };
         self.input(Input::Beacon(beacon));
     }
 
@@ -146,7 +153,14 @@ impl Bench {
     pub(super) fn deaf_beacon(&mut self, node: u64) {
         let (from, incarnation, sent_us) = (NodeId(node), Incarnation(1), sent_us(self.now_ms));
         let memory = MemoryUse::default();
-        self.input(Input::Beacon(Beacon { from, incarnation, sent_us, hears_you: false, memory }));
+        self.input(Input::Beacon(Beacon {
+            from,
+            incarnation,
+            sent_us,
+            hears_you: false,
+            reach: Default::default(),
+            memory,
+        }));
     }
 
     pub(super) fn effects(&mut self) -> Vec<Effect> {

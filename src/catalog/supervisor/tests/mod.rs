@@ -4,6 +4,7 @@ mod detection;
 mod disks;
 mod fills;
 mod grants;
+mod links;
 mod moves;
 mod restarts;
 mod world;

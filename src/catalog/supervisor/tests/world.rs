@@ -61,6 +61,7 @@ impl Peer {
 }
 
 /// A scheduled event.
+#[expect(clippy::large_enum_variant, reason = "most events are of the large variant")]
 enum Event {
     Input(u64, Incarnation, Input),
     Grant(Grant),
@@ -274,6 +275,7 @@ impl World {
                 incarnation,
                 sent_us,
                 hears_you: true,
+                reach: Default::default(),
                 memory: MemoryUse::default(),
             };
             self.input(id, Input::Beacon(beacon));

@@ -93,6 +93,7 @@ fn heartbeats_say_whether_the_receiver_is_heard() {
         incarnation: Incarnation(1),
         sent_us: 0,
         hears_you: true,
+        reach: Default::default(),
         memory: MemoryUse::default(),
     };
     supervision.handle_message(later, Message::Beacon(beacon, Default::default()), &mut Vec::new());
@@ -109,7 +110,14 @@ fn workers_are_told_which_nodes_are_full_whenever_that_changes() {
     handle(&mut supervision, Input::Catalog(Arc::new(founded())));
     let mut told = |from: NodeId, headroom: Headroom| {
         let memory = MemoryUse { headroom, ..MemoryUse::default() };
-        let beacon = Beacon { from, incarnation: Incarnation(1), sent_us: 0, hears_you: true, memory };
+        let beacon = Beacon {
+            from,
+            incarnation: Incarnation(1),
+            sent_us: 0,
+            hears_you: true,
+            reach: Default::default(),
+            memory,
+        };
         let mut effects = Vec::new();
         supervision.handle_message(Now::default(), Message::Beacon(beacon, Default::default()), &mut effects);
         let full = effects.into_iter().filter_map(|effect| match effect {
@@ -164,8 +172,14 @@ fn a_node_tells_by_itself_which_others_have_failed() {
             supervision.beacon(now, MemoryUse::default(), &mut Vec::new());
             if let Some(hears_you) = hears_you {
                 let memory = MemoryUse::default();
-                let beacon =
-                    Beacon { from: OTHER, incarnation: Incarnation(1), sent_us: 0, hears_you, memory };
+                let beacon = Beacon {
+                    from: OTHER,
+                    incarnation: Incarnation(1),
+                    sent_us: 0,
+                    hears_you,
+                    reach: Default::default(),
+                    memory,
+                };
                 supervision.handle_message(now, Message::Beacon(beacon, Default::default()), &mut Vec::new());
             }
         }

@@ -308,7 +308,8 @@ impl Grid {
     /// The other nodes that are up, with their names.
     fn others_up(&self) -> Vec<(NodeId, String)> {
         let catalog = self.catalog();
-        let others = catalog.members().filter(|member| member.is_up() && member.node.id != self.me());
+        let others =
+            catalog.members().filter(|member| member.is_up_for(self.me()) && member.node.id != self.me());
         others.map(|member| (member.node.id, member.node.name.clone())).collect()
     }
 

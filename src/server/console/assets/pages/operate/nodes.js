@@ -10,7 +10,7 @@ import { html } from "../../ui/html.js";
 import { Badge, Card, Loaded, Meter } from "../../ui/layout.js";
 import { Table } from "../../ui/table.js";
 
-const TONES = { up: "good", down: "bad", disk_fault: "bad", draining: "warn", drained: "warn", restarting: "warn" };
+const TONES = { up: "good", down: "bad", disk_fault: "bad", link_fault: "bad", draining: "warn", drained: "warn", restarting: "warn" };
 const HEADROOM_TONES = { rows: "warn", nothing: "bad" };
 
 export function Nodes() {
@@ -47,5 +47,5 @@ function actions({ id, name, state }) {
     <${Action} small grant="operate" tone="danger" label=${label} title="${label} ${name}?" text=${text}
       command=${() => cli(`cluster ${verb}`, [id])} run=${async () => void (await post(path`cluster/nodes/${id}/${verb}`))} />`;
   if (state === "down") return action("forget", "Forget", "The cluster stops waiting for it. Do this only if it will not return. It is refused while a partition still needs its rows.");
-  return ["up", "restarting", "disk_fault"].includes(state) && action("drain", "Drain", "The other nodes take over all its replicas, and need the memory for them. It stays drained until it is restarted.");
+  return ["up", "restarting", "disk_fault", "link_fault"].includes(state) && action("drain", "Drain", "The other nodes take over all its replicas, and need the memory for them. It stays drained until it is restarted.");
 }

@@ -34,6 +34,7 @@ function judge({ nodes: all, partitions, leader, voters, voters_up: votersUp, cr
     !leader && "this node knows no control leader",
     some(nodes, (node) => node.diverged > 0, have("writes that the partitions lack")),
     some(nodes, (node) => node.state !== "down" && (node.disk.full || node.state === "disk_fault"), have("a full or failed disk")),
+    some(nodes, (node) => node.state === "link_fault", are("drained because of a bad network link")),
     some(nodes, (node) => node.state !== "down" && node.memory?.headroom === "nothing", are("out of memory")),
     models.length > 0 && `this node cannot load ${list(models)}`,
     some(connectors, ({ status }) => status.state === "failed", have("failed")),
