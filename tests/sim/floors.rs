@@ -8,7 +8,7 @@ use super::cluster::{Plan, Seen};
 pub(crate) const FEWEST_SEEDS: u64 = 100;
 
 /// How often each of these happens in a hundred seeds that count, at least: well under what is seen of it.
-const TABLE: [(&str, u64); 28] = [
+const TABLE: [(&str, u64); 30] = [
     ("promotions", 250),
     ("truncated", 10),
     ("from_record", 3_000),
@@ -30,6 +30,8 @@ const TABLE: [(&str, u64); 28] = [
     ("unserved", 800),
     ("stranded", 30),
     ("flaps", 400),
+    ("link_drains_in_storm", 20),
+    ("outlasted_links", 8),
     ("restarts", 200),
     ("overruns", 180),
     ("renewed", 30),

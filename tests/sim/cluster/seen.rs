@@ -157,6 +157,10 @@ pub(crate) struct Seen {
     pub(crate) stale: u64,
     /// Nodes that left their partitions because their disks stayed full or hung.
     pub(crate) disk_faults: u64,
+    /// Nodes that were drained because of a bad link, while other things went wrong too.
+    pub(crate) link_drains_in_storm: u64,
+    /// Links that stayed down until the cluster had got around them.
+    pub(crate) outlasted_links: u64,
     /// Snapshots that were renewed.
     pub(crate) snapshots: u64,
     /// Learners that were sent only what they had missed.
@@ -204,7 +208,7 @@ impl Seen {
     }
 
     /// All counts by name, without the trace.
-    pub(crate) fn each(&mut self) -> [(&'static str, &mut u64); 117] {
+    pub(crate) fn each(&mut self) -> [(&'static str, &mut u64); 119] {
         [
             ("steps", &mut self.steps),
             ("operations", &mut self.operations),
@@ -301,6 +305,8 @@ impl Seen {
             ("waived", &mut self.waived),
             ("stale", &mut self.stale),
             ("disk_faults", &mut self.disk_faults),
+            ("link_drains_in_storm", &mut self.link_drains_in_storm),
+            ("outlasted_links", &mut self.outlasted_links),
             ("snapshots", &mut self.snapshots),
             ("caught_up", &mut self.caught_up),
             ("disk_reads", &mut self.disk_reads),

@@ -25,13 +25,17 @@ impl World {
     pub(super) fn cut(&mut self, dice: &mut Dice) -> Option<String> {
         let (from, to) = (self.any_node(dice), self.any_node(dice));
         let both_ways = dice.percent(50);
-        let for_us = lasts_us(dice);
+        let mut for_us = lasts_us(dice);
+        // Some last through many other troubles, so that these meet a node that is drained because of the link.
+        if dice.percent(30) {
+            for_us = dice.between(3_000_000, 10_000_000);
+        }
         self.cut_way(from.into(), to.into(), for_us);
         if both_ways {
             self.cut_way(to.into(), from.into(), for_us);
         }
         let ways = if both_ways { ", and back" } else { "" };
-        (from != to).then(|| format!("cut from node {from} to node {to}{ways}"))
+        (from != to).then(|| format!("cut from node {from} to node {to}{ways}, for {for_us} us"))
     }
 
     /// One or both channels between a primary and a backup stall, while their nodes hear each other.

@@ -49,6 +49,11 @@ impl Process {
         self.follow(effects, out);
     }
 
+    /// Whether this node should leave the leadership to another one.
+    pub(crate) fn avoids_leading(&self) -> bool {
+        self.supervision.avoids_leading()
+    }
+
     fn follow(&mut self, effects: Vec<supervision::Effect>, out: &mut Vec<Out>) {
         let (node, incarnation) = (self.setup.node, self.setup.incarnation);
         for effect in effects {

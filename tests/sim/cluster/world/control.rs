@@ -66,6 +66,17 @@ impl World {
         runs(node) && self.voters.iter().copied().filter(hears).count() * 2 > self.voters.len()
     }
 
+    /// The voters that can win an election. Those that avoid leading let the others go first.
+    fn candidates(&self) -> Vec<NodeId> {
+        let fit: Vec<NodeId> = self.voters.iter().copied().filter(|node| self.leads(*node)).collect();
+        let willing: Vec<NodeId> = fit.iter().copied().filter(|node| !self.avoids_leading(*node)).collect();
+        if willing.is_empty() { fit } else { willing }
+    }
+
+    fn avoids_leading(&self, node: NodeId) -> bool {
+        self.machines[node.0 as usize - 1].process.as_ref().is_some_and(|process| process.avoids_leading())
+    }
+
     fn take(&mut self, asked: Asked) {
         let hears = |leader: NodeId| {
             self.leads(leader)
@@ -193,6 +204,8 @@ impl World {
         }
         self.say(|| format!("applied {command:?}"));
         self.seen.disk_faults += u64::from(matches!(command, Command::FailDisk { .. }));
+        let is_link_drain = matches!(command, Command::SetLinkFault { cut_from, .. } if !cut_from.is_empty());
+        self.seen.link_drains_in_storm += u64::from(is_link_drain && !self.is_calm);
         restarts::applied(before, after)?;
         rollouts::applied(command, before, after, &mut self.seen)?;
         self.seen.planned_restarts += u64::from(after.restart.is_some() && after.restart != before.restart);
@@ -243,7 +256,7 @@ impl World {
                 self.learn_soon(node);
             }
         }
-        if self.control.leader.is_some_and(|leader| self.leads(leader)) {
+        if self.control.leader.is_some_and(|leader| self.leads(leader) && !self.avoids_leading(leader)) {
             self.control.leaderless_since_us = None;
             return Ok(());
         }
@@ -254,7 +267,7 @@ impl World {
 
     /// Somebody who hears a majority leads from now on.
     pub(in crate::cluster) fn elect(&mut self) -> Verdict {
-        let fit: Vec<NodeId> = self.voters.iter().copied().filter(|node| self.leads(*node)).collect();
+        let fit = self.candidates();
         if fit.is_empty() {
             return Ok(());
         }

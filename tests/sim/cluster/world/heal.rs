@@ -38,6 +38,8 @@ impl World {
         self.check_logged(&committed)?;
         // A goodbye may have come meanwhile.
         self.get_well()?;
+        self.outlast_bad_link()?;
+        self.get_well()?;
         self.check_retention()?;
         self.check_purged()?;
         self.check_end()?;
@@ -145,6 +147,9 @@ impl World {
         }
         if catalog.members().any(|member| member.has_disk_fault) {
             return Some("nodes do not return after a fault of their disks".into());
+        }
+        if catalog.members().any(|member| member.has_link_fault()) {
+            return Some("nodes do not return after their links are repaired".into());
         }
         if let Some(node) = self.unpurged_node() {
             return Some(format!("node {node} does not finish its purge"));

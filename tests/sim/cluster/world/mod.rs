@@ -1,6 +1,7 @@
 //! The scheduler: what happens, when, to whom.
 
 mod backfills;
+mod bad_link;
 mod channels;
 mod clients;
 mod connections;
@@ -315,6 +316,8 @@ impl World {
         let settings = Settings {
             disk_fault_us: 700_000,
             disk_recovery_us: 700_000,
+            link_fault_us: 700_000,
+            link_recovery_us: 1_500_000,
             moves: dice.one_of(&[16, 16, 2, 1]),
             fills_per_node: dice.one_of(&[8, 8, 2, 1]),
             ..settings

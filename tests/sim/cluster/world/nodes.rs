@@ -85,6 +85,7 @@ impl World {
                 process.limit_rows(is_full);
                 // After the storm it takes replicas again: a partition that lacks one may be unable to commit.
                 let headroom = if is_full && !self.is_calm { Headroom::Full } else { Headroom::default() };
+                process.supervise(&machine.clock, now_us, Input::Voters(self.voters.clone()), &mut out);
                 process.beacon(&machine.clock, now_us, headroom, &mut out);
                 let taken = process.now(&machine.clock, now_us).wall;
                 time::check_node(taken, clock::elapsed(now_us), machine.clock.right(now_us))?;
