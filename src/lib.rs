@@ -34,6 +34,7 @@
 //! | | `job` | PURE: the stages of jobs, over a host that is given | base, api, expr, store, rolling, enrich, erasure, catalog, binding, filter, query, partition |
 //! | | `feed` | PURE: subscriptions over committed entries | base, api, expr, store, catalog, partition, filter |
 //! | | `worker` | PURE: a node's workers: which replicas it holds, and what becomes of each message for them | base, api, expr, rolling, enrich, binding, store, catalog, partition, filter, feed |
+//! | | `fan_in` | PURE: the subscriber's end of a subscription: opens, watches and reopens its partitions | base, store, feed, worker |
 //! | | `storage` | PURE: write-ahead log, snapshots and recovery, over a disk that is given | base, api, catalog, partition, worker |
 //! | `engine` | `engine` | a trained model: formats, graph, plan, execution, Shapley values | types |
 //! | `client` | `wire` | generated protobuf; the one codec | types, row, resource, report |

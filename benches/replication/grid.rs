@@ -135,7 +135,7 @@ impl Grid {
             );
             self.bytes += written.expect("a message") as u64;
         });
-        worker.serve_feeds(&mut self.effects);
+        worker.serve_feeds(now, &mut self.effects);
         let is_success = |effect: &Effect| matches!(effect, Effect::Reply { answer: Ok(_), .. });
         self.replies += self.effects.drain(..).filter(is_success).count() as u64;
     }

@@ -454,7 +454,8 @@ class Map:
             kinds: Only these of `snapshot`, `added`, `updated` and `removed`. With `added`, a label repeats no alert.
             snapshot: Whether the rows that are already there come first.
             resume: The `token` of an earlier subscription with the same condition and parameters, to continue after it.
-            max_outage: Seconds without a connection after which it raises `UnavailableError`. Default: no limit.
+            max_outage: Seconds after which it raises `UnavailableError`, if it finds no node or only nodes that are
+                cut off from the cluster. Default: no limit.
 
         Example::
 

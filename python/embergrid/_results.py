@@ -190,8 +190,9 @@ class Event:
     Attributes:
         kind: `snapshot`: the row was there before. `added`, `updated`, `removed`: it began to satisfy the condition,
             changed, or ceased to. `overrun`: changes were not read in time, and a new snapshot follows unless
-            `kinds` leaves it out.
-        key: The row's key; None for `overrun`.
+            `kinds` leaves it out. `unavailable`: a partition has not been readable for 5 seconds. This repeats
+            until it is, and its changes then follow; the other partitions go on meanwhile.
+        key: The row's key; None for `overrun` and `unavailable`.
         row: Columns and scores, or a plain map's value; None if the row is gone.
         old: The row before the change, if there was one.
         version: The row's version.
@@ -199,7 +200,7 @@ class Event:
         cause: For `removed`: `expired` or `evicted` if the grid has removed the row by itself, else None.
     """
 
-    kind: EventKind | Literal["overrun"]
+    kind: EventKind | Literal["overrun", "unavailable"]
     key: Key | None
     row: Stored | None
     old: Stored | None

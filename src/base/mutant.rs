@@ -254,6 +254,10 @@ mutants! {
     SnapshotLosesChanges,
     /// Rule 26: a row that stops matching the predicate is not reported.
     HidesLeaving,
+    /// Rule 26: a heartbeat moves a subscriber past changes that it has yet to read.
+    BookmarksUnreadChanges,
+    /// Rule 26: a part that hears nothing from its primary is not opened again.
+    KeepsSilentParts,
 
     // Rolling features.
     /// Rule 28: an overwrite is another event.

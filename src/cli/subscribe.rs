@@ -144,6 +144,10 @@ fn print_marker(env: &CommandEnv, event: &Event) -> Result {
         EventKind::Overrun => {
             format!("{name}: changes were lost; a new snapshot follows, unless `--kinds` leaves it out")
         }
+        EventKind::Unavailable => format!(
+            "{name}: partition {} cannot be read, and its changes will follow later; see `embergrid cluster status`",
+            event.partition
+        ),
         _ => name.to_owned(),
     };
     let object = json!({

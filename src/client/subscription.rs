@@ -33,7 +33,8 @@ pub struct Subscribe {
     /// A token with each batch of events. Costs more traffic. Without it, [`Subscription::token`] makes one when it is
     /// called.
     pub token_each: bool,
-    /// The longest time for which it tries to resume after a broken connection; none: without a limit.
+    /// The longest time for which it tries to resume after its connection has broken or its node was cut off from the cluster;
+    /// none: without a limit.
     pub max_outage: Option<Duration>,
 }
 
@@ -54,6 +55,9 @@ pub enum EventKind {
     Bookmark,
     /// Changes were lost because they were not read in time; a new snapshot follows, unless [`Subscribe::kinds`] leaves it out.
     Overrun,
+    /// The event's partition has not been readable for 5 seconds, while the others go on. This repeats every 5 seconds until it is
+    /// readable again. Its changes then follow without a gap.
+    Unavailable,
 }
 
 impl EventKind {
@@ -67,6 +71,7 @@ impl EventKind {
             EventKind::Removed => "removed",
             EventKind::Bookmark => "bookmark",
             EventKind::Overrun => "overrun",
+            EventKind::Unavailable => "unavailable",
         }
     }
 }
@@ -102,7 +107,7 @@ pub struct Event {
     pub token: Option<Arc<str>>,
 }
 
-/// The events of a subscription. After a broken connection it resumes by itself, on another node if necessary.
+/// The events of a subscription. If its connection breaks or its node is cut off, it resumes by itself at another node.
 #[derive(Debug)]
 pub struct Subscription {
     map: Map,
@@ -288,10 +293,14 @@ impl Subscription {
         let token: Option<Arc<str>> = (!reply.token.is_empty()).then(|| reply.token.as_str().into());
         let position = reply.position.as_ref().map(position);
         if reply.events.is_empty() {
-            let kind = match (reply.overrun, reply.snapshot_end) {
-                (true, _) => EventKind::Overrun,
-                (false, true) => EventKind::SnapshotEnd,
-                (false, false) => EventKind::Bookmark,
+            let kind = if reply.overrun {
+                EventKind::Overrun
+            } else if reply.unavailable {
+                EventKind::Unavailable
+            } else if reply.snapshot_end {
+                EventKind::SnapshotEnd
+            } else {
+                EventKind::Bookmark
             };
             self.ready.push_back((marker(kind, partition, token), position));
             return Ok(());

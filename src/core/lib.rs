@@ -6,6 +6,7 @@
 pub mod binding;
 pub mod comparison;
 pub mod drift;
+pub mod fan_in;
 pub mod feed;
 pub mod filter;
 pub mod ingest;

@@ -6,11 +6,13 @@ use futures_util::stream::{BoxStream, try_unfold};
 
 use crate::{Caller, Service, audit::detail, stream};
 use embergrid_base::types::Result;
-use embergrid_core::{catalog::Action, expr::compiled_bytes, feed::EventKinds, partition::MapView};
+use embergrid_core::{
+    catalog::Action, expr::compiled_bytes, fan_in::Notice, feed::EventKinds, partition::MapView,
+};
 use embergrid_net::telemetry::Counter;
 use embergrid_node::{
     budget::{Owner, Reservation},
-    runtime::{Notice, Subscription},
+    runtime::Subscription,
 };
 
 /// The memory of a subscription without a condition: on each node, and for each partition.
@@ -37,17 +39,17 @@ impl Service {
     /// and the subscription, which has the resume token.
     ///
     /// # Errors
-    /// Fails if the condition does not compile or the token does not fit. The stream ends with an error if the caller's access
-    /// token is revoked, or the node shuts down.
+    /// Fails if the condition does not compile, the token does not fit, or the node is cut off. The stream ends with an error if the caller's access
+    /// token is revoked, or the node is cut off or shuts down.
     pub fn subscribe<T: Send + 'static>(
         &self,
         caller: &Caller,
         request: Subscribe<'_>,
-        encode: impl Fn(Notice, &MapView, &Subscription) -> Result<T> + Copy + Send + 'static,
+        encode: impl Fn(Notice, &MapView, &mut Subscription) -> Result<T> + Copy + Send + 'static,
     ) -> Result<BoxStream<'static, Result<T>>> {
         let messages = try_unfold(Feed::open(self, caller, request)?, move |mut feed| async move {
             let notice = feed.next().await?;
-            Ok(Some((encode(notice, &feed.map, &feed.subscription)?, feed)))
+            Ok(Some((encode(notice, &feed.map, &mut feed.subscription)?, feed)))
         });
         Ok(stream::until(messages, caller.clone().ended()))
     }
@@ -69,6 +71,7 @@ impl Feed {
         let Subscribe { map, condition, kinds, from, snapshot } = request;
         let (name, metrics) = (&map.map.name, service.grid.metrics());
         caller.check("Grid/Subscribe", Action::Read(name))?;
+        service.grid.check_not_cut_off()?;
         let _memory = service.grid.budget().reserve(
             Owner::Subscriptions,
             caller.tenant(),
@@ -90,6 +93,8 @@ impl Feed {
         match &notice {
             Notice::Events { events, .. } => self.events.add(events.len() as u64),
             Notice::Overrun { .. } => self.overruns.add(1),
+            // Another node may well be able to read the partition.
+            Notice::Unavailable { .. } => self.service.grid.check_not_cut_off()?,
             Notice::SnapshotEnd | Notice::Bookmark => {}
         }
         Ok(notice)

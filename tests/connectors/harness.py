@@ -97,6 +97,7 @@ class Node:
         cluster, config = self.cluster, self.cluster.directory / f"{self.name}.toml"
         config.write_text(
             f'[node]\nname = "{self.name}"\npartitions = {cluster.partitions}\nfailure_timeout_ms = 1500\n'
+            f"backup_count = {cluster.backups}\n"
             f'[connectors]\nsecrets_dir = "{cluster.secrets}"\nroots = ["{cluster.files}"]\n'
         )
         command = [BINARY, "node", "--config", config, "--data-dir", cluster.directory / self.name]
@@ -121,8 +122,8 @@ class Node:
 class Cluster:
     """Nodes that share the directories `files` and `secrets`. The secret `password` opens every server."""
 
-    def __init__(self, directory, size, partitions=31):
-        self.directory, self.partitions = directory, partitions
+    def __init__(self, directory, size, partitions=31, backups=1):
+        self.directory, self.partitions, self.backups = directory, partitions, backups
         self.files, self.secrets = directory / "files", directory / "secrets"
         self.files.mkdir(parents=True)
         self.secrets.mkdir()

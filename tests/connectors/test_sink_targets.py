@@ -262,3 +262,20 @@ def test_the_valid_rows_among_many_refused_ones_arrive(node, postgres):
     put(node, "refused", *((id, f"c{id}", 1, 1) for id in range(1_000)))
     until_rows(postgres, "select count(*) from picky", (10,))
     node.until_size("picky-dead", 990)
+
+
+def test_a_sink_reports_stalled_partitions_and_catches_up_when_they_return(tmp_path, postgres):
+    with closing(Cluster(tmp_path, 3, backups=0)) as cluster:
+        cluster.apply(connection(postgres.port) + payments("stalling") + sink("stalled", "stalling", "snapshot = true"))
+        put(cluster, "stalling", *[(id, f"card{id}", 1, 1.0) for id in range(100)])
+        eventually(lambda: cluster.status("stalled")["records"] == 100)
+        other = next(node for node in cluster.nodes if node.name not in cluster.status("stalled")["nodes"])
+
+        other.kill()
+        eventually(lambda: "stalled_partitions" in kinds(cluster, "stalled"))
+        eventually(lambda: cluster.status("stalled")["lag"]["seconds"] > 1)
+
+        other.start()
+        eventually(lambda: kinds(cluster, "stalled") == [])
+        put(cluster, "stalling", *[(id, f"card{id}", 1, 2.0) for id in range(100)])
+        until_rows(postgres, "select count(*) from stalled where amount = 2", (100,))

@@ -8,7 +8,7 @@ use super::cluster::{Plan, Seen};
 pub(crate) const FEWEST_SEEDS: u64 = 100;
 
 /// How often each of these happens in a hundred seeds that count, at least: well under what is seen of it.
-const TABLE: [(&str, u64); 30] = [
+const TABLE: [(&str, u64); 32] = [
     ("promotions", 250),
     ("truncated", 10),
     ("from_record", 3_000),
@@ -22,6 +22,8 @@ const TABLE: [(&str, u64); 30] = [
     ("draining", 60),
     ("drained", 45),
     ("resumed_after_drain", 60),
+    ("unnoticed_breaks", 1_000),
+    ("unavailable_notices", 300),
     ("lost", 8),
     ("elections", 150),
     ("elections_amid_moves", 15),

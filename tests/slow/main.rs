@@ -16,6 +16,7 @@ mod restart;
 mod slow_reader;
 mod stale;
 mod stalled_body;
+mod subscriptions;
 
 #[path = "../support/mod.rs"]
 mod support;

@@ -85,6 +85,8 @@ pub enum WarningKind {
     DivertedRows,
     /// Compaction of a sink's topic will drop rows.
     CompactedTopic,
+    /// A sink cannot read some partitions of its map.
+    StalledPartitions,
 
     /// A node did not report, so the figures may be incomplete.
     NoReport,

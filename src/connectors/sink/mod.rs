@@ -14,7 +14,8 @@
 //! - **Dead letters.** A change that the target refuses for good, or on which `where` fails, is stored in `NAME-dead`
 //!   before the commit that passes it.
 //! - **Fencing.** A task fences its predecessors and then reads the checkpoint, but only while its node holds its lease.
-//! - **Lag** is the time since the sink last had every change committed, less the target's `max_age`. It grows while the target is down.
+//! - **Lag** is the time since the sink last had every change committed, less the target's `max_age`. It grows while the target is
+//!   down, and while a partition cannot be read.
 
 mod batch;
 mod letter;

@@ -21,10 +21,11 @@ use embergrid_base::{
 };
 use embergrid_core::{
     catalog::Checkpoint,
+    fan_in::Notice,
     feed::Event,
     ingest::{Commit, Committed, SinkWriter},
 };
-use embergrid_node::runtime::{Grid, Notice, Subscription};
+use embergrid_node::runtime::{Grid, Subscription};
 
 /// The longest wait for a notice, in microseconds. After it the sink knows that it has no backlog.
 const QUIET_US: u64 = 1_000_000;
@@ -104,14 +105,31 @@ impl Task<'_> {
                     self.writer.snapshots_ended();
                     batch.items.push(Item::SnapshotEnd);
                 }
-                Notice::Bookmark => {}
+                Notice::Bookmark | Notice::Unavailable { .. } => {}
             }
             next = if batch.is_full() { None } else { self.subscription.next().now_or_never() };
         }
-        let is_drained = !batch.leaves_backlog(self.subscription.window());
+
+        // A partition that cannot be read may have changes, so the sink lags for as long as that lasts.
+        let stalled = self.warning_of_stalled_partitions();
+        let is_drained = stalled.is_none() && !batch.leaves_backlog(self.subscription.window());
+        self.status.warn(WarningKind::StalledPartitions, stalled);
         self.writer.read(batch.rows > 0, is_drained, self.grid.mono_us());
         self.publish_lag();
         Ok(ControlFlow::Continue(batch))
+    }
+
+    fn warning_of_stalled_partitions(&self) -> Option<String> {
+        let stalled: Vec<PartitionId> = self.subscription.unavailable().collect();
+        let subject = match stalled[..] {
+            [] => return None,
+            [partition] => format!("partition {partition}"),
+            [first, ..] => format!("{} partitions, such as {first},", stalled.len()),
+        };
+        Some(format!(
+            "{subject} cannot be read. The other partitions go on, and no change is skipped; \
+             `embergrid cluster status --partitions` shows the cause"
+        ))
     }
 
     fn can_read(&self, events: &[Event]) -> bool {

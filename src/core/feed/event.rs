@@ -1,9 +1,12 @@
 //! The events and messages that subscribers receive.
 
+use std::sync::Arc;
+
 use serde::{Deserialize, Serialize};
 
+use super::PartitionSet;
 use crate::store::Record;
-use embergrid_base::types::{Error, Position, RemovalCause, RowVersion};
+use embergrid_base::types::{Error, PartitionId, Position, RemovalCause, RowVersion};
 
 /// The kind of change to a row, as seen through the subscription's predicate.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -73,9 +76,36 @@ impl Event {
     }
 }
 
-/// One delivery to a subscriber.
+/// The output of a worker for one subscriber. A subscriber must get its deliveries in order, and none after a lost one.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub enum Delivery {
+    /// A message of a partition's feed.
+    Message(PartitionId, Message),
+    /// A partition's feed has refused the subscriber, or serves it no longer.
+    End(PartitionId, Error),
+    /// The periodic sign of life of all feeds of the worker.
+    Heartbeat(Heartbeat),
+}
+
+/// Names the partitions that a worker serves to a subscriber, and moves the subscriber past entries that do not concern it.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Heartbeat {
+    /// The partitions in which the subscriber is served by a primary with a valid lease.
+    pub served: PartitionSet,
+    /// The partitions in which the subscriber has not read the whole log. `bookmarks` does not apply to them.
+    pub behind: PartitionSet,
+    /// The positions of the worker's partitions that may have changed since its last heartbeat. All its subscribers share the list.
+    pub bookmarks: Arc<[(PartitionId, Position)]>,
+}
+
+/// A message of one partition's feed to a subscriber.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Message {
+    /// The feed has accepted the subscriber. Earlier messages belong to an earlier attempt.
+    Opened {
+        /// The number that came with [`Input::Subscribe`](super::Input::Subscribe).
+        attempt: u32,
+    },
     /// Rows of the snapshot, and changes that were made during its scan. Resuming here restarts the snapshot.
     Snapshot {
         /// In scan order, then in log order.
@@ -116,7 +146,10 @@ impl Message {
         match self {
             Message::Snapshot { events } | Message::Changes { events, .. } => cost(events),
             Message::Unused { credits } => *credits,
-            Message::SnapshotEnd { .. } | Message::Overrun | Message::Blocked { .. } => 0,
+            Message::Opened { .. }
+            | Message::SnapshotEnd { .. }
+            | Message::Overrun
+            | Message::Blocked { .. } => 0,
         }
     }
 }

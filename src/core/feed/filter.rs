@@ -1,6 +1,6 @@
 //! A feed's use of its row filter: it follows the catalog, and turns changes of rows into events.
 
-use super::{Event, EventKind, Source};
+use super::{Event, EventKind, Source, is_readable};
 use crate::{
     expr::StepBudget,
     filter::RowFilter,
@@ -23,7 +23,7 @@ impl RowFilter {
 
     /// The catalog is what it is, whatever changed it: a map that is not there may still be to come.
     pub(super) fn catch_up(&mut self, source: &Source<'_>) -> Result<()> {
-        if !source.is_readable() {
+        if !is_readable(source.log, source.view) {
             let error = Error::unavailable("this node has not yet received the partition's catalog");
             return Err(error.hint("retry in a moment"));
         }

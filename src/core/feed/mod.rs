@@ -5,6 +5,9 @@
 //! its buffer; when the log has moved past its position, it is told of the overrun and starts from a fresh snapshot.
 //! Credits count bytes, so that what is on its way to a subscriber is bounded however long the rows are.
 //!
+//! A subscriber that has read the whole log costs nothing until an entry concerns it: it waits in an [index](index), and learns its
+//! position from [heartbeats](Heartbeat). The other end of a subscription is [`FanIn`](crate::fan_in::FanIn).
+//!
 //! A snapshot is scanned one shard at a time, each between two entries, so that the feed knows for every shard
 //! the seq at which it was scanned. Changes that came in meanwhile follow each shard, but for those that its scan
 //! already showed; then the marker; from there on every change, once, in order.
@@ -19,33 +22,46 @@
 mod backlog;
 mod event;
 mod filter;
+mod index;
+mod partition_set;
 mod reading;
 mod scan;
 mod subscriber;
 #[cfg(test)]
 mod tests;
 mod token;
-mod unpacked;
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::{
+    collections::{BTreeMap, BTreeSet, VecDeque},
+    mem,
+    sync::Arc,
+};
 
 use serde::{Deserialize, Serialize};
 
-pub use event::{Event, EventKind, EventKinds, Message};
+pub use event::{Delivery, Event, EventKind, EventKinds, Heartbeat, Message};
+pub use partition_set::PartitionSet;
 pub use token::{MAX_TOKEN_BYTES, Token, TokenKey};
-use unpacked::Unpacked;
 
 use crate::{
     expr::StepBudget,
     filter::RowFilter,
-    partition::{Entry, Log, LogRange, View},
+    partition::{Entry, Gone, Log, LogRange, View},
     store::Reader,
 };
 use embergrid_base::types::{Error, Position};
-use subscriber::Subscriber;
+
+use self::{
+    backlog::Backlog,
+    index::{Index, Unpacked},
+    subscriber::{State, Subscriber},
+};
+
+/// The steps of a subscriber's turn, beside those of its rows.
+const TURN_STEPS: u64 = 300;
 
 /// Names a subscription on this node.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct SubscriberId(pub u64);
 
 /// The starting point of a subscription.
@@ -62,10 +78,12 @@ pub enum Start {
 /// An input of a feed.
 #[derive(Debug)]
 pub enum Input {
-    /// A subscription begins.
+    /// A subscription begins. It replaces any earlier one of the same name.
     Subscribe {
         /// Its name.
         id: SubscriberId,
+        /// A number that [`Message::Opened`] repeats.
+        attempt: u32,
         /// Selects the rows.
         filter: RowFilter,
         /// The kinds of events to send.
@@ -82,11 +100,6 @@ pub enum Input {
         /// The additional credits.
         credits: u32,
     },
-    /// A subscription ends.
-    Cancel {
-        /// Its name.
-        id: SubscriberId,
-    },
     /// The result of a read from [`Feed::take_reads`].
     LogRead {
         /// The subscriber.
@@ -96,8 +109,6 @@ pub enum Input {
         /// As many of them as the disk has.
         entries: Vec<Arc<Entry>>,
     },
-    /// Sends idle subscribers their current position.
-    Bookmark,
 }
 
 /// An action that the caller carries out for a feed.
@@ -127,23 +138,44 @@ pub struct Source<'a> {
     pub reader: &'a Reader,
     /// The catalog that reads them: at least that of the last entry, or nothing is read.
     pub view: &'a View,
-    /// The budget of this turn. Work beyond it is left for the next one: see [`Feed::is_interrupted`].
+    /// The budget of this turn. Work beyond it is left for the next one: see [`Feed::has_work`].
     pub steps: &'a StepBudget,
 }
 
-impl Source<'_> {
-    /// A node may hear of entries before it hears of the catalog under which they were written.
-    fn is_readable(&self) -> bool {
-        self.view.version >= self.log.catalog()
-    }
+/// A node may hear of entries before it hears of the catalog under which they were written.
+fn is_readable(log: &Log, view: &View) -> bool {
+    view.version >= log.catalog()
+}
+
+/// A feed's share of a [`Heartbeat`].
+#[derive(Debug)]
+pub struct Progress {
+    /// The position that the waiting subscribers have reached; `None` if they all know it already.
+    pub bookmark: Option<Position>,
+    /// The subscribers that do not wait, and to which the bookmark therefore does not apply.
+    pub behind: Vec<SubscriberId>,
 }
 
 /// The subscriptions of one partition.
+///
+/// No input visits all subscribers. Each is in one [`State`], and only those that are ready get a turn.
 #[derive(Debug, Default)]
 pub struct Feed {
-    subscribers: BTreeMap<SubscriberId, Subscriber>,
-    /// The subscriber that the next turn begins with, if the last turn did not serve all.
-    next: Option<SubscriberId>,
+    subscribers: BTreeMap<SubscriberId, Box<Subscriber>>,
+    /// The ready subscribers, in the order of their turns. It may still name some that have been cancelled.
+    ready: VecDeque<SubscriberId>,
+    paused: BTreeSet<SubscriberId>,
+    /// The waiting subscribers.
+    index: Index,
+    /// The last entry that has been looked up in the index. The waiting subscribers need no entry up to here.
+    matched: Position,
+    /// The position in the last bookmark for the waiting subscribers, and the number of these bookmarks.
+    bookmark: Position,
+    bookmarks: u64,
+    /// There has been a turn since that bookmark.
+    has_advanced: bool,
+    /// The reads from disk that have yet to begin.
+    reads: Vec<(SubscriberId, LogRange)>,
     /// Older entries may be on disk.
     is_durable: bool,
 }
@@ -156,89 +188,121 @@ impl Feed {
 
     /// The entries that have to be read from disk for subscribers that are behind.
     pub fn take_reads(&mut self) -> impl Iterator<Item = (SubscriberId, LogRange)> {
-        self.subscribers
-            .iter_mut()
-            .filter_map(|(id, subscriber)| Some((*id, subscriber.backlog.as_mut()?.take_wanted()?)))
+        self.reads.drain(..)
     }
 
-    /// Takes one input.
+    /// Takes one input. The work that follows from it is left to [`Feed::advance`].
     pub fn handle(&mut self, input: Input, source: &Source<'_>, effects: &mut Vec<Effect>) {
         match input {
-            Input::Subscribe { id, mut filter, kinds, start, credits } => {
+            Input::Subscribe { id, attempt, mut filter, kinds, start, credits } => {
+                self.cancel(id);
                 if let Err(error) = filter.catch_up(source) {
                     effects.push(Effect::End { to: id, error });
                     return;
                 }
+
+                effects.push(Effect::Deliver { to: id, message: Message::Opened { attempt } });
                 if start == Start::Now {
                     // Send the starting position, without which the subscriber could not resume.
-                    let (after, upto) = (source.log.last(), source.log.last());
-                    let message = Message::Changes { after, upto, events: Vec::new() };
+                    let last = source.log.last();
+                    let message = Message::Changes { after: last, upto: last, events: Vec::new() };
                     effects.push(Effect::Deliver { to: id, message });
                 }
-                self.subscribers
-                    .insert(id, Subscriber::new(filter, kinds, start, credits, self.is_durable, source));
-                self.serve(id, source, effects);
+
+                let subscriber = Subscriber::new(filter, kinds, start, credits, self.is_durable, source);
+                self.subscribers.insert(id, Box::new(subscriber));
+                self.ready.push_back(id);
             }
             Input::Credit { id, credits } => {
                 if let Some(subscriber) = self.subscribers.get_mut(&id) {
                     subscriber.credit(credits);
-                    self.serve(id, source, effects);
+                    self.resume(id);
                 }
             }
             Input::LogRead { id, after, entries } => {
-                if let Some(backlog) =
-                    self.subscribers.get_mut(&id).and_then(|subscriber| subscriber.backlog.as_mut())
+                if let Some(subscriber) = self.subscribers.get_mut(&id)
+                    && let Some(backlog) = &mut subscriber.backlog
                 {
                     backlog.fill(after, entries);
-                    self.serve(id, source, effects);
-                }
-            }
-            Input::Cancel { id } => {
-                self.subscribers.remove(&id);
-            }
-            Input::Bookmark => {
-                // Entries that a new primary commits before it serves cannot be read at that time, and no later commit
-                // may follow to deliver them.
-                self.advance(source, effects);
-                for (id, subscriber) in &mut self.subscribers {
-                    let bookmark = subscriber.bookmark();
-                    effects.extend(bookmark.map(|message| Effect::Deliver { to: *id, message }));
+                    self.resume(id);
                 }
             }
         }
     }
 
-    /// Delivers newly committed entries to the subscribers that wait for them.
+    /// Ends a subscription, if it exists.
+    pub fn cancel(&mut self, id: SubscriberId) {
+        let Some(subscriber) = self.subscribers.remove(&id) else { return };
+        if self.subscribers.is_empty() {
+            // An idle feed gets no turns and no heartbeats that would free its index.
+            *self = Feed::new(self.is_durable);
+            return;
+        }
+        match subscriber.state {
+            State::Ready => {}
+            State::Paused => drop(self.paused.remove(&id)),
+            State::Waiting { .. } => self.index.remove(id, &subscriber.filter),
+        }
+    }
+
+    /// Whether [`Feed::advance`] has work: new entries, or subscribers that are ready.
+    pub fn has_work(&self, log: &Log, view: &View) -> bool {
+        !self.is_idle() && is_readable(log, view) && (!self.ready.is_empty() || self.matched != log.last())
+    }
+
+    /// Takes one turn: wakes the subscribers of newly committed entries, and serves the ready ones as far as the budget goes.
     pub fn advance(&mut self, source: &Source<'_>, effects: &mut Vec<Effect>) {
-        let first = self.next.take();
-        let (mut next, mut last) = (None, None);
-        let mut unpacked = Unpacked::default();
-        let mut serve = |id: SubscriberId, subscriber: &mut Subscriber| {
-            // Round robin: the subscriber that exhausts this turn comes last in the next one.
-            let resume_at = if source.steps.is_exhausted() { &mut next } else { &mut last };
-            let served = subscriber.serve(source, &mut unpacked);
-            if served.is_interrupted {
-                resume_at.get_or_insert(id);
-            }
-            keep(id, served, effects)
-        };
-        self.subscribers.retain(|id, subscriber| Some(*id) < first || serve(*id, subscriber));
-        if first.is_some() {
-            self.subscribers.retain(|id, subscriber| Some(*id) >= first || serve(*id, subscriber));
+        if !self.has_work(source.log, source.view) {
+            return;
         }
-        self.next = next.or(last);
+        self.has_advanced = true;
+
+        let mut unpacked = Unpacked::new();
+        self.match_entries(source, &mut unpacked);
+
+        while !source.steps.is_exhausted()
+            && let Some(id) = self.ready.pop_front()
+        {
+            self.serve(id, source, &mut unpacked, effects);
+        }
+        if self.ready.is_empty() {
+            self.index.clear_signatures();
+        }
     }
 
-    /// Whether the last turn ran out of budget. If so, call [`Feed::advance`] again.
-    pub fn is_interrupted(&self) -> bool {
-        self.next.is_some()
+    /// Reports the progress of the subscribers for a heartbeat. Those that are behind get a bookmark of their own, as an effect.
+    pub fn heartbeat(&mut self, effects: &mut Vec<Effect>) -> Progress {
+        self.index.shrink();
+
+        let mut behind = Vec::new();
+        for id in self.ready.iter().chain(&self.paused) {
+            let Some(subscriber) = self.subscribers.get_mut(id) else { continue };
+            if matches!(subscriber.state, State::Waiting { .. }) {
+                continue;
+            }
+            behind.push(*id);
+            effects.extend(subscriber.bookmark().map(|message| Effect::Deliver { to: *id, message }));
+        }
+
+        // No input announces the end of every pause: a snapshot waits for the removal of overdue rows, for example.
+        for id in &behind {
+            if self.subscribers.get(id).is_some_and(|subscriber| subscriber.has_credits()) {
+                self.resume(*id);
+            }
+        }
+
+        if !mem::take(&mut self.has_advanced) {
+            return Progress { bookmark: None, behind };
+        }
+        self.bookmark = self.matched;
+        self.bookmarks += 1;
+        Progress { bookmark: Some(self.bookmark), behind }
     }
 
     /// Ends every subscription.
     pub fn close(&mut self, error: &Error, effects: &mut Vec<Effect>) {
-        let ended = std::mem::take(&mut self.subscribers).into_keys();
-        effects.extend(ended.map(|to| Effect::End { to, error: error.clone() }));
-        self.next = None;
+        let closed = mem::replace(self, Feed::new(self.is_durable));
+        effects.extend(closed.subscribers.into_keys().map(|to| Effect::End { to, error: error.clone() }));
     }
 
     /// Whether there are no subscribers.
@@ -246,23 +310,94 @@ impl Feed {
         self.subscribers.is_empty()
     }
 
-    fn serve(&mut self, id: SubscriberId, source: &Source<'_>, effects: &mut Vec<Effect>) {
-        let Some(subscriber) = self.subscribers.get_mut(&id) else { return };
-        let served = subscriber.serve(source, &mut Unpacked::default());
-        if served.is_interrupted {
-            self.next.get_or_insert(id);
+    /// Looks up the new entries in the index, and wakes the subscribers that it finds.
+    ///
+    /// This is charged to the budget, but not cut short by it. It costs less than committing the entries did, and a lookup that
+    /// fell out of the retained log would be an overrun for all subscribers at once.
+    fn match_entries(&mut self, source: &Source<'_>, unpacked: &mut Unpacked) {
+        let mut found = Vec::new();
+        match source.log.after(self.matched) {
+            Ok(seqs) => {
+                for seq in seqs {
+                    if !self.index.has_waiting() {
+                        break;
+                    }
+                    let Some(entry) = source.log.get(seq) else { break };
+                    let position = entry.position;
+
+                    self.index.find(&entry, source, &mut found);
+                    if !found.is_empty() {
+                        unpacked.insert(seq, entry);
+                    }
+                    for id in found.drain(..) {
+                        self.wake(id);
+                    }
+                    self.matched = position;
+                }
+            }
+            Err(Gone) => found.extend(self.index.waiting()),
         }
-        if !keep(id, served, effects) {
-            self.subscribers.remove(&id);
+
+        // These subscribers read the missed entries from disk, or are told of the overrun.
+        for id in found {
+            self.wake(id);
+        }
+        self.matched = source.log.last();
+    }
+
+    /// Makes a waiting subscriber ready to read the entries after `matched`.
+    fn wake(&mut self, id: SubscriberId) {
+        let Some(subscriber) = self.subscribers.get_mut(&id) else { return };
+        let State::Waiting { bookmarks } = subscriber.state else { return };
+
+        self.index.remove(id, &subscriber.filter);
+        subscriber.end_wait(self.matched, (bookmarks < self.bookmarks).then_some(self.bookmark));
+        subscriber.state = State::Ready;
+        self.ready.push_back(id);
+    }
+
+    /// Makes a paused subscriber ready.
+    fn resume(&mut self, id: SubscriberId) {
+        if self.paused.remove(&id)
+            && let Some(subscriber) = self.subscribers.get_mut(&id)
+        {
+            subscriber.state = State::Ready;
+            self.ready.push_back(id);
         }
     }
-}
 
-/// Turns the result of serving a subscriber into effects. Returns false if the subscription has ended.
-fn keep(id: SubscriberId, served: subscriber::Served, effects: &mut Vec<Effect>) -> bool {
-    let subscriber::Served { messages, end, .. } = served;
-    effects.extend(messages.into_iter().map(|message| Effect::Deliver { to: id, message }));
-    let goes_on = end.is_none();
-    effects.extend(end.map(|error| Effect::End { to: id, error }));
-    goes_on
+    /// Gives a ready subscriber its turn, and moves it to its next state.
+    fn serve(
+        &mut self,
+        id: SubscriberId,
+        source: &Source<'_>,
+        unpacked: &mut Unpacked,
+        effects: &mut Vec<Effect>,
+    ) {
+        let Some(subscriber) = self.subscribers.get_mut(&id) else { return };
+        if subscriber.state != State::Ready {
+            return;
+        }
+
+        let mut entries = self.index.entries(&subscriber.filter, source.log.floor().seq, unpacked);
+        let served = subscriber.serve(source, &mut entries);
+        source.steps.spend(TURN_STEPS);
+        effects.extend(served.messages.into_iter().map(|message| Effect::Deliver { to: id, message }));
+
+        if let Some(error) = served.end {
+            self.cancel(id);
+            effects.push(Effect::End { to: id, error });
+        } else if served.is_interrupted {
+            // Round robin: the subscriber that has exhausted this turn comes last in the next one.
+            self.ready.push_back(id);
+        } else if subscriber.is_caught_up(source) {
+            subscriber.state = State::Waiting { bookmarks: self.bookmarks };
+            self.index.insert(id, &subscriber.filter);
+        } else {
+            let wanted = subscriber.backlog.as_mut().and_then(Backlog::take_wanted);
+            self.reads.extend(wanted.map(|range| (id, range)));
+            subscriber.state = State::Paused;
+            self.paused.insert(id);
+        }
+    }
 }

@@ -4,7 +4,7 @@ use std::mem;
 
 use smallvec::SmallVec;
 
-use super::{Event, EventKinds, Source, event::cost, subscriber::Rows, unpacked::Unpacked};
+use super::{Event, EventKinds, Source, event::cost, index::Entries, subscriber::Rows};
 use crate::{expr::StepBudget, filter::RowFilter, partition::Change};
 use embergrid_base::{
     mutant::Mutant,
@@ -80,29 +80,34 @@ impl<'a> Batch<'a> {
         filter: &mut RowFilter,
         partial: &mut Partial,
         source: &Source<'_>,
-        unpacked: &mut Unpacked,
+        entries: &mut Entries<'_>,
         from: Position,
         is_unseen: impl Fn(&Change) -> bool,
     ) -> Reading {
         let Partial { changes: mut skip, mut events } = mem::take(partial);
         let Ok(seqs) = source.log.after(from) else { return Reading::Gone };
-        let mut read = from;
+        let position = |seq| source.log.position_at(seq).unwrap_or(from);
+
+        let mut read = from.seq;
         for seq in seqs {
             if self.is_full() && !Mutant::SkipsWhatDoesNotFit.is_on() {
                 break;
             }
-            let Some(entry) = unpacked.get(source.log, seq) else { return Reading::Gone };
-            if self.is_full() {
-                read = entry.position;
+            if self.is_full() || (skip == 0 && entries.can_skip(source, seq)) {
+                read = seq;
                 continue;
             }
+
+            let Some(entry) = entries.get(source.log, seq) else { return Reading::Gone };
             if entry.changes.is_empty() {
                 self.steps.spend(READ_STEPS);
             }
-            for (number, change) in entry.changes.iter().enumerate().skip(mem::take(&mut skip)) {
-                if self.steps.is_exhausted() {
+            let first = mem::take(&mut skip);
+            for (number, change) in entry.changes.iter().enumerate().skip(first) {
+                // The first change is always read, so that even the shortest turn makes progress.
+                if self.steps.is_exhausted() && number > first {
                     *partial = Partial { changes: number, events };
-                    return Reading::UpTo(read);
+                    return Reading::UpTo(position(read));
                 }
                 let emit = |event: Event| {
                     if self.kinds.contains(event.kind) || event.failure.is_some() {
@@ -116,15 +121,15 @@ impl<'a> Batch<'a> {
                 };
                 self.steps.spend(READ_STEPS);
                 if let Err(error) = result {
-                    return Reading::Ended(read, error);
+                    return Reading::Ended(position(read), error);
                 }
             }
             if !self.push(mem::take(&mut events)) {
                 break;
             }
-            read = entry.position;
+            read = seq;
         }
-        Reading::UpTo(read)
+        Reading::UpTo(position(read))
     }
 
     fn is_full(&self) -> bool {

@@ -12,6 +12,10 @@ use embergrid_base::{
     types::{Error, MapId, Position},
 };
 
+/// The steps to scan a shard, and for each of its rows.
+const SHARD_STEPS: u64 = 100;
+const ROW_STEPS: u64 = 20;
+
 /// The rows are scanned one shard at a time, each between two entries, so that for every shard it is known which
 /// changes its rows already show. Changes of shards that are still to be scanned are left to their scan.
 #[derive(Debug)]
@@ -39,6 +43,7 @@ impl Scan {
     pub(super) fn next_shard(&mut self, source: &Source<'_>, map: MapId) -> Result<bool, Error> {
         let Some(cursor) = self.next else { return Ok(false) };
         let (records, next) = source.reader.scan(map, cursor)?;
+        source.steps.spend(SHARD_STEPS + ROW_STEPS * records.len() as u64);
         debug_assert_eq!(self.read, source.log.last(), "entries read after the scan would undo newer rows");
         self.scanned.push(cursor);
         self.rows = records.into_iter();

@@ -5,9 +5,9 @@ use std::{mem, vec};
 use super::{
     EventKind, EventKinds, Message, Source, Start,
     backlog::Backlog,
+    index::Entries,
     reading::{Batch, Partial, Reading},
     scan::Scan,
-    unpacked::Unpacked,
 };
 use crate::{
     filter::RowFilter,
@@ -21,8 +21,9 @@ use embergrid_base::{
 /// One subscriber of one partition.
 #[derive(Debug)]
 pub(super) struct Subscriber {
-    filter: RowFilter,
+    pub(super) filter: RowFilter,
     kinds: EventKinds,
+    pub(super) state: State,
     /// Its remaining credits, see [`Event::cost`](super::Event::cost).
     credits: u32,
     /// The credits with which it began: it has them all again once it has read everything.
@@ -36,6 +37,20 @@ pub(super) struct Subscriber {
     partial: Partial,
     /// None if the replica keeps nothing on disk.
     pub(super) backlog: Option<Backlog>,
+}
+
+/// The place of a subscriber in its feed's schedule.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum State {
+    /// It has work to do, and is queued for a turn.
+    Ready,
+    /// It cannot go on yet: it needs credits or entries from disk, or its snapshot waits.
+    Paused,
+    /// It has read the whole log, and waits in the index for an entry that concerns it. Its positions are not updated meanwhile.
+    Waiting {
+        /// The number of bookmarks that the feed had sent when the wait began.
+        bookmarks: u64,
+    },
 }
 
 /// The phase of a subscription.
@@ -81,6 +96,7 @@ impl Subscriber {
         Subscriber {
             filter,
             kinds,
+            state: State::Ready,
             credits,
             window: credits,
             is_blocked: false,
@@ -96,7 +112,26 @@ impl Subscriber {
         self.is_blocked = false;
     }
 
-    /// A bookmark, if the position has advanced since the last message.
+    /// Whether it has credits, and the next event is not known to cost more.
+    pub(super) fn has_credits(&self) -> bool {
+        self.credits > 0 && !self.is_blocked
+    }
+
+    /// Whether it has read the whole log, and can take the next event.
+    pub(super) fn is_caught_up(&self, source: &Source<'_>) -> bool {
+        self.has_credits() && matches!(self.phase, Phase::Following { read, .. } if read == source.log.last())
+    }
+
+    /// Updates the positions after a wait. No entry up to `skipped` has concerned the subscriber, and `bookmark` is the last
+    /// position that heartbeats have told it meanwhile.
+    pub(super) fn end_wait(&mut self, skipped: Position, bookmark: Option<Position>) {
+        if let Phase::Following { told, read } = &mut self.phase {
+            *read = skipped;
+            *told = bookmark.unwrap_or(*told);
+        }
+    }
+
+    /// A bookmark for a subscriber that does not wait, if its position has advanced since the last message.
     pub(super) fn bookmark(&mut self) -> Option<Message> {
         let Phase::Following { told, read } = &mut self.phase else { return None };
         if told == read || self.credits == 0 {
@@ -106,14 +141,14 @@ impl Subscriber {
     }
 
     /// Sends the pending events, as far as its credits allow.
-    pub(super) fn serve(&mut self, source: &Source<'_>, unpacked: &mut Unpacked) -> Served {
+    pub(super) fn serve(&mut self, source: &Source<'_>, entries: &mut Entries<'_>) -> Served {
         let mut served = Served::default();
-        while self.credits > 0 && !self.is_blocked && source.is_readable() {
+        while self.has_credits() {
             if source.steps.is_exhausted() {
                 served.is_interrupted = true;
                 break;
             }
-            match self.step(source, unpacked, &mut served.messages) {
+            match self.step(source, entries, &mut served.messages) {
                 Ok(true) => {}
                 Ok(false) => break,
                 Err(error) => {
@@ -133,7 +168,7 @@ impl Subscriber {
     fn step(
         &mut self,
         source: &Source<'_>,
-        unpacked: &mut Unpacked,
+        entries: &mut Entries<'_>,
         messages: &mut Vec<Message>,
     ) -> Result<bool, Error> {
         match &self.phase {
@@ -152,8 +187,8 @@ impl Subscriber {
                 };
                 Ok(true)
             }
-            Phase::Scanning(_) => self.scan(source, unpacked, messages),
-            Phase::Following { .. } => self.follow(source, unpacked, messages),
+            Phase::Scanning(_) => self.scan(source, entries, messages),
+            Phase::Following { .. } => self.follow(source, entries, messages),
         }
     }
 
@@ -161,7 +196,7 @@ impl Subscriber {
     fn follow(
         &mut self,
         source: &Source<'_>,
-        unpacked: &mut Unpacked,
+        entries: &mut Entries<'_>,
         messages: &mut Vec<Message>,
     ) -> Result<bool, Error> {
         let Phase::Following { told, read } = &mut self.phase else { return Ok(false) };
@@ -173,7 +208,7 @@ impl Subscriber {
         let Some(log) = log else { return Ok(false) };
         let mut batch = Batch::new(self.kinds, self.credits, source.steps);
         let source = &Source { log, ..*source };
-        let reading = batch.read(&mut self.filter, &mut self.partial, source, unpacked, *read, |_| true);
+        let reading = batch.read(&mut self.filter, &mut self.partial, source, entries, *read, |_| true);
         let after = *told;
         if let Reading::UpTo(position) | Reading::Ended(position, _) = &reading {
             *read = *position;
@@ -201,7 +236,7 @@ impl Subscriber {
     fn scan(
         &mut self,
         source: &Source<'_>,
-        unpacked: &mut Unpacked,
+        entries: &mut Entries<'_>,
         messages: &mut Vec<Message>,
     ) -> Result<bool, Error> {
         let Phase::Scanning(scan) = &mut self.phase else { return Ok(false) };
@@ -213,14 +248,14 @@ impl Subscriber {
             let map = self.filter.map();
             let read = scan.read;
             let is_unseen = |change: &_| scan.is_unseen(source.reader, map, change);
-            match batch.read(&mut self.filter, &mut self.partial, source, unpacked, read, is_unseen) {
+            match batch.read(&mut self.filter, &mut self.partial, source, entries, read, is_unseen) {
                 Reading::UpTo(position) => scan.read = position,
                 Reading::Ended(_, error) => return Err(error),
                 Reading::Gone => self.phase = Phase::Beginning { overrun: true },
             }
             return Ok(self.send(batch, messages));
         }
-        // A snapshot waits for the removal of overdue rows (rule 108). The commit of each `Expire` entry resumes it.
+        // A snapshot waits for the removal of overdue rows (rule 108). It tries again with each heartbeat.
         if source.reader.check_not_overdue(self.filter.map()) == Err(NotServing::Overdue) {
             return Ok(false);
         }

@@ -101,7 +101,8 @@ impl Worker {
                 self.tell(now, partition, partition::Input::LogRead { learner, entries }, effects)
             }
             LogReader::Subscriber(id) => {
-                self.handle_feed(now, partition, feed::Input::LogRead { id, after, entries }, effects)
+                let input = feed::Input::LogRead { id, after, entries };
+                self.take_feed_input(now, super::feeds::FeedInput::Feed(partition, input), effects)
             }
         }
     }

@@ -41,8 +41,8 @@ pub enum Effect {
     Propose(Proposed),
     /// Read the partition through this reader from now on; none: this node is not its primary.
     Read(PartitionId, Option<Reader>),
-    /// Something for a subscriber to the partition.
-    Feed(PartitionId, feed::Effect),
+    /// Pass a delivery to a subscriber.
+    Feed(feed::SubscriberId, feed::Delivery),
     /// An entry is committed and applied here, whatever the replica's role. See [`Setup::reports_commits`](super::Setup::reports_commits).
     Committed(PartitionId, Arc<Entry>),
     /// Drop a replica that this node holds no longer. To free its rows takes milliseconds, and many may go at once: done in the

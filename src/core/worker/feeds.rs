@@ -1,4 +1,13 @@
-//! Serves the subscribers of a worker's partitions in turn.
+//! Serves the subscribers of a worker's partitions, without delaying its writes.
+//!
+//! The work of feeds runs on the thread that commits writes, so each tick has two step budgets for it: one for the inputs of
+//! subscribers, and one for the turns of feeds. Whatever exceeds them waits for the next tick, after the writes that have
+//! arrived meanwhile. After a failover, for example, thousands of subscribers reopen their partitions at the same time.
+
+use std::{
+    collections::{BTreeMap, VecDeque},
+    sync::Arc,
+};
 
 use embergrid_base::types::{Now, PartitionId};
 
@@ -6,43 +15,120 @@ use super::{
     Effect, Primaries, Worker,
     durable::{LogRead, LogReader},
     machine::primary_of,
-    unit::{Replica, Unit},
+    unit::Unit,
 };
-use crate::{expr::StepBudget, feed};
+use crate::{
+    expr::StepBudget,
+    feed::{self, Delivery, Heartbeat, PartitionSet, SubscriberId},
+};
+
+/// The steps to open or to close a subscription in one partition.
+const OPEN_STEPS: u64 = 500;
+/// The steps of any other input.
+const INPUT_STEPS: u64 = 100;
+
+/// An input that concerns a worker's feeds.
+pub(super) enum FeedInput {
+    Feed(PartitionId, feed::Input),
+    Unsubscribe(SubscriberId),
+}
+
+/// The schedule of a worker's feeds.
+pub(super) struct Feeds {
+    /// The inputs that have exceeded the budget of their tick, in order.
+    inputs: VecDeque<FeedInput>,
+    /// The remaining budget for inputs in this tick.
+    input_steps: StepBudget,
+    /// The units whose feeds have work, in the order of their turns.
+    pub(super) published: VecDeque<usize>,
+    /// The partitions of each subscriber. They include those whose opening waits in `inputs`: if heartbeats left these out, the
+    /// subscribers of a busy worker would open them again and again.
+    partitions: BTreeMap<SubscriberId, PartitionSet>,
+}
+
+impl Feeds {
+    pub(super) fn new(steps: u64) -> Self {
+        Feeds {
+            inputs: VecDeque::new(),
+            input_steps: StepBudget::new(steps),
+            published: VecDeque::new(),
+            partitions: BTreeMap::new(),
+        }
+    }
+
+    /// Records the partition that an input opens, if it opens one.
+    fn note_opening(&mut self, input: &FeedInput) {
+        if let FeedInput::Feed(partition, feed::Input::Subscribe { id, .. }) = input {
+            self.partitions.entry(*id).or_default().insert(*partition);
+        }
+    }
+}
 
 impl Worker {
-    /// Tells subscribers what was committed in this tick, as far as its step budget goes.
-    pub fn serve_feeds(&mut self, effects: &mut Vec<Effect>) {
-        while !self.feed_steps.is_exhausted()
-            && let Some(unit) = self.published.pop_front()
+    /// Handles the inputs of subscribers that had to wait, and tells subscribers what was committed, as far as the budgets go.
+    pub fn serve_feeds(&mut self, now: Now, effects: &mut Vec<Effect>) {
+        while !self.feeds.input_steps.is_exhausted()
+            && let Some(input) = self.feeds.inputs.pop_front()
+        {
+            self.handle_feed_input(now, input, effects);
+        }
+        self.feeds.input_steps = StepBudget::new(self.setup.feed_steps);
+
+        let steps = StepBudget::new(self.setup.feed_steps);
+        while !steps.is_exhausted()
+            && let Some(unit) = self.feeds.published.pop_front()
         {
             if let Some(replica) = &mut self.units[unit].replica {
-                replica.serve_feed(&self.feed_steps, &mut self.events);
+                replica.serve_feed(&steps, &mut self.events);
             }
             self.pass_events(unit, effects);
         }
-        self.feed_steps = StepBudget::new(self.setup.feed_steps);
-        self.has_feeds_left = !self.published.is_empty();
     }
 
-    /// Whether the last tick was too short to tell subscribers everything. The next one may come at once, after others had their
-    /// turn.
+    /// Whether the last tick was too short for the work of the feeds. The next one may come at once, after others had their turn.
     pub fn has_feeds_left(&self) -> bool {
-        self.has_feeds_left
+        !self.feeds.inputs.is_empty() || !self.feeds.published.is_empty()
     }
 
-    pub(super) fn handle_feed(
+    /// Handles an input now if the budget allows, so that a subscription sees the writes that follow it. Otherwise queues it.
+    pub(super) fn take_feed_input(&mut self, now: Now, input: FeedInput, effects: &mut Vec<Effect>) {
+        if self.feeds.inputs.is_empty() && !self.feeds.input_steps.is_exhausted() {
+            self.handle_feed_input(now, input, effects);
+        } else {
+            self.feeds.note_opening(&input);
+            self.feeds.inputs.push_back(input);
+        }
+    }
+
+    fn handle_feed_input(&mut self, now: Now, input: FeedInput, effects: &mut Vec<Effect>) {
+        self.feeds.note_opening(&input);
+        match input {
+            FeedInput::Feed(partition, input) => self.handle_feed(now, partition, input, effects),
+            FeedInput::Unsubscribe(id) => {
+                for partition in self.feeds.partitions.remove(&id).unwrap_or_default().iter() {
+                    self.feeds.input_steps.spend(OPEN_STEPS);
+                    if let Some(unit) = self.unit(partition)
+                        && let Some(replica) = &mut self.units[unit].replica
+                    {
+                        replica.feed.cancel(id);
+                    }
+                }
+            }
+        }
+    }
+
+    fn handle_feed(
         &mut self,
         now: Now,
         partition: PartitionId,
         input: feed::Input,
         effects: &mut Vec<Effect>,
     ) {
+        let steps = &self.feeds.input_steps;
+        steps.spend(if matches!(input, feed::Input::Subscribe { .. }) { OPEN_STEPS } else { INPUT_STEPS });
+
         let elsewhere = || Primaries::elsewhere(partition, primary_of(&self.placement, partition));
         let Some(unit) = self.unit(partition) else { return };
-        // If other feeds are waiting for their turn, this one queues behind them.
-        let none = StepBudget::new(0);
-        let steps = if self.has_feeds_left { &none } else { &self.feed_steps };
         match (&mut self.units[unit].replica, input) {
             (Some(replica), input) => {
                 replica.handle_feed(input, now.mono_us, elsewhere, steps, &mut self.events);
@@ -55,11 +141,35 @@ impl Worker {
         self.pass_events(unit, effects);
     }
 
-    pub(super) fn bookmark(&mut self, now: Now, effects: &mut Vec<Effect>) {
+    /// Sends one heartbeat to each subscriber. The work does not depend on the number of partitions in which a subscriber waits.
+    pub(super) fn send_heartbeats(&mut self, now: Now, effects: &mut Vec<Effect>) {
+        let mut leased = PartitionSet::default();
+        let mut bookmarks = Vec::new();
+        let mut behind: BTreeMap<SubscriberId, PartitionSet> = BTreeMap::new();
+
         for unit in 0..self.units.len() {
-            let partition = self.units[unit].partition;
-            if self.units[unit].replica.as_ref().is_some_and(Replica::has_subscribers) {
-                self.handle_feed(now, partition, feed::Input::Bookmark, effects);
+            let Unit { partition, replica, .. } = &mut self.units[unit];
+            // A primary without a lease may have been replaced. Its silence makes the subscribers look for its successor.
+            let Some(replica) = replica.as_mut().filter(|replica| replica.is_leased(now.mono_us)) else {
+                continue;
+            };
+            leased.insert(*partition);
+
+            let progress = replica.feed.heartbeat(&mut self.events);
+            bookmarks.extend(progress.bookmark.map(|position| (*partition, position)));
+            for id in progress.behind {
+                behind.entry(id).or_default().insert(*partition);
+            }
+            self.pass_events(unit, effects);
+        }
+
+        let bookmarks: Arc<[_]> = bookmarks.into();
+        for (id, partitions) in &self.feeds.partitions {
+            let served = partitions.intersection(&leased);
+            if !served.is_empty() {
+                let behind = behind.remove(id).unwrap_or_default();
+                let heartbeat = Heartbeat { served, behind, bookmarks: bookmarks.clone() };
+                effects.push(Effect::Feed(*id, Delivery::Heartbeat(heartbeat)));
             }
         }
     }
@@ -67,24 +177,36 @@ impl Worker {
     /// Ends the subscriptions to a partition that is led here no longer.
     pub(super) fn close_feed(&mut self, unit: usize, effects: &mut Vec<Effect>) {
         let elsewhere = self.elsewhere(self.units[unit].partition);
-        if let Some(replica) = self.units[unit].replica.as_mut().filter(|replica| replica.has_subscribers()) {
-            replica.close_feed(&elsewhere, &mut self.events);
+        if let Some(replica) = &mut self.units[unit].replica {
+            replica.feed.close(&elsewhere, &mut self.events);
             self.pass_events(unit, effects);
         }
     }
 
+    /// Passes on the output of a unit's feed, and queues the feed for a turn if it has work.
     fn pass_events(&mut self, unit: usize, effects: &mut Vec<Effect>) {
         let Unit { partition, replica, .. } = &mut self.units[unit];
-        effects.extend(self.events.drain(..).map(|event| Effect::Feed(*partition, event)));
-        for (id, range) in replica.iter_mut().flat_map(|replica| replica.feed.take_reads()) {
-            effects.push(Effect::ReadLog(LogRead {
-                partition: *partition,
-                range,
-                reader: LogReader::Subscriber(id),
-            }));
+        let partition = *partition;
+        for event in self.events.drain(..) {
+            effects.push(match event {
+                feed::Effect::Deliver { to, message } => {
+                    Effect::Feed(to, Delivery::Message(partition, message))
+                }
+                feed::Effect::End { to, error } => {
+                    if let Some(partitions) = self.feeds.partitions.get_mut(&to) {
+                        partitions.remove(partition);
+                    }
+                    Effect::Feed(to, Delivery::End(partition, error))
+                }
+            });
         }
-        if replica.as_mut().is_some_and(Replica::publish_rest) {
-            self.published.push_back(unit);
+
+        let Some(replica) = replica else { return };
+        for (id, range) in replica.feed.take_reads() {
+            effects.push(Effect::ReadLog(LogRead { partition, range, reader: LogReader::Subscriber(id) }));
+        }
+        if replica.publish() {
+            self.feeds.published.push_back(unit);
         }
     }
 }

@@ -59,8 +59,10 @@ pub enum Input {
     EndSession(SessionId),
     /// Time has passed: see [`Worker::next_deadline`](super::Worker::next_deadline).
     Tick,
-    /// Idle subscribers are to be told their position.
-    Bookmark,
-    /// A subscription to one partition begins, takes more events, or ends.
+    /// It is time to send every subscriber a [`Heartbeat`](feed::Heartbeat).
+    Heartbeat,
+    /// A subscription to one partition begins, or takes more events.
     Feed(PartitionId, feed::Input),
+    /// A subscription ends in all partitions of the worker.
+    Unsubscribe(feed::SubscriberId),
 }

@@ -1,7 +1,7 @@
 //! The worker: messages in, effects out.
 
 use std::{
-    collections::{BTreeMap, BTreeSet, VecDeque},
+    collections::{BTreeMap, BTreeSet},
     sync::Arc,
 };
 
@@ -13,6 +13,7 @@ use super::{
     durable::{LogRead, LogReader},
     eviction::Balances,
     exchanges::{Envelope, Router},
+    feeds::{FeedInput, Feeds},
     frames::Frames,
     full_nodes::FullNodes,
     link::Links,
@@ -21,7 +22,6 @@ use super::{
 };
 use crate::{
     catalog::{Catalog, Configuration},
-    expr::StepBudget,
     feed,
     partition::{self, Account, Core, DiskWrite, Exchange, Limits, Origin, PrefetchStep, Timing, View},
     store::PREFETCH_BATCH,
@@ -83,12 +83,7 @@ pub struct Worker {
     pub(super) lookup_memory: Option<Arc<dyn partition::LookupMemory>>,
     /// Units whose cores took an input in this tick.
     pub(super) touched: Vec<usize>,
-    /// Units whose feeds have something to tell, in turn.
-    pub(super) published: VecDeque<usize>,
-    /// The remaining step budget of feeds in this tick.
-    pub(super) feed_steps: StepBudget,
-    /// The last tick was too short for all feeds.
-    pub(super) has_feeds_left: bool,
+    pub(super) feeds: Feeds,
     /// Filled and emptied within a call; kept for their capacity.
     pub(super) from_core: Vec<partition::Effect>,
     pub(super) events: Vec<feed::Effect>,
@@ -119,9 +114,7 @@ impl Worker {
             router: Router::default(),
             lookup_memory: None,
             touched: Vec::new(),
-            published: VecDeque::new(),
-            feed_steps: StepBudget::new(setup.feed_steps),
-            has_feeds_left: false,
+            feeds: Feeds::new(setup.feed_steps),
             from_core: Vec::new(),
             events: Vec::new(),
         }
@@ -183,8 +176,11 @@ impl Worker {
                 self.tell_all(now, || partition::Input::EndSession(session), effects);
             }
             Input::Tick => self.wake(now, effects),
-            Input::Bookmark => self.bookmark(now, effects),
-            Input::Feed(partition, input) => self.handle_feed(now, partition, input, effects),
+            Input::Heartbeat => self.send_heartbeats(now, effects),
+            Input::Feed(partition, input) => {
+                self.take_feed_input(now, FeedInput::Feed(partition, input), effects)
+            }
+            Input::Unsubscribe(id) => self.take_feed_input(now, FeedInput::Unsubscribe(id), effects),
         }
     }
 
@@ -235,8 +231,8 @@ impl Worker {
         replica.flushed = replica.core.end().seq;
         self.rows.note(unit, replica.core.row_bytes());
         self.keys.note(unit, replica.core.key_bytes());
-        if replica.publish_commits() {
-            self.published.push_back(unit);
+        if replica.publish() {
+            self.feeds.published.push_back(unit);
         }
         let is_led = replica.core.is_serving();
         self.answers.note(unit, if is_led { replica.core.answer_bytes() as u64 } else { 0 });

@@ -24,39 +24,21 @@ pub(super) struct Replica {
     pub(super) join: JoinId,
     pub(super) core: Core,
     pub(super) feed: Feed,
-    /// Entries were committed that the feed has not seen.
+    /// The feed is queued for a turn.
     is_published: bool,
-    /// The last committed entry when the feed was last told of one.
-    noted: Seq,
     /// The last entry, committed or not, at the end of the previous tick.
     pub(super) flushed: Seq,
 }
 
 impl Replica {
     pub(super) fn new(join: JoinId, core: Core, is_durable: bool) -> Self {
-        Replica {
-            join,
-            core,
-            feed: Feed::new(is_durable),
-            is_published: false,
-            noted: Seq(0),
-            flushed: Seq(0),
-        }
+        Replica { join, core, feed: Feed::new(is_durable), is_published: false, flushed: Seq(0) }
     }
 
-    /// True if entries were committed that the feed is to be served for, and it was not to be served before.
-    pub(super) fn publish_commits(&mut self) -> bool {
-        let committed = self.core.position().seq;
-        !self.feed.is_idle() && std::mem::replace(&mut self.noted, committed) != committed && self.publish()
-    }
-
-    fn publish(&mut self) -> bool {
-        !self.feed.is_idle() && !std::mem::replace(&mut self.is_published, true)
-    }
-
-    /// The feed had a turn; true if that was too short, and the feed is not to be served again already.
-    pub(super) fn publish_rest(&mut self) -> bool {
-        self.feed.is_interrupted() && self.publish()
+    /// Returns true if the caller is to queue the feed for a turn: it has work, and is not queued yet.
+    pub(super) fn publish(&mut self) -> bool {
+        self.feed.has_work(self.core.log(), self.core.view())
+            && !std::mem::replace(&mut self.is_published, true)
     }
 
     /// Tells subscribers what was committed.
@@ -65,7 +47,12 @@ impl Replica {
         self.with_feed(steps, |feed, source| feed.advance(source, events));
     }
 
-    /// Hands a subscription to the feed. A subscription begins only at a primary with a valid lease: any other replica
+    /// Whether this is the primary, and has a valid lease.
+    pub(super) fn is_leased(&self, now_us: u64) -> bool {
+        self.core.is_serving() && self.core.reader().check(now_us).is_ok()
+    }
+
+    /// Hands an input to the feed. A subscription begins only at a primary with a valid lease: any other replica
     /// may be behind, and would report an overrun to a subscriber that resumes from a later position.
     pub(super) fn handle_feed(
         &mut self,
@@ -81,19 +68,11 @@ impl Replica {
                 false => Some(elsewhere()),
             };
             if let Some(error) = refusal {
+                self.feed.cancel(id);
                 return events.push(feed::Effect::End { to: id, error });
             }
         }
         self.with_feed(steps, |feed, source| feed.handle(input, source, events));
-    }
-
-    /// Ends all subscriptions: events come from the primary alone.
-    pub(super) fn close_feed(&mut self, elsewhere: &Error, events: &mut Vec<feed::Effect>) {
-        self.feed.close(elsewhere, events);
-    }
-
-    pub(super) fn has_subscribers(&self) -> bool {
-        !self.feed.is_idle()
     }
 
     fn with_feed(&mut self, steps: &StepBudget, act: impl FnOnce(&mut Feed, &Source<'_>)) {

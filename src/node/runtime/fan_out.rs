@@ -1,6 +1,6 @@
 //! Fan-out over partitions: assigns partitions to nodes, and schedules retries.
 //!
-//! Sizes, queries, status and subscriptions read every partition at its primary. This state machine tracks
+//! Sizes, queries and status read every partition at its primary. This state machine tracks
 //! the partitions that are not assigned to a node. It groups them by the node of their primary, and schedules
 //! a retry if the primary has moved or its node did not answer. The caller does the sending and the waiting.
 

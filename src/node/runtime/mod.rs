@@ -80,7 +80,7 @@ pub use reference::{ReferenceFile, RowFile};
 pub use replies::Reply;
 pub use retry_budget::RetryBudget;
 pub use start::Node;
-pub use subscription::{Notice, Subscription};
+pub use subscription::Subscription;
 pub use threads::{RuntimeThread, runtime};
 pub use token_request::TokenRequest;
 

@@ -341,7 +341,7 @@ async fn start_workers(
     tasks.spawn(cutover::follow(grid.clone(), view_sender));
     tasks.spawn(upkeep::wake_workers(grid.clone()));
     tasks.spawn(upkeep::bound_subscribers(grid.clone()));
-    tasks.spawn(upkeep::bookmark(grid.clone()));
+    tasks.spawn(upkeep::every_second(grid.clone()));
     tasks.spawn(purge::enforce(grid.clone()));
     tasks.spawn(time::watch(grid.clone()));
     tasks.spawn(sessions::keep(grid.clone()));

@@ -9,11 +9,12 @@ use std::{
 use bytes::Bytes;
 use tokio::sync::oneshot;
 
-use super::{Grid, Node, Notice, Options, Package, Queue, Subscription, driver::Message};
+use super::{Grid, Node, Options, Package, Queue, Subscription, driver::Message};
 use embergrid_base::types::{Class, Key, KeyKind, KeyRef, MapId, NodeId, RequestId};
 use embergrid_control::opened_on_small_disk;
 use embergrid_core::{
     catalog::{Command, MapFile},
+    fan_in::Notice,
     feed::{EventKind, EventKinds},
     partition::{Op, Origin, PutMode, Request},
 };

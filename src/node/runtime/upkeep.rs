@@ -5,7 +5,7 @@ use std::{sync::atomic::Ordering, time::Duration};
 use super::{
     grid::Grid,
     memory::{definition_bytes, report_models},
-    subscription::expire_remote_subscribers,
+    subscription,
 };
 use crate::budget::Owner;
 use embergrid_core::worker::Input;
@@ -13,8 +13,8 @@ use embergrid_net::on_beat;
 
 /// The shortest time between two wake-ups of the workers, in microseconds. Deadlines that are close together share one.
 const WAKE_GAP_US: u64 = 5_000;
-/// The interval of bookmarks for idle subscribers.
-const BOOKMARK_EVERY: Duration = Duration::from_secs(1);
+/// The interval of the periodic tasks, and so of the heartbeats for subscribers.
+const INTERVAL: Duration = Duration::from_secs(1);
 
 /// Wakes the workers whose deadline has passed.
 pub(super) async fn wake_workers(grid: Grid) {
@@ -41,18 +41,15 @@ pub(super) async fn bound_subscribers(grid: Grid) {
     }
 }
 
-/// Sends bookmarks to idle subscribers, expires abandoned subscribers, uploads, instances and snapshots, evicts
+/// Sends heartbeats to subscribers, expires abandoned subscribers, uploads, instances and snapshots, evicts
 /// stalled clients, and updates gauges.
-pub(super) async fn bookmark(grid: Grid) {
+pub(super) async fn every_second(grid: Grid) {
     let shared = &grid.inner.shared;
-    let mut ticks = on_beat(BOOKMARK_EVERY);
+    let mut ticks = on_beat(INTERVAL);
     let mut measured = None;
     loop {
         ticks.tick().await;
-        if shared.subscribers.len() > 0 {
-            shared.broadcast(|| Input::Bookmark);
-        }
-        expire_remote_subscribers(shared);
+        subscription::tick(&grid);
         grid.expire_uploads();
         shared.processors.instances.sweep(&grid.view());
         shared.budget.sweep();
@@ -73,7 +70,7 @@ pub(super) async fn bookmark(grid: Grid) {
 pub(super) async fn propose_canary(grid: Grid) {
     while let Err(error) = grid.inner.control.propose(embergrid_core::catalog::Command::Canary).await {
         tracing::debug!(%error, "the canary waits");
-        tokio::time::sleep(BOOKMARK_EVERY).await;
+        tokio::time::sleep(INTERVAL).await;
     }
     tracing::info!("the canary is applied");
 }

@@ -7,10 +7,11 @@ use embergrid_base::types::{Key, Position, RemovalCause, Result};
 use embergrid_client::wire::v1::{self, event};
 use embergrid_core::{
     catalog::Action,
+    fan_in::Notice,
     feed::{Event, EventKind},
     partition::MapView,
 };
-use embergrid_node::runtime::{Notice, Subscription};
+use embergrid_node::runtime::Subscription;
 use embergrid_service::{
     Caller, Service, Subscribe, bind_encoded,
     rows::{self, stored},
@@ -47,8 +48,13 @@ struct Form {
 }
 
 impl Form {
-    fn reply(self, notice: Notice, map: &MapView, subscription: &Subscription) -> Result<v1::SubscribeReply> {
-        let token = || subscription.token().unwrap_or_default();
+    fn reply(
+        self,
+        notice: Notice,
+        map: &MapView,
+        subscription: &mut Subscription,
+    ) -> Result<v1::SubscribeReply> {
+        let mut token = || subscription.token().unwrap_or_default();
         Ok(match notice {
             Notice::Events { partition, events, upto } => v1::SubscribeReply {
                 partition: partition.0.into(),
@@ -63,6 +69,9 @@ impl Form {
             Notice::Bookmark => v1::SubscribeReply { token: token(), ..Default::default() },
             Notice::Overrun { partition } => {
                 v1::SubscribeReply { partition: partition.0.into(), overrun: true, ..Default::default() }
+            }
+            Notice::Unavailable { partition } => {
+                v1::SubscribeReply { partition: partition.0.into(), unavailable: true, ..Default::default() }
             }
         })
     }

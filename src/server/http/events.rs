@@ -14,10 +14,11 @@ use super::{call::Call, error, parameter};
 use embergrid_base::types::{Error, Key, PartitionId, Result};
 use embergrid_client::wire::event_kind;
 use embergrid_core::{
+    fan_in::Notice,
     feed::{Event, EventKind},
     partition::MapView,
 };
-use embergrid_node::runtime::{Notice, Subscription};
+use embergrid_node::runtime::Subscription;
 use embergrid_service::{
     Subscribe,
     row_json::{Change, Keyed, Old, Stored, keyed},
@@ -27,8 +28,8 @@ use embergrid_service::{
 /// Disables nginx's response buffering.
 const UNBUFFERED: [(&str, &str); 1] = [("x-accel-buffering", "no")];
 
-/// A stream without end. This is the data of the events `snapshot`, `added`, `updated` and `removed`. `snapshot_end`, `bookmark`
-/// and `overrun` are markers; `error` is the last.
+/// A stream without end. This is the data of the events `snapshot`, `added`, `updated` and `removed`. `snapshot_end`, `bookmark`,
+/// `overrun` and `unavailable` are markers; `error` is the last.
 #[derive(JsonSchema)]
 #[schemars(with = "Keyed<'static, Change<'static>>")]
 pub(super) enum Events {}
@@ -50,7 +51,7 @@ pub(super) async fn subscribe(call: Call) -> Result<Response> {
 }
 
 /// Encodes a group of events. The last one carries the id, except during a snapshot.
-fn encode(notice: Notice, map: &MapView, subscription: &Subscription) -> Result<Vec<sse::Event>> {
+fn encode(notice: Notice, map: &MapView, subscription: &mut Subscription) -> Result<Vec<sse::Event>> {
     let mut events = match notice {
         Notice::Events { partition, events, .. } => {
             events.iter().map(|event| change(map, partition, event)).collect::<Result<_>>()?
@@ -58,6 +59,7 @@ fn encode(notice: Notice, map: &MapView, subscription: &Subscription) -> Result<
         Notice::SnapshotEnd => vec![marker("snapshot_end", &json!({}))],
         Notice::Bookmark => vec![marker("bookmark", &json!({}))],
         Notice::Overrun { partition } => vec![marker("overrun", &json!({ "partition": partition }))],
+        Notice::Unavailable { partition } => vec![marker("unavailable", &json!({ "partition": partition }))],
     };
     if let Some((last, token)) = events.last_mut().zip(subscription.token()) {
         *last = std::mem::take(last).id(token);

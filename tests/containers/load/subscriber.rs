@@ -77,7 +77,7 @@ pub(super) async fn stay(mut events: Subscription, feed: Arc<Mutex<Feed>>, book:
 fn take(feed: &mut Feed, event: Event) {
     match (event.kind, event.key, event.row) {
         (EventKind::Overrun, _, _) => feed.overrun(),
-        (EventKind::SnapshotEnd | EventKind::Bookmark, _, _) => {}
+        (EventKind::SnapshotEnd | EventKind::Bookmark | EventKind::Unavailable, _, _) => {}
         (kind, Some(key), Some(row)) => {
             let is_payment = row.columns().is_ok();
             let number = if is_payment { scored::number(&row) } else { 1 };

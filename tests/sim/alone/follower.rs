@@ -77,7 +77,7 @@ impl Follower {
                 self.place = Some(*at);
                 return self.compare(*at, history);
             }
-            Message::Blocked { .. } | Message::Unused { .. } => {}
+            Message::Opened { .. } | Message::Blocked { .. } | Message::Unused { .. } => {}
             Message::Changes { after, upto, events } => {
                 ensure(self.place == Some(*after), || {
                     format!("a gap: at {:?}, told {message:?}", self.place)

@@ -228,7 +228,7 @@ impl<'p> World<'p> {
             Happening::Reconnect => return self.reconnect(),
             Happening::Bookmark => {
                 self.after(10_000, Happening::Bookmark);
-                return self.follow(feed::Input::Bookmark);
+                return self.heartbeat();
             }
         }
         Ok(())
@@ -372,14 +372,27 @@ impl<'p> World<'p> {
         let steps = StepBudget::new(u64::MAX);
         let source = Source { log: self.core.log(), reader: &reader, view: self.core.view(), steps: &steps };
         self.feed.handle(input, &source, &mut effects);
+        self.feed.advance(&source, &mut effects);
+        self.deliver(effects)
+    }
+
+    fn heartbeat(&mut self) -> Result<(), String> {
+        let mut effects = Vec::new();
+        let progress = self.feed.heartbeat(&mut effects);
+        if let (Some(after), Some(upto)) = (self.follower.place(), progress.bookmark)
+            && progress.behind.is_empty()
+        {
+            let message = feed::Message::Changes { after, upto, events: Vec::new() };
+            effects.push(feed::Effect::Deliver { to: SUBSCRIBER, message });
+        }
         self.deliver(effects)
     }
 
     fn reconnect(&mut self) -> Result<(), String> {
-        self.follow(feed::Input::Cancel { id: SUBSCRIBER })?;
         let (filter, start) = (follower::filter(&self.view), self.follower.resume());
         self.follow(feed::Input::Subscribe {
             id: SUBSCRIBER,
+            attempt: 0,
             filter,
             kinds: feed::EventKinds::ALL,
             start,
@@ -452,7 +465,7 @@ impl<'p> World<'p> {
                 self.core.unscored()
             ));
         }
-        self.follow(feed::Input::Bookmark)?;
+        self.heartbeat()?;
         if self.follower.place() != Some(self.core.position()) {
             return Err(format!(
                 "the subscriber is at {:?} of {}",

@@ -1,7 +1,7 @@
 //! What can happen.
 
 use embergrid_base::types::{Error, Generation, Incarnation, Key, MapId, NodeId, PartitionId, SessionId};
-use embergrid_core::feed::{self, SubscriberId};
+use embergrid_core::feed::{Delivery, SubscriberId};
 use embergrid_core::partition::WorkReply;
 use embergrid_core::store::{Reader, Record};
 use embergrid_core::worker::{Forward, Input, supervision};
@@ -23,7 +23,7 @@ pub(crate) enum Event {
     Control(ControlEvent),
     Client(usize, ClientEvent),
     Stream(StreamId, StreamEvent),
-    Subscriber(usize, PartitionId, SubscriberEvent),
+    Subscriber(usize, SubscriberEvent),
     /// A process begins.
     PowerOn(NodeId),
     /// It asks for its start to be recorded.
@@ -108,7 +108,6 @@ pub(crate) enum Arrival {
         forwarded: Forward,
         until_us: u64,
     },
-    Subscriber(PartitionId, super::process::Subscription),
     /// A source's batch, and the generation that its partition had when the reader began.
     Records(Input, Generation),
 }
@@ -138,7 +137,10 @@ pub(crate) enum Inner {
     Wake(u64),
     SupervisorTick(u64),
     Beat,
-    Bookmark,
+    /// The workers send heartbeats to their subscribers.
+    Heartbeat,
+    /// The next request of a subscriber's session arrives.
+    FeedRequest(SubscriberId),
     /// The threads of the storage have a turn.
     Disk,
     /// The sync ends that the worker waits for.
@@ -226,7 +228,14 @@ pub(crate) enum ClientEvent {
 }
 
 pub(crate) enum SubscriberEvent {
+    /// A client looks for a node to subscribe at.
     Connect,
-    Message(SubscriberId, feed::Message),
-    Ended(SubscriberId, Option<NodeId>),
+    /// The subscription with that number opens the parts that are due.
+    Retry(u64),
+    /// It checks for silent parts.
+    Check(u64),
+    /// It learns that a session with a node has ended.
+    Disconnected(u64, NodeId),
+    /// A delivery from a node arrives in the session with that id.
+    Delivery(NodeId, SubscriberId, Delivery),
 }

@@ -32,6 +32,10 @@ pub(crate) struct Seen {
     pub(crate) resumed: u64,
     /// The same, at another node than one that is to be stopped.
     pub(crate) resumed_after_drain: u64,
+    /// Sessions of subscriptions that broke without their being told.
+    pub(crate) unnoticed_breaks: u64,
+    /// Reports to subscribers that a partition is unavailable.
+    pub(crate) unavailable_notices: u64,
     pub(crate) scored_late: u64,
     pub(crate) expired: u64,
     /// Cards that were flagged as silent.
@@ -208,7 +212,7 @@ impl Seen {
     }
 
     /// All counts by name, without the trace.
-    pub(crate) fn each(&mut self) -> [(&'static str, &mut u64); 119] {
+    pub(crate) fn each(&mut self) -> [(&'static str, &mut u64); 121] {
         [
             ("steps", &mut self.steps),
             ("operations", &mut self.operations),
@@ -228,6 +232,8 @@ impl Seen {
             ("overruns", &mut self.overruns),
             ("events", &mut self.events),
             ("resumed", &mut self.resumed),
+            ("unnoticed_breaks", &mut self.unnoticed_breaks),
+            ("unavailable_notices", &mut self.unavailable_notices),
             ("resumed_after_drain", &mut self.resumed_after_drain),
             ("scored_late", &mut self.scored_late),
             ("expired", &mut self.expired),

@@ -1,10 +1,14 @@
-//! A subscriber of a map, in all its partitions: a stream from each primary, resumed from its token when that breaks.
+//! A subscriber of a map. It runs a real `FanIn` on one of the nodes, and resumes at another if that node ends.
+
+use std::collections::{BTreeMap, VecDeque};
 
 use embergrid_base::types::{Epoch, Generation, Incarnation, MapId, NodeId, PartitionId, Position, Seq};
-use embergrid_core::feed::{Start, SubscriberId, Token, TokenKey};
+use embergrid_core::fan_in::{FanIn, Notice};
+use embergrid_core::feed::{EventKinds, Message, Start, SubscriberId, Token, TokenKey};
 
-use super::oracle::History;
 use super::oracle::feeds::{About, Follower};
+use super::oracle::{Oracles, Verdict};
+use super::process;
 use super::target::Item;
 
 /// Events that it takes before it has to be asked.
@@ -13,25 +17,39 @@ const CLUSTER: u64 = 9;
 /// Stands in a token for the position of a partition whose snapshot is unfinished.
 const IN_SNAPSHOT: Position = Position { generation: Generation(u32::MAX), epoch: Epoch(0), seq: Seq(0) };
 
-/// One stream. What is sent on it arrives in order, or not at all.
-#[derive(Clone, Copy)]
-pub(crate) struct Link {
+/// The connection of a subscription to one node. Its messages arrive in order in each direction, until it breaks.
+pub(crate) struct Session {
+    /// The subscriber's name at that node.
     pub(crate) id: SubscriberId,
-    pub(crate) node: NodeId,
     pub(crate) incarnation: Incarnation,
-    /// The last message arrives then.
-    pub(crate) arrives_us: u64,
+    /// The requests that are on their way, and the time at which the last one arrives.
+    pub(crate) requests: VecDeque<process::Message>,
+    pub(crate) requested_us: u64,
+    /// The time at which the last delivery arrives.
+    pub(crate) delivered_us: u64,
+}
+
+/// A subscription on one node.
+pub(crate) struct Subscription {
+    /// Tells it from the subscriber's earlier ones.
+    pub(crate) number: u64,
+    pub(crate) host: NodeId,
+    pub(crate) fan_in: FanIn,
+    pub(crate) sessions: BTreeMap<NodeId, Session>,
+    /// The time of the next attempt to open parts, if one is scheduled.
+    pub(crate) retry_at_us: Option<u64>,
+    /// The overruns that the subscriber has been told of.
+    overruns: u64,
 }
 
 /// One subscriber.
 pub(crate) struct Subscriber {
     pub(crate) about: About,
     pub(crate) followers: Vec<Follower>,
-    pub(crate) links: Vec<Option<Link>>,
-    /// By partition: the node whose stream broke last.
-    pub(crate) left: Vec<Option<NodeId>>,
-    /// Where it takes the primaries to be.
-    pub(crate) places: Vec<NodeId>,
+    /// None while it looks for a node, and after its sink has stopped.
+    pub(crate) subscription: Option<Subscription>,
+    /// By partition: the node at which it was opened last.
+    pub(crate) sources: Vec<Option<NodeId>>,
     /// For a sink: what it has not read yet.
     pub(crate) inbox: Option<Vec<(PartitionId, Item)>>,
     /// Its sink has stopped.
@@ -66,20 +84,11 @@ impl Subscriber {
         Subscriber {
             about,
             followers: (0..partitions).map(|_| follower()).collect(),
-            links: vec![None; partitions],
-            left: vec![None; partitions],
-            places: vec![NodeId(1); partitions],
+            subscription: None,
+            sources: vec![None; partitions],
             inbox: None,
             is_closed: false,
         }
-    }
-
-    pub(crate) fn link(&mut self, partition: PartitionId) -> &mut Option<Link> {
-        &mut self.links[usize::from(partition.0)]
-    }
-
-    pub(crate) fn follower(&mut self, partition: PartitionId) -> &mut Follower {
-        &mut self.followers[usize::from(partition.0)]
     }
 
     /// The token after all that it was told, also during a snapshot.
@@ -89,23 +98,81 @@ impl Subscriber {
         Token { cluster: CLUSTER, map, filter: 0, positions }.encode(&key())
     }
 
-    /// Keeps items for its sink, if it has one.
-    pub(crate) fn keep(&mut self, partition: PartitionId, items: impl FnOnce() -> Vec<Item>) {
-        if let Some(inbox) = &mut self.inbox {
-            inbox.extend(items().into_iter().map(|item| (partition, item)));
+    /// Subscribes at a node, after all that it has been told.
+    pub(crate) fn subscribe(&mut self, number: u64, host: NodeId, oracles: &Oracles) {
+        let mut starts = Vec::new();
+        for (partition, follower) in (0..).map(PartitionId).zip(&mut self.followers) {
+            let start = follower.resume(oracles.of(partition));
+            if start == Start::Snapshot
+                && let Some(inbox) = &mut self.inbox
+            {
+                inbox.push((partition, Item::SnapshotBegin));
+            }
+            starts.push(start);
         }
+
+        let fan_in = FanIn::new(starts, EventKinds::ALL);
+        let sessions = BTreeMap::new();
+        self.subscription =
+            Some(Subscription { number, host, fan_in, sessions, retry_at_us: None, overruns: 0 });
     }
 
-    /// Where a partition goes on: at the place in the token, if there is one.
-    pub(crate) fn resume(&mut self, partition: PartitionId, map: MapId, history: &History) -> Start {
-        let places: Option<Vec<Position>> = self.followers.iter().map(Follower::place).collect();
-        if let Some(positions) = places {
-            let key = key();
-            let text = Token { cluster: CLUSTER, map, filter: 0, positions }.encode(&key);
-            let token = Token::decode(&text, &key).expect("a token reads what it wrote");
-            return Start::After(token.positions[usize::from(partition.0)]);
+    /// Has the oracle judge the notices of the subscription, and then its positions. Returns the number of partitions that were
+    /// reported as unavailable.
+    pub(crate) fn read(&mut self, oracles: &Oracles) -> Result<u64, String> {
+        let mut unavailable = 0;
+        while let Some(subscription) = &mut self.subscription
+            && let Some(notice) = subscription.fan_in.next_notice()
+        {
+            match notice {
+                Notice::Events { partition, events, upto: None } => {
+                    self.take(partition, &Message::Snapshot { events }, oracles)?;
+                }
+                Notice::Events { partition, events, upto: Some(upto) } => {
+                    let place = self.followers[usize::from(partition.0)].place();
+                    let after =
+                        place.ok_or_else(|| format!("changes of partition {partition} out of turn"))?;
+                    self.take(partition, &Message::Changes { after, upto, events }, oracles)?;
+                }
+                Notice::Overrun { partition } => {
+                    let overruns = subscription.fan_in.overruns();
+                    let has_missed_changes =
+                        std::mem::replace(&mut subscription.overruns, overruns) < overruns;
+                    self.followers[usize::from(partition.0)].begin();
+                    let item = if has_missed_changes { Item::Overrun } else { Item::SnapshotBegin };
+                    self.inbox.iter_mut().for_each(|inbox| inbox.push((partition, item.clone())));
+                }
+                Notice::Unavailable { .. } => unavailable += 1,
+                Notice::SnapshotEnd | Notice::Bookmark => {}
+            }
         }
-        self.follower(partition).resume(history)
+
+        // A position that has moved without a notice claims that the subscriber has missed nothing up to there.
+        for partition in (0..).map(PartitionId).take(self.followers.len()) {
+            let position = self.subscription.as_ref().and_then(|open| open.fan_in.position(partition));
+            let follower = &self.followers[usize::from(partition.0)];
+            let Some(upto) = position.filter(|position| follower.place() != Some(*position)) else {
+                continue;
+            };
+            let message = match follower.is_in_snapshot() {
+                true => Message::SnapshotEnd { at: upto },
+                false => {
+                    Message::Changes { after: follower.place().unwrap_or(upto), upto, events: Vec::new() }
+                }
+            };
+            self.take(partition, &message, oracles)?;
+        }
+        Ok(unavailable)
+    }
+
+    fn take(&mut self, partition: PartitionId, message: &Message, oracles: &Oracles) -> Verdict {
+        let follower = &mut self.followers[usize::from(partition.0)];
+        let said = follower.take(message, &self.about, oracles.of(partition));
+        said.map_err(|broken| format!("partition {partition}: {broken}"))?;
+        if let Some(inbox) = &mut self.inbox {
+            inbox.extend(Item::all_of(message).into_iter().map(|item| (partition, item)));
+        }
+        Ok(())
     }
 }
 

@@ -25,8 +25,7 @@ impl Item {
             Message::Snapshot { events } => events.iter().cloned().map(Item::SnapshotRow).collect(),
             Message::SnapshotEnd { at } => vec![Item::SnapshotEnd(*at)],
             Message::Changes { events, .. } => events.iter().cloned().map(Item::Change).collect(),
-            Message::Overrun => vec![Item::Overrun],
-            Message::Blocked { .. } | Message::Unused { .. } => Vec::new(),
+            other => unreachable!("a subscriber is not told {other:?}"),
         }
     }
 

@@ -20,7 +20,8 @@ use super::{
 };
 use embergrid_base::types::{CatalogVersion, Error, MapId, Now, PartitionId, Timestamp};
 use embergrid_core::{
-    feed,
+    fan_in,
+    feed::SubscriberId,
     partition::{Account, PrefetchStep, Served, Ticket},
     store::PREFETCH_BATCH,
     worker::{Effect, Forward, Input, RecentWrites, Traffic, Worker},
@@ -82,8 +83,8 @@ pub(super) struct Driver {
     forwards: Vec<Forward>,
     /// Writes for the shadows.
     served: Vec<Served>,
-    /// Events for subscribers.
-    events: Vec<(PartitionId, feed::Effect)>,
+    /// Deliveries for subscribers.
+    events: Vec<(SubscriberId, fan_in::Input)>,
     /// Filled and emptied within a call; kept for its capacity.
     effects: Vec<Effect>,
 }
@@ -236,7 +237,9 @@ impl Driver {
             Effect::Forward(forward) => self.forwards.push(forward),
             Effect::Propose(proposed) => shared.propose(proposed),
             Effect::Read(partition, reader) => shared.publish_reader(partition, reader.map(Arc::new)),
-            Effect::Feed(partition, event) => self.events.push((partition, event)),
+            Effect::Feed(to, delivery) => {
+                self.events.push((to, fan_in::Input::Delivery(shared.me, delivery)))
+            }
             Effect::Committed(..) => {}
             Effect::Served(served) => self.served.push(served),
             Effect::ReadLog(read) => shared.storage.iter().for_each(|handle| handle.reads.push(read)),
@@ -273,7 +276,7 @@ impl Driver {
         self.perform_all(shared, now);
         // Reply before evaluating subscription filters, so that writers do not wait for them.
         self.deliveries.flush(&shared.connections);
-        self.worker.serve_feeds(&mut self.effects);
+        self.worker.serve_feeds(now, &mut self.effects);
         self.perform_all(shared, now);
         shared.subscribers.deliver(&mut self.events);
         shared.shadow(&mut self.served);

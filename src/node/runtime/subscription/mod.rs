@@ -1,44 +1,42 @@
 //! Subscriptions over all partitions: a snapshot of the rows, then every change, read from the primaries.
 //!
-//! - [`open`]: opens a subscription, and validates its resume token;
-//! - [`queue`]: the queue of a subscriber, and the registry of this node's subscribers;
-//! - [`loans`]: extra flow control credits for large rows;
-//! - [`parts`]: the progress and the source of a subscription in each partition;
-//! - [`remote`]: the calls by which nodes read each other's feeds;
-//! - [`pump`]: reads the feeds of one other node for one subscription;
-//! - [`remote_subscribers`]: serves this node's feeds to subscribers on other nodes.
+//! [`FanIn`] decides which parts are opened where and when. This module carries its requests and deliveries:
 //!
-//! If the source of a part ends (the primary has moved, or its node is down), the part is reopened at the
-//! current primary, after the last delivered position. The subscriber notices only a pause.
+//! - [`open`]: opens a subscription, and validates its resume token;
+//! - [`queue`]: the deliveries that wait for one subscriber;
+//! - [`subscribers`]: the registry of this node's subscribers;
+//! - [`isolation`]: detects that this node is cut off;
+//! - [`remote`]: the calls by which nodes read each other's feeds;
+//! - [`remote_feeds`]: reads the feeds of another node, for all subscriptions of this one;
+//! - [`remote_subscribers`]: serves this node's feeds to subscribers on other nodes.
 
-mod loans;
+mod isolation;
 mod open;
-mod parts;
-mod pump;
 mod queue;
 mod remote;
+mod remote_feeds;
 mod remote_subscribers;
+mod subscribers;
 #[cfg(test)]
 mod tests;
 
-use std::{collections::HashMap, sync::Arc, time::Duration};
+use std::{collections::BTreeMap, sync::Arc};
 
 use tokio::sync::watch;
 
-pub(super) use self::{queue::Subscribers, remote::answer, remote_subscribers::expire_remote_subscribers};
+pub(super) use self::{remote::answer, subscribers::Subscribers};
 
 use self::{
-    loans::Loans,
-    parts::{Part, Source},
-    pump::Pump,
-    queue::{Item, Queue},
-    remote::{FeedSpec, Opening},
+    queue::{Queue, Reader},
+    remote::{Command, FeedSpec},
+    remote_feeds::RemoteFeeds,
 };
-use super::{fan_out::FanOut, shared::Shared};
-use embergrid_base::types::{Epoch, Error, Generation, NodeId, PartitionId, Position, Result, Seq};
+use super::{Grid, shared::Shared};
+use embergrid_base::types::{Epoch, Generation, NodeId, PartitionId, Position, Result, Seq};
 use embergrid_core::{
     catalog::Catalog,
-    feed::{self, Event, EventKinds, Start, SubscriberId, Token, TokenKey},
+    fan_in::{FanIn, Notice, Request},
+    feed::{self, EventKinds, Start, SubscriberId, Token},
     filter::RowFilter,
     worker::Input,
 };
@@ -46,318 +44,195 @@ use embergrid_core::{
 /// Stands in a token for the position of a partition whose snapshot is unfinished. No log reaches it.
 const IN_SNAPSHOT: Position = Position { generation: Generation(u32::MAX), epoch: Epoch(0), seq: Seq(0) };
 
-/// The next item of a subscription.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Notice {
-    /// Rows of the snapshot, or changes.
-    Events {
-        /// The partition they belong to.
-        partition: PartitionId,
-        /// The events, in order, with those that report a [failure](Event::failure) of the condition.
-        events: Vec<Event>,
-        /// The partition's position after them; `None` for rows of the snapshot.
-        upto: Option<Position>,
-    },
-    /// The snapshot is complete in every partition.
-    SnapshotEnd,
-    /// No matching change has occurred, but there is a newer token.
-    Bookmark,
-    /// Changes of this partition were missed, or its snapshot was interrupted. A new snapshot of it follows.
-    Overrun {
-        /// The affected partition.
-        partition: PartitionId,
-    },
+/// The periodic work for subscriptions. Call it once a second: that is the interval of heartbeats.
+pub(super) fn tick(grid: &Grid) {
+    let shared = &grid.inner.shared;
+    remote_subscribers::expire_sessions(shared);
+    if shared.subscribers.len() > 0 {
+        shared.broadcast(|| Input::Heartbeat);
+    }
+
+    shared.subscribers.isolation.observe(grid);
+    shared.subscribers.check_local();
 }
 
-/// The parameters of a subscription.
-struct Target {
+/// The parameters of a subscriber, as the feeds of this node need them.
+#[derive(Debug)]
+struct LocalSpec {
+    id: SubscriberId,
     filter: RowFilter,
-    condition: Option<String>,
     kinds: EventKinds,
-    filter_hash: u64,
-    start: Vec<Start>,
+    /// The initial credits of each part.
+    credits: u32,
+}
+
+impl LocalSpec {
+    /// Passes a request to the feed of a partition on this node.
+    ///
+    /// The request is deferred, so that a worker gets those of many subscribers together and handles them within its budget. It
+    /// still precedes any write that is posted later.
+    fn send(&self, shared: &Shared, partition: PartitionId, request: Request) {
+        let LocalSpec { id, kinds, credits, .. } = *self;
+        let input = match request {
+            Request::Open { attempt, start } => {
+                feed::Input::Subscribe { id, attempt, filter: self.filter.clone(), kinds, start, credits }
+            }
+            Request::Credit(credits) => feed::Input::Credit { id, credits },
+        };
+        shared.defer_to(shared.worker_of(partition), Input::Feed(partition, input).into());
+    }
+}
+
+/// Removes a subscriber from the registry, and from all feeds of this node.
+fn unsubscribe(shared: &Shared, id: SubscriberId) {
+    shared.subscribers.remove(id);
+    for worker in 0..shared.status.len() {
+        shared.defer_to(worker, Input::Unsubscribe(id).into());
+    }
 }
 
 /// A continuous query: rows, then every change, of all partitions. Ends when dropped.
 pub struct Subscription {
-    id: SubscriberId,
     shared: Arc<Shared>,
-    queue: Arc<Queue>,
-    filter: RowFilter,
-    condition: Option<String>,
-    kinds: EventKinds,
-    credits: u32,
-    loans: Loans,
-    token: Token,
-    /// The token has advanced since the last notice.
-    has_moved: bool,
-    /// The subscriber has a token to resume from, or was notified of one.
-    is_resumable: bool,
-    overruns: u64,
-    key: TokenKey,
-    /// By partition.
-    parts: Vec<Part>,
-    /// Schedules the opening of parts, and their reopening after a source has ended.
-    fan_out: FanOut,
-    pumps: HashMap<NodeId, Pump>,
-    /// Tells the pumps when their nodes are down.
     catalog: watch::Receiver<Arc<Catalog>>,
+    fan_in: FanIn,
+    queue: Arc<Queue>,
+    local: LocalSpec,
+    remote: Arc<FeedSpec>,
+    /// The other nodes at which it has opened parts.
+    nodes: BTreeMap<NodeId, RemoteFeeds>,
+    /// Identifies the condition in tokens.
+    condition_hash: u64,
 }
 
 impl Subscription {
-    fn open(
-        shared: &Arc<Shared>,
-        catalog: watch::Receiver<Arc<Catalog>>,
-        target: Target,
-        credits: u32,
-    ) -> Subscription {
-        let (id, queue) = shared.subscribers.add();
-        let position = |start: &Start| match start {
-            Start::After(position) => *position,
-            Start::Snapshot | Start::Now => Position::default(),
-        };
-        let token = Token {
-            cluster: shared.cluster,
-            map: target.filter.map(),
-            filter: target.filter_hash,
-            positions: target.start.iter().map(position).collect(),
-        };
+    fn open(grid: &Grid, filter: RowFilter, spec: FeedSpec, starts: Vec<Start>) -> Subscription {
+        let shared = grid.inner.shared.clone();
+        let (id, queue) = shared.subscribers.add(Reader::local());
         let mut subscription = Subscription {
-            id,
-            shared: shared.clone(),
+            shared,
+            catalog: grid.follow(),
+            fan_in: FanIn::new(starts, spec.kinds),
             queue,
-            filter: target.filter,
-            condition: target.condition,
-            kinds: target.kinds,
-            credits,
-            loans: Loans::default(),
-            token,
-            has_moved: false,
-            is_resumable: target.start.iter().all(|start| matches!(start, Start::After(_))),
-            overruns: 0,
-            key: shared.token_key.clone(),
-            // There is no retry limit: the subscriber decides how long to wait for a partition.
-            fan_out: FanOut::new((0..target.start.len() as u16).map(PartitionId), Duration::MAX),
-            parts: target.start.into_iter().map(Part::new).collect(),
-            pumps: HashMap::new(),
-            catalog,
+            local: LocalSpec { id, filter, kinds: spec.kinds, credits: spec.credits },
+            condition_hash: open::condition_hash(spec.condition.as_deref()),
+            remote: Arc::new(spec),
+            nodes: BTreeMap::new(),
         };
-        // An error here recurs in `next`.
-        let _ = subscription.open_parts();
+        subscription.send_requests();
         subscription
     }
 
-    /// Waits for the next notice. An error ends the subscription. Cancel-safe.
+    /// Waits for the next notice. Cancel-safe.
+    ///
+    /// # Errors
+    /// An error ends the subscription. It is `unavailable` if the subscriber reads too slowly: the last token then resumes
+    /// without a gap.
     pub async fn next(&mut self) -> Result<Notice> {
         loop {
-            // A subscriber without a snapshot needs a first token, even if the queue is never empty.
-            if !self.is_resumable && self.has_moved && self.is_complete() {
-                return Ok(self.bookmark());
+            if let Some(notice) = self.fan_in.next_notice() {
+                return Ok(notice);
             }
-            while let Some((partition, item)) = self.queue.pop()? {
-                let notice = match item {
-                    Item::Message(message) => self.take(partition, message)?,
-                    Item::End(error) => self.source_ended(partition, error)?,
-                };
-                if let Some(notice) = notice {
-                    return Ok(notice);
-                }
+
+            if let Some(input) = self.queue.pop()? {
+                self.fan_in.handle(input)?;
+                self.send_requests();
+                continue;
             }
-            // One bookmark covers the new positions of all partitions.
-            if self.has_moved && self.is_complete() {
-                return Ok(self.bookmark());
-            }
-            self.open_parts()?;
-            let due_us = self.fan_out.next_due_us();
-            tokio::select! {
-                () = self.queue.arrived() => {}
-                () = self.shared.clock.sleep_until(due_us.unwrap_or_default()), if due_us.is_some() => {}
+
+            match self.send_requests() {
+                Some(retry_at_us) => tokio::select! {
+                    () = self.queue.arrived() => {}
+                    () = self.shared.clock.sleep_until(retry_at_us) => {}
+                },
+                None => self.queue.arrived().await,
             }
         }
     }
 
-    /// The token that resumes after the last notice; `None` until the snapshot is complete. It encodes and
-    /// signs the positions of all partitions, so call this only when the token is needed.
-    pub fn token(&self) -> Option<String> {
-        self.is_complete().then(|| self.token.encode(&self.key))
+    /// The token that resumes after the last notice; `None` until the snapshot is complete. It encodes and signs the positions of
+    /// all partitions, so call this only when the token is needed. No bookmark repeats a token that this has returned.
+    pub fn token(&mut self) -> Option<String> {
+        if !self.fan_in.is_complete() {
+            return None;
+        }
+        self.fan_in.note_token();
+        Some(self.partial_token())
     }
 
-    /// A token that exists during a snapshot too, for [`Grid::resubscribe`](super::Grid::resubscribe). Partitions whose
-    /// snapshot is unfinished begin it again; the others resume after the last notice.
+    /// A token that exists during a snapshot too, for [`Grid::resubscribe`]. Partitions whose snapshot is unfinished begin it
+    /// again; the others resume after the last notice.
     pub fn partial_token(&self) -> String {
-        let mut token = self.token.clone();
-        self.in_snapshot().for_each(|partition| token.positions[usize::from(partition.0)] = IN_SNAPSHOT);
-        token.encode(&self.key)
+        let token = Token {
+            cluster: self.shared.cluster,
+            map: self.remote.map,
+            filter: self.condition_hash,
+            positions: self.fan_in.positions().map(|position| position.unwrap_or(IN_SNAPSHOT)).collect(),
+        };
+        token.encode(&self.shared.token_key)
     }
 
     /// The partitions that have no position yet, because their snapshot is unfinished.
     pub fn in_snapshot(&self) -> impl Iterator<Item = PartitionId> {
-        (0..).zip(&self.parts).filter(|(_, part)| !part.is_filled()).map(|(at, _)| PartitionId(at))
+        let positions = (0..).map(PartitionId).zip(self.fan_in.positions());
+        positions.filter(|(_, position)| position.is_none()).map(|(partition, _)| partition)
     }
 
     /// The last entry of a partition that the notices so far cover; none while its snapshot is unfinished.
     pub fn reached(&self, partition: PartitionId) -> Option<Seq> {
-        let at = usize::from(partition.0);
-        self.parts[at].is_filled().then(|| self.token.positions[at].seq)
+        Some(self.fan_in.position(partition)?.seq)
+    }
+
+    /// The partitions that have been reported as [unavailable](Notice::Unavailable), and still are.
+    pub fn unavailable(&self) -> impl Iterator<Item = PartitionId> {
+        self.fan_in.unavailable()
     }
 
     /// The number of times that a partition has missed changes. Unlike [`Notice::Overrun`], it leaves out the restarts of
     /// unfinished snapshots.
     pub fn overruns(&self) -> u64 {
-        self.overruns
+        self.fan_in.overruns()
     }
 
-    /// The [cost](Event::cost) of the events that one partition may send before they are read.
+    /// The [cost](feed::Event::cost) of the events that one partition may send before they are read.
     pub fn window(&self) -> u32 {
-        self.credits
+        self.local.credits
     }
 
-    fn bookmark(&mut self) -> Notice {
-        (self.has_moved, self.is_resumable) = (false, true);
-        Notice::Bookmark
-    }
-
-    fn is_complete(&self) -> bool {
-        self.parts.iter().all(Part::is_filled)
-    }
-
-    /// Opens the parts that have no source and are due.
-    fn open_parts(&mut self) -> Result<()> {
-        let assigned = self.fan_out.assign(&self.shared.primaries.load(), self.shared.clock.mono_us())?;
-        for (node, partitions) in assigned {
-            partitions.into_iter().for_each(|partition| self.open_part(partition, node));
+    /// Opens the parts that are due, and sends all requests. Returns the time at which further parts are due.
+    fn send_requests(&mut self) -> Option<u64> {
+        let mut retry_at_us = None;
+        if self.fan_in.has_closed_parts() {
+            let primaries = self.shared.primaries.load();
+            retry_at_us = self.fan_in.open_parts(&primaries, self.shared.clock.mono_us(), fastrand::u64(..));
         }
-        Ok(())
-    }
 
-    fn open_part(&mut self, partition: PartitionId, node: NodeId) {
-        let part = &mut self.parts[usize::from(partition.0)];
-        let start = part.start(self.token.positions[usize::from(partition.0)]);
-        if node == self.shared.me {
-            part.opened(Source::Here);
-            let (id, filter, credits) = (self.id, self.filter.clone(), self.credits);
-            let subscribe = feed::Input::Subscribe { id, filter, kinds: self.kinds, start, credits };
-            self.shared.post(partition, Input::Feed(partition, subscribe));
-            return;
+        let mut remote: BTreeMap<NodeId, Vec<(PartitionId, Request)>> = BTreeMap::new();
+        for (node, partition, request) in self.fan_in.take_requests() {
+            if node == self.shared.me {
+                self.local.send(&self.shared, partition, request);
+            } else {
+                remote.entry(node).or_default().push((partition, request));
+            }
         }
-        part.opened(Source::There(node));
-        let opening = Opening { partition, start, credits: self.credits };
-        let pump = self.pumps.remove(&node).filter(|pump| pump.open(opening));
-        let pump = pump.unwrap_or_else(|| {
-            let pump =
-                Pump::start(&self.shared, self.catalog.clone(), node, self.reading(), self.queue.clone());
-            // A new pump either accepts the part, or ends it with an item.
-            pump.open(opening);
-            pump
-        });
-        self.pumps.insert(node, pump);
-    }
 
-    /// Describes this subscription for a new pump. Each pump gets a new id, so that it cannot receive items
-    /// that its predecessor left unread on the other node.
-    fn reading(&self) -> FeedSpec {
-        let (map, condition) = (self.filter.map(), self.condition.clone());
-        FeedSpec { subscriber: self.shared.subscribers.number().0, map, condition, kinds: self.kinds }
-    }
-
-    /// Handles the end of a part's source. A transient error reopens the part; any other ends the
-    /// subscription.
-    fn source_ended(&mut self, partition: PartitionId, error: Error) -> Result<Option<Notice>> {
-        self.fan_out.retry(partition, error, self.shared.clock.mono_us(), fastrand::u64(..))?;
-        self.loans.cancel(partition);
-        self.lend();
-        let restarts = self.parts[usize::from(partition.0)].ended();
-        Ok(restarts.then_some(Notice::Overrun { partition }))
-    }
-
-    fn take(&mut self, partition: PartitionId, message: feed::Message) -> Result<Option<Notice>> {
-        let at = usize::from(partition.0);
-        self.fan_out.served(partition);
-        self.give_back(partition, message.cost());
-        Ok(match message {
-            feed::Message::Snapshot { events } => {
-                self.parts[at].has_given();
-                Some(Notice::Events { partition, events, upto: None })
-            }
-            feed::Message::SnapshotEnd { at: position } => {
-                self.token.positions[at] = position;
-                self.parts[at].filled();
-                self.is_complete().then(|| {
-                    (self.has_moved, self.is_resumable) = (false, true);
-                    Notice::SnapshotEnd
-                })
-            }
-            feed::Message::Changes { after, upto, events } => {
-                let known = self.token.positions[at];
-                if self.parts[at].is_filled() && after != known {
-                    // Never hide a gap or a duplicate from the subscriber.
-                    return Err(Error::internal(format!(
-                        "expected the changes of partition {partition} after {known}, got those after {after}"
-                    ))
-                    .hint("subscribe again with the last token"));
-                }
-                self.parts[at].filled();
-                self.token.positions[at] = upto;
-                if events.is_empty() {
-                    self.has_moved = true;
-                    return Ok(None);
-                }
-                Some(Notice::Events { partition, events, upto: Some(upto) })
-            }
-            feed::Message::Overrun => {
-                self.overruns += u64::from(self.parts[at].is_filled());
-                self.parts[at].overrun();
-                Some(Notice::Overrun { partition })
-            }
-            feed::Message::Unused { .. } => None,
-            feed::Message::Blocked { credits } => {
-                self.loans.request(partition, credits);
-                self.lend();
-                None
-            }
-        })
-    }
-
-    /// Returns the credits of a consumed message to its partition.
-    fn give_back(&mut self, partition: PartitionId, credits: u32) {
-        let own = self.loans.repay(partition, credits);
-        if own > 0 {
-            self.credit(partition, own);
+        for (node, requests) in remote {
+            // Credits alone need no description of the subscription.
+            let opens = requests.iter().any(|(_, request)| matches!(request, Request::Open { .. }));
+            let spec = opens.then(|| self.remote.clone());
+            let feeds =
+                self.nodes.entry(node).or_insert_with(|| RemoteFeeds::of(&self.shared, &self.catalog, node));
+            feeds.send(self.local.id, Command::Requests { spec, requests });
         }
-        self.lend();
-    }
-
-    /// Lends credits to partitions that lack them.
-    fn lend(&mut self) {
-        while let Some((partition, credits)) = self.loans.grant() {
-            self.credit(partition, credits);
-        }
-    }
-
-    fn credit(&self, partition: PartitionId, credits: u32) {
-        match self.parts[usize::from(partition.0)].source() {
-            Some(Source::Here) => {
-                let credit = feed::Input::Credit { id: self.id, credits };
-                self.shared.post(partition, Input::Feed(partition, credit));
-            }
-            Some(Source::There(node)) => {
-                if let Some(pump) = self.pumps.get(&node) {
-                    pump.credit(partition, credits);
-                }
-            }
-            None => {}
-        }
+        retry_at_us
     }
 }
 
 impl Drop for Subscription {
     fn drop(&mut self) {
-        self.shared.subscribers.remove(self.id);
-        for (partition, part) in (0..).map(PartitionId).zip(&self.parts) {
-            if part.source() == Some(Source::Here) {
-                let cancel = feed::Input::Cancel { id: self.id };
-                self.shared.post(partition, Input::Feed(partition, cancel));
-            }
+        unsubscribe(&self.shared, self.local.id);
+        for feeds in self.nodes.values() {
+            feeds.send(self.local.id, Command::Close);
         }
     }
 }

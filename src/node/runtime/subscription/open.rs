@@ -2,7 +2,7 @@
 
 use xxhash_rust::xxh3::xxh3_64;
 
-use super::{IN_SNAPSHOT, Subscription, Target};
+use super::{IN_SNAPSHOT, Subscription, remote::FeedSpec};
 use crate::runtime::Grid;
 use embergrid_base::types::{Error, Result};
 use embergrid_core::{
@@ -56,9 +56,13 @@ impl Grid {
         kinds: EventKinds,
         start: Vec<Start>,
     ) -> Subscription {
-        let (filter_hash, condition) = (condition_hash(condition), condition.map(str::to_owned));
-        let target = Target { filter, condition, kinds, filter_hash, start };
-        Subscription::open(&self.inner.shared, self.follow(), target, self.inner.options.subscriber_credits)
+        let spec = FeedSpec {
+            map: filter.map(),
+            condition: condition.map(str::to_owned),
+            kinds,
+            credits: self.inner.options.subscriber_credits,
+        };
+        Subscription::open(self, filter, spec, start)
     }
 
     /// Validates a resume token, and returns the start position of every partition.
@@ -82,6 +86,6 @@ impl Grid {
 }
 
 /// Identifies a subscription's condition in its tokens.
-fn condition_hash(condition: Option<&str>) -> u64 {
+pub(super) fn condition_hash(condition: Option<&str>) -> u64 {
     xxh3_64(condition.unwrap_or_default().as_bytes())
 }

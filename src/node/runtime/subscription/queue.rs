@@ -1,48 +1,95 @@
-//! The queue of a subscriber, and the registry of this node's subscribers.
+//! The deliveries that wait for one subscriber.
 
 use std::{
-    collections::{HashMap, VecDeque},
+    collections::VecDeque,
     sync::{
         Arc,
-        atomic::{AtomicU64, AtomicUsize, Ordering},
+        atomic::{AtomicUsize, Ordering},
     },
 };
 
-use parking_lot::{Mutex, MutexGuard, RwLock};
-use serde::{Deserialize, Serialize};
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::Notify;
 
-use super::remote_subscribers::RemoteSubscribers;
-use embergrid_base::types::{Error, Incarnation, PartitionId, Result};
-use embergrid_core::feed::{self, SubscriberId};
+use embergrid_base::types::{Error, PartitionId, Position, Result};
+use embergrid_core::{
+    fan_in::Input,
+    feed::{Delivery, Event, Message, SubscriberId},
+};
 
-/// An item from the source of one part.
-#[derive(Debug, Serialize, Deserialize)]
-pub(super) enum Item {
-    /// A message of the feed.
-    Message(feed::Message),
-    /// The source has ended.
-    End(Error),
-}
-
-/// The undelivered items of one subscriber, bounded by the credits that it has granted.
+/// The inputs that one subscriber has yet to take. The credits that it has granted bound their rows.
 #[derive(Debug)]
 pub(super) struct Queue {
     waiting: Mutex<Waiting>,
-    arrived: Notify,
+    reader: Reader,
     total: Arc<TotalSize>,
+}
+
+/// The task that takes the inputs of a queue.
+#[derive(Debug)]
+pub(super) enum Reader {
+    /// A subscription on this node.
+    Local(Notify),
+    /// The poll of another node's session, which knows the subscriber under this id.
+    Remote(Arc<ReadyList>, SubscriberId),
+}
+
+impl Reader {
+    pub(super) fn local() -> Self {
+        Reader::Local(Notify::new())
+    }
+
+    fn wake(&self) {
+        match self {
+            Reader::Local(arrived) => arrived.notify_one(),
+            Reader::Remote(ready, id) => {
+                ready.ids.lock().push_back(*id);
+                ready.arrived.notify_one();
+            }
+        }
+    }
+}
+
+/// The subscribers of a session whose queues are not empty, in the order of their turns.
+#[derive(Debug, Default)]
+pub(super) struct ReadyList {
+    ids: Mutex<VecDeque<SubscriberId>>,
+    arrived: Notify,
+}
+
+impl ReadyList {
+    pub(super) fn pop(&self) -> Option<SubscriberId> {
+        self.ids.lock().pop_front()
+    }
+
+    /// Waits until a subscriber may have become ready. Only one task may wait at a time.
+    pub(super) async fn arrived(&self) {
+        self.arrived.notified().await;
+    }
 }
 
 /// The size of all subscriber queues on this node.
 #[derive(Debug)]
-struct TotalSize {
+pub(super) struct TotalSize {
     bytes: AtomicUsize,
-    /// Above this size, the slowest subscriber is cut off.
+    /// Above this size, the slowest subscriber is ended.
     max_bytes: usize,
-    exceeded: Notify,
+    pub(super) exceeded: Notify,
 }
 
 impl TotalSize {
+    pub(super) fn new(max_bytes: usize) -> Self {
+        TotalSize { bytes: AtomicUsize::new(0), max_bytes, exceeded: Notify::new() }
+    }
+
+    pub(super) fn bytes(&self) -> usize {
+        self.bytes.load(Ordering::Relaxed)
+    }
+
+    pub(super) fn is_exceeded(&self) -> bool {
+        self.bytes() > self.max_bytes
+    }
+
     fn add(&self, bytes: usize) {
         if self.bytes.fetch_add(bytes, Ordering::Relaxed) + bytes > self.max_bytes {
             self.exceeded.notify_one();
@@ -52,90 +99,110 @@ impl TotalSize {
     fn subtract(&self, bytes: usize) {
         self.bytes.fetch_sub(bytes, Ordering::Relaxed);
     }
-
-    fn is_exceeded(&self) -> bool {
-        self.bytes.load(Ordering::Relaxed) > self.max_bytes
-    }
 }
 
 #[derive(Debug, Default)]
 struct Waiting {
-    items: VecDeque<(PartitionId, Item)>,
+    inputs: VecDeque<Input>,
     bytes: usize,
-    is_cut_off: bool,
+    /// Whether one of the inputs is an [`Input::Check`].
+    has_check: bool,
+    /// The error that has ended the subscriber.
+    end: Option<Error>,
 }
 
 impl Queue {
-    fn new(total: Arc<TotalSize>) -> Self {
-        Queue { waiting: Mutex::default(), arrived: Notify::new(), total }
+    pub(super) fn new(reader: Reader, total: Arc<TotalSize>) -> Self {
+        Queue { waiting: Mutex::default(), reader, total }
     }
 
-    pub(super) fn push(&self, partition: PartitionId, item: Item) {
-        self.push_all([(partition, item)]);
+    pub(super) fn is_local(&self) -> bool {
+        matches!(self.reader, Reader::Local(_))
     }
 
-    /// Adds items. They are dropped if the subscriber was cut off.
-    pub(super) fn push_all(&self, items: impl IntoIterator<Item = (PartitionId, Item)>) {
+    /// Adds an input. It is dropped if the subscriber has been ended, or if it is a check and another one is waiting.
+    pub(super) fn push(&self, input: Input) {
         let mut waiting = self.waiting.lock();
-        if waiting.is_cut_off {
+        if waiting.end.is_some() {
             return;
         }
-        for (partition, item) in items {
-            let bytes = item.size();
-            waiting.bytes += bytes;
-            self.total.add(bytes);
-            waiting.items.push_back((partition, item));
+        if matches!(input, Input::Check) && std::mem::replace(&mut waiting.has_check, true) {
+            return;
         }
+
+        let bytes = size(&input);
+        waiting.bytes += bytes;
+        self.total.add(bytes);
+        waiting.inputs.push_back(input);
+
+        // A reader comes back by itself for as long as the queue is not empty.
+        let was_empty = waiting.inputs.len() == 1;
         drop(waiting);
-        self.arrived.notify_one();
+        if was_empty {
+            self.reader.wake();
+        }
     }
 
-    /// Takes the next item. Fails if the subscriber was cut off.
-    pub(super) fn pop(&self) -> Result<Option<(PartitionId, Item)>> {
+    /// Takes the next input. Fails if the subscriber has been ended.
+    pub(super) fn pop(&self) -> Result<Option<Input>> {
         let mut waiting = self.waiting()?;
         Ok(self.next(&mut waiting))
     }
 
-    /// Takes items from the front until their size reaches `max_bytes`.
-    pub(super) fn take(&self, max_bytes: usize) -> Result<Vec<(PartitionId, Item)>> {
+    /// Passes inputs to `receive` until their size reaches `max_bytes`, and returns that size. If some are left, the reader is woken
+    /// again. Fails if the subscriber has been ended.
+    pub(super) fn take(&self, max_bytes: usize, mut receive: impl FnMut(Input)) -> Result<usize> {
         let mut waiting = self.waiting()?;
-        let (mut items, before) = (Vec::new(), waiting.bytes);
+        let before = waiting.bytes;
         while before - waiting.bytes < max_bytes
-            && let Some(item) = self.next(&mut waiting)
+            && let Some(input) = self.next(&mut waiting)
         {
-            items.push(item);
+            receive(input);
         }
-        Ok(items)
+
+        if !waiting.inputs.is_empty() {
+            self.reader.wake();
+        }
+        Ok(before - waiting.bytes)
     }
 
     fn waiting(&self) -> Result<MutexGuard<'_, Waiting>> {
         let waiting = self.waiting.lock();
-        if waiting.is_cut_off { Err(too_slow()) } else { Ok(waiting) }
+        match &waiting.end {
+            Some(error) => Err(error.clone()),
+            None => Ok(waiting),
+        }
     }
 
-    fn next(&self, waiting: &mut Waiting) -> Option<(PartitionId, Item)> {
-        let next = waiting.items.pop_front()?;
-        let bytes = next.1.size();
+    fn next(&self, waiting: &mut Waiting) -> Option<Input> {
+        let input = waiting.inputs.pop_front()?;
+        if matches!(input, Input::Check) {
+            waiting.has_check = false;
+        }
+
+        let bytes = size(&input);
         waiting.bytes -= bytes;
         self.total.subtract(bytes);
-        Some(next)
+        Some(input)
     }
 
     pub(super) fn bytes(&self) -> usize {
         self.waiting.lock().bytes
     }
 
-    /// Drops all queued and future items.
-    fn cut_off(&self) {
-        let cut_off = Waiting { is_cut_off: true, ..Waiting::default() };
-        let waiting = std::mem::replace(&mut *self.waiting.lock(), cut_off);
+    /// Ends the subscriber with an error, and drops all queued and future inputs. Its token does not cover them.
+    pub(super) fn end(&self, error: Error) {
+        let ended = Waiting { end: Some(error), ..Waiting::default() };
+        let waiting = std::mem::replace(&mut *self.waiting.lock(), ended);
         self.total.subtract(waiting.bytes);
-        self.arrived.notify_one();
+        self.reader.wake();
     }
 
-    /// Waits until an item may have arrived. Only one task may wait at a time.
+    /// Waits until an input may have arrived in a local subscription's empty queue. Only one task may wait at a time.
     pub(super) async fn arrived(&self) {
-        self.arrived.notified().await;
+        if let Reader::Local(arrived) = &self.reader {
+            arrived.notified().await;
+        }
     }
 }
 
@@ -145,158 +212,17 @@ impl Drop for Queue {
     }
 }
 
-/// The error is transient: resuming from the last token misses nothing that is still in the log.
-fn too_slow() -> Error {
-    Error::unavailable("the subscriber reads too slowly, and the node needs the memory")
-        .hint("read faster, or subscribe to fewer rows; resume with the last token")
-}
-
-impl Item {
-    /// The approximate size in bytes.
-    fn size(&self) -> usize {
-        let events = match self {
-            Item::Message(feed::Message::Snapshot { events } | feed::Message::Changes { events, .. }) => {
-                &events[..]
-            }
-            Item::Message(_) | Item::End(_) => &[],
-        };
-        let rows = events.iter().flat_map(|event| [Some(&event.row), event.old.as_ref()]).flatten();
-        size_of::<Self>() + rows.map(|row| row.size() + size_of::<feed::Event>()).sum::<usize>()
-    }
-}
-
-/// The subscribers of this node, and those of other nodes that read its feeds.
-#[derive(Debug)]
-pub(in crate::runtime) struct Subscribers {
-    queues: RwLock<HashMap<SubscriberId, Arc<Queue>>>,
-    next: AtomicU64,
-    pub(super) remote: Mutex<RemoteSubscribers>,
-    total: Arc<TotalSize>,
-}
-
-impl Subscribers {
-    /// Creates an empty registry whose queues may hold `max_bytes` in total. Subscriber ids include the
-    /// incarnation, so they are unique across restarts.
-    pub(in crate::runtime) fn new(incarnation: Incarnation, max_bytes: usize) -> Self {
-        Subscribers {
-            queues: RwLock::default(),
-            next: AtomicU64::new(incarnation.0 << 32),
-            remote: Mutex::default(),
-            total: Arc::new(TotalSize { bytes: AtomicUsize::new(0), max_bytes, exceeded: Notify::new() }),
+/// The approximate size of an input in bytes.
+fn size(input: &Input) -> usize {
+    let contents = match input {
+        Input::Delivery(
+            _,
+            Delivery::Message(_, Message::Snapshot { events } | Message::Changes { events, .. }),
+        ) => events.iter().map(|event| size_of::<Event>() + event.row_bytes()).sum(),
+        Input::Delivery(_, Delivery::Heartbeat(heartbeat)) => {
+            heartbeat.bookmarks.len() * size_of::<(PartitionId, Position)>()
         }
-    }
-
-    pub(super) fn add(&self) -> (SubscriberId, Arc<Queue>) {
-        let id = self.number();
-        let queue = Arc::new(Queue::new(self.total.clone()));
-        self.queues.write().insert(id, queue.clone());
-        (id, queue)
-    }
-
-    /// Allocates a unique id, for a subscriber or a pump.
-    pub(super) fn number(&self) -> SubscriberId {
-        SubscriberId(self.next.fetch_add(1, Ordering::Relaxed))
-    }
-
-    pub(super) fn remove(&self, id: SubscriberId) {
-        self.queues.write().remove(&id);
-    }
-
-    /// The size of all queues.
-    pub(in crate::runtime) fn queued_bytes(&self) -> usize {
-        self.total.bytes.load(Ordering::Relaxed)
-    }
-
-    /// Routes the output of the partitions' feeds to the subscribers' queues.
-    pub(in crate::runtime) fn deliver(&self, effects: &mut Vec<(PartitionId, feed::Effect)>) {
-        if effects.is_empty() {
-            return;
-        }
-        let queues = self.queues.read();
-        for (partition, effect) in effects.drain(..) {
-            let (to, item) = match effect {
-                feed::Effect::Deliver { to, message } => (to, Item::Message(message)),
-                feed::Effect::End { to, error } => (to, Item::End(error)),
-            };
-            if let Some(queue) = queues.get(&to) {
-                queue.push(partition, item);
-            }
-        }
-    }
-
-    /// Waits until the queues have grown beyond the limit. Only one task may wait at a time.
-    pub(in crate::runtime) async fn limit_exceeded(&self) {
-        self.total.exceeded.notified().await;
-    }
-
-    /// Cuts off the subscribers with the largest queues until the total is within the limit.
-    pub(in crate::runtime) fn bound_bytes(&self) {
-        while self.total.is_exceeded() {
-            let queues = self.queues.read();
-            let slowest = queues.values().max_by_key(|queue| queue.bytes());
-            let Some(slowest) = slowest.filter(|queue| queue.bytes() > 0) else { return };
-            slowest.cut_off();
-        }
-    }
-
-    /// The number of subscribers.
-    pub(in crate::runtime) fn len(&self) -> usize {
-        self.queues.read().len()
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use embergrid_base::types::{Class, Key, RowVersion};
-    use embergrid_core::{
-        feed::{Event, EventKind, Message},
-        store::{Parts, Record},
+        Input::Delivery(..) | Input::Disconnected(..) | Input::Check => 0,
     };
-    use futures_util::FutureExt;
-
-    use super::*;
-
-    const BYTES: usize = 1 << 20;
-
-    /// Rows of 1 MiB each. They share their memory, but are counted separately.
-    fn rows(count: usize) -> Item {
-        let row = Record::new(&Parts {
-            key: Key::from(1).packed(),
-            value: &vec![7; BYTES],
-            row_version: RowVersion(1),
-            expires_at: None,
-            unscored: false,
-            source_mark: None,
-            lineage: Default::default(),
-        });
-        let event = Event {
-            kind: EventKind::Snapshot,
-            row,
-            old: None,
-            version: RowVersion(1),
-            at: None,
-            cause: None,
-            failure: None,
-        };
-        Item::Message(Message::Snapshot { events: vec![event; count] })
-    }
-
-    #[test]
-    fn the_slowest_subscriber_is_cut_off_when_too_much_waits_for_all() {
-        let subscribers = Subscribers::new(Incarnation(1), 128 * BYTES);
-        let queues = [(); 3].map(|()| subscribers.add().1);
-        let max = 128;
-        for (queue, share) in queues.iter().zip([2, 3, 4]) {
-            assert!(subscribers.limit_exceeded().now_or_never().is_none());
-            queue.push(PartitionId(0), rows(max / share));
-        }
-        assert!(subscribers.limit_exceeded().now_or_never().is_some());
-        subscribers.bound_bytes();
-        let [slowest, slow, other] = queues;
-        assert_eq!(slowest.pop().unwrap_err().class, Class::Unavailable);
-        slowest.push(PartitionId(0), rows(max));
-        subscribers.bound_bytes();
-        assert!(slow.pop().unwrap().is_some() && other.pop().unwrap().is_some(), "the others go on");
-        assert_eq!(subscribers.total.bytes.load(Ordering::Relaxed), 0);
-    }
+    size_of::<Input>() + contents
 }

@@ -1,66 +1,83 @@
 //! The calls by which nodes read each other's feeds.
 //!
-//! The subscriber's node long-polls for items ([`Poll`]). So every lost item shows up as a failed call. All
-//! parts are then reopened, each after the last position that arrived.
+//! All subscriptions of one node share a *session* with each other node. The session has at most one [`Change`] and one [`Poll`] in
+//! flight, however many subscriptions there are, so they cannot use up the calls that consensus needs.
+//!
+//! Both directions are calls, so every lost request or delivery shows up as a failed call. That ends the session. Its parts are
+//! then opened again in a new one, each after the last position that has arrived.
 
-use std::time::Duration;
+use std::{sync::Arc, time::Duration};
 
 use serde::{Deserialize, Serialize};
 
-use super::{queue::Item, remote_subscribers};
+use super::remote_subscribers;
 use crate::runtime::grid::Grid;
 use embergrid_base::types::{MapId, PartitionId};
-use embergrid_core::feed::{EventKinds, Start};
+use embergrid_core::{
+    fan_in::{Input, Request},
+    feed::{EventKinds, SubscriberId},
+};
 use embergrid_net::{Call, Net};
 
-/// The time for which a poll is held while there are no items.
+/// The time for which a poll is held while there are no deliveries.
 pub(super) const HOLD: Duration = Duration::from_secs(1);
 /// The timeout of a call.
 pub(super) const CALL_TIMEOUT: Duration = Duration::from_secs(3);
-/// The approximate maximum size of a response.
-pub(super) const ANSWER_BYTES: usize = 1 << 20;
 
 /// The description of a subscription that is sent to another node.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Debug, Serialize, Deserialize)]
 pub(super) struct FeedSpec {
-    /// An id that the calling node never reuses.
-    pub(super) subscriber: u64,
     pub(super) map: MapId,
     pub(super) condition: Option<String>,
     pub(super) kinds: EventKinds,
-}
-
-/// A part to be opened.
-#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
-pub(super) struct Opening {
-    pub(super) partition: PartitionId,
-    pub(super) start: Start,
+    /// The initial credits of each part.
     pub(super) credits: u32,
 }
 
-/// Opens parts, grants credits, or closes the subscriber.
+/// A command of one subscription to another node.
+#[derive(Debug, Serialize, Deserialize)]
+pub(super) enum Command {
+    /// Requests for feeds. There is a `spec` if they open a part.
+    Requests { spec: Option<Arc<FeedSpec>>, requests: Vec<(PartitionId, Request)> },
+    /// The subscription has ended.
+    Close,
+}
+
+impl Command {
+    /// The approximate size in bytes.
+    pub(super) fn size(&self) -> usize {
+        let Command::Requests { spec, requests } = self else { return size_of::<Self>() };
+        let condition = spec.as_ref().and_then(|spec| spec.condition.as_deref()).unwrap_or_default();
+        size_of::<Self>() + condition.len() + size_of_val(&requests[..])
+    }
+}
+
+/// Inputs for subscriptions, each under the id that it has on its own node.
+pub(super) type Inputs = Vec<(SubscriberId, Input)>;
+
+/// Carries out commands. The first one of a session ends the caller's earlier session.
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) struct Change {
-    pub(super) spec: FeedSpec,
-    pub(super) opens: Vec<Opening>,
-    pub(super) credits: Vec<(PartitionId, u32)>,
-    pub(super) is_over: bool,
+    /// The number of the session. Each session of a node has a higher one than those before it.
+    pub(super) session: u64,
+    pub(super) commands: Vec<(SubscriberId, Command)>,
 }
 
 impl Call for Change {
     const NAME: &'static str = "feed.change";
-    type Answer = ();
+    /// The refusals.
+    type Answer = Inputs;
 }
 
-/// A long poll for queued items.
+/// A long poll for the deliveries of a session.
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) struct Poll {
-    pub(super) subscriber: u64,
+    pub(super) session: u64,
 }
 
 impl Call for Poll {
     const NAME: &'static str = "feed.poll";
-    type Answer = Vec<(PartitionId, Item)>;
+    type Answer = Inputs;
 }
 
 /// Registers the handlers that let other nodes read this node's feeds.
@@ -71,8 +88,8 @@ pub(in crate::runtime) fn answer(grid: &Grid, net: &Net) {
         async move { remote_subscribers::change(&node?, from.node, change) }
     });
     let node = grid.downgrade();
-    net.answer(move |from, Poll { subscriber }| {
+    net.answer(move |from, Poll { session }| {
         let node = node.upgrade();
-        async move { remote_subscribers::poll(node?, from.node, subscriber).await }
+        async move { remote_subscribers::poll(node?, from.node, session).await }
     });
 }

@@ -1,134 +1,187 @@
 //! Serves this node's change feeds to subscribers on other nodes.
 
 use std::{
-    collections::{BTreeSet, HashMap},
+    collections::{HashMap, hash_map::Entry},
     sync::Arc,
 };
 
 use super::{
-    queue::{Item, Queue},
-    remote::{ANSWER_BYTES, Change, HOLD, Opening},
+    LocalSpec,
+    queue::{Queue, Reader, ReadyList},
+    remote::{Change, Command, FeedSpec, HOLD, Inputs},
+    unsubscribe,
 };
 use crate::runtime::{grid::Grid, shared::Shared};
-use embergrid_base::types::{Error, NodeId, PartitionId, Result};
-use embergrid_core::{
-    catalog::Catalog,
-    feed::{self, SubscriberId},
-    filter::RowFilter,
-    worker::Input,
-};
+use embergrid_base::types::{Error, NodeId, Result};
+use embergrid_core::{fan_in::Input, feed::SubscriberId, filter::RowFilter};
 
-/// A remote subscriber expires after this long without a poll.
+/// A session expires after this long without a poll.
 const EXPIRY_US: u64 = 10_000_000;
-/// The maximum number of remote subscribers, over all nodes.
-const MAX_REMOTE_SUBSCRIBERS: usize = 65_536;
+/// The maximum number of subscribers in a session.
+const MAX_SUBSCRIBERS: usize = 65_536;
+/// The approximate maximum size of a poll's response.
+const ANSWER_BYTES: usize = 1 << 20;
+/// The approximate size of one subscriber's turn in a response, so that a snapshot does not hold up the events of others.
+const TURN_BYTES: usize = 64 << 10;
 
-/// The remote subscribers, by their node and the id that it assigned.
-pub(super) type RemoteSubscribers = HashMap<(NodeId, u64), RemoteSubscriber>;
-
-/// The local state of one subscriber on another node.
+/// The subscribers that one other node has here.
 #[derive(Debug)]
-pub(super) struct RemoteSubscriber {
-    id: SubscriberId,
-    filter: RowFilter,
-    queue: Arc<Queue>,
-    parts: BTreeSet<PartitionId>,
+pub(super) struct Session {
+    number: u64,
+    /// By the id that they have on their own node.
+    subscribers: HashMap<SubscriberId, RemoteSubscriber>,
+    ready: Arc<ReadyList>,
     polled_us: u64,
 }
 
-/// Handles a [`Change`]: opens parts, grants credits, or closes the subscriber.
-pub(super) fn change(node: &Grid, from: NodeId, change: Change) -> Result<()> {
-    let shared = &node.inner.shared;
-    let key = (from, change.spec.subscriber);
-    let mut remote = shared.subscribers.remote.lock();
-    if change.is_over {
-        if let Some(reader) = remote.remove(&key) {
-            end(shared, &reader);
-        }
-        return Ok(());
-    }
-    if !remote.contains_key(&key) {
-        if remote.len() >= MAX_REMOTE_SUBSCRIBERS {
-            return Err(Error::overloaded("other nodes have too many subscriptions here"));
-        }
-        let filter = filter(&node.catalog(), &change)?;
-        let (id, queue) = shared.subscribers.add();
-        let polled_us = shared.clock.mono_us();
-        remote.insert(key, RemoteSubscriber { id, filter, queue, parts: BTreeSet::new(), polled_us });
-    }
-    let Some(reader) = remote.get_mut(&key) else { return Ok(()) };
-    let (id, count) = (reader.id, shared.readers.len());
-    let mut inputs = Vec::new();
-    for Opening { partition, start, credits } in change.opens {
-        if usize::from(partition.0) >= count {
-            return Err(Error::invalid(format!("there is no partition {partition}")));
-        }
-        reader.parts.insert(partition);
-        let filter = reader.filter.clone();
-        inputs.push((
-            partition,
-            feed::Input::Subscribe { id, filter, kinds: change.spec.kinds, start, credits },
-        ));
-    }
-    let known = change.credits.into_iter().filter(|(partition, _)| reader.parts.contains(partition));
-    inputs.extend(known.map(|(partition, credits)| (partition, feed::Input::Credit { id, credits })));
-    // Unlock first: a worker may deliver to subscribers on this thread.
-    drop(remote);
-    for (partition, input) in inputs {
-        shared.post(partition, Input::Feed(partition, input));
-    }
-    Ok(())
+/// The local state of a subscriber on another node. It has a new id in each session, so that no session gets the deliveries that
+/// were meant for its predecessor.
+#[derive(Debug)]
+struct RemoteSubscriber {
+    spec: LocalSpec,
+    queue: Arc<Queue>,
 }
 
-fn filter(catalog: &Catalog, change: &Change) -> Result<RowFilter> {
-    let map = catalog.map_by_id(change.spec.map).ok_or_else(|| {
-        Error::unavailable(format!("this node does not know the map {} (yet)", change.spec.map))
-    })?;
-    RowFilter::compile(map, change.spec.condition.as_deref())
+/// Handles a [`Change`]: opens parts, grants credits and closes subscribers. Returns the refusals.
+pub(super) fn change(grid: &Grid, from: NodeId, change: Change) -> Result<Inputs> {
+    let shared = &grid.inner.shared;
+    let mut sessions = shared.subscribers.sessions.lock();
+    let session = sessions.entry(from).or_insert_with(|| Session::new(shared, change.session));
+    if session.number > change.session {
+        return Err(unknown_session());
+    }
+    if session.number < change.session {
+        std::mem::replace(session, Session::new(shared, change.session)).close(shared);
+    }
+
+    let mut refusals = Vec::new();
+    for (id, command) in change.commands {
+        let Command::Requests { spec, requests } = command else {
+            session.remove(shared, id);
+            continue;
+        };
+        if let Some(spec) = spec
+            && let Err(error) = session.add(grid, id, &spec)
+        {
+            refusals.push((id, Input::Disconnected(shared.me, error)));
+        }
+
+        // Credits may still come for a subscriber of an earlier session.
+        let Some(subscriber) = session.subscribers.get(&id) else { continue };
+        for (partition, request) in requests {
+            if usize::from(partition.0) >= shared.readers.len() {
+                return Err(Error::invalid(format!("there is no partition {partition}")));
+            }
+            subscriber.spec.send(shared, partition, request);
+        }
+    }
+    Ok(refusals)
 }
 
-/// Handles a long poll: returns the queued items, waiting up to [`HOLD`] for the first.
-pub(super) async fn poll(node: Grid, from: NodeId, subscriber: u64) -> Result<Vec<(PartitionId, Item)>> {
-    let queue = {
-        let shared = &node.inner.shared;
-        let mut remote = shared.subscribers.remote.lock();
-        let reader = remote.get_mut(&(from, subscriber)).ok_or_else(|| {
-            Error::unavailable("this node does not know the subscription; it may have expired")
-        })?;
-        reader.polled_us = shared.clock.mono_us();
-        reader.queue.clone()
-    };
+/// Handles a long poll: returns the queued deliveries of a session, and waits up to [`HOLD`] for the first.
+pub(super) async fn poll(grid: Grid, from: NodeId, number: u64) -> Result<Inputs> {
     // A pending poll must not keep a stopping node alive.
-    drop(node);
-    let until = tokio::time::sleep(HOLD);
-    tokio::pin!(until);
+    let shared = Arc::downgrade(&grid.inner.shared);
+    drop(grid);
+
+    let held_until = tokio::time::sleep(HOLD);
+    tokio::pin!(held_until);
     loop {
-        let items = queue.take(ANSWER_BYTES)?;
-        if !items.is_empty() {
-            return Ok(items);
-        }
+        let ready = {
+            let shared = shared.upgrade().ok_or_else(unknown_session)?;
+            let mut sessions = shared.subscribers.sessions.lock();
+            let session = sessions.get_mut(&from).filter(|session| session.number == number);
+            let session = session.ok_or_else(unknown_session)?;
+
+            session.polled_us = shared.clock.mono_us();
+            let inputs = session.take_deliveries(&shared);
+            if !inputs.is_empty() {
+                return Ok(inputs);
+            }
+            session.ready.clone()
+        };
+
         tokio::select! {
-            () = queue.arrived() => {}
-            () = &mut until => return Ok(Vec::new()),
+            () = ready.arrived() => {}
+            () = &mut held_until => return Ok(Vec::new()),
         }
     }
 }
 
-/// Closes the remote subscribers that have stopped polling.
-pub(in crate::runtime) fn expire_remote_subscribers(shared: &Arc<Shared>) {
+/// Closes the sessions whose nodes have stopped polling.
+pub(super) fn expire_sessions(shared: &Shared) {
     let now_us = shared.clock.mono_us();
-    let gone: Vec<RemoteSubscriber> = {
-        let mut remote = shared.subscribers.remote.lock();
-        let is_gone = |reader: &RemoteSubscriber| now_us.saturating_sub(reader.polled_us) > EXPIRY_US;
-        remote.extract_if(|_, reader| is_gone(reader)).map(|(_, reader)| reader).collect()
-    };
-    gone.iter().for_each(|reader| end(shared, reader));
+    let mut sessions = shared.subscribers.sessions.lock();
+    for (_, session) in sessions.extract_if(|_, session| now_us.saturating_sub(session.polled_us) > EXPIRY_US)
+    {
+        session.close(shared);
+    }
 }
 
-fn end(shared: &Arc<Shared>, reader: &RemoteSubscriber) {
-    shared.subscribers.remove(reader.id);
-    for partition in &reader.parts {
-        let cancel = feed::Input::Cancel { id: reader.id };
-        shared.post(*partition, Input::Feed(*partition, cancel));
+fn unknown_session() -> Error {
+    Error::unavailable("this node does not know the session of these subscriptions; it may have expired")
+}
+
+impl Session {
+    fn new(shared: &Shared, number: u64) -> Self {
+        Session {
+            number,
+            subscribers: HashMap::new(),
+            ready: Arc::default(),
+            polled_us: shared.clock.mono_us(),
+        }
+    }
+
+    /// Adds a subscriber, unless the session has it already.
+    fn add(&mut self, grid: &Grid, remote_id: SubscriberId, spec: &FeedSpec) -> Result<()> {
+        let is_full = self.subscribers.len() >= MAX_SUBSCRIBERS;
+        let Entry::Vacant(slot) = self.subscribers.entry(remote_id) else { return Ok(()) };
+        if is_full {
+            return Err(Error::overloaded(format!("this node has {MAX_SUBSCRIBERS} subscriptions already"))
+                .hint("subscribe at another node"));
+        }
+
+        let catalog = grid.catalog();
+        let map = catalog.map_by_id(spec.map).ok_or_else(|| {
+            Error::unavailable(format!("this node does not know the map {} (yet)", spec.map))
+        })?;
+        let filter = RowFilter::compile(map, spec.condition.as_deref())?;
+
+        let reader = Reader::Remote(self.ready.clone(), remote_id);
+        let (id, queue) = grid.inner.shared.subscribers.add(reader);
+        let spec = LocalSpec { id, filter, kinds: spec.kinds, credits: spec.credits };
+        slot.insert(RemoteSubscriber { spec, queue });
+        Ok(())
+    }
+
+    fn remove(&mut self, shared: &Shared, remote_id: SubscriberId) {
+        if let Some(subscriber) = self.subscribers.remove(&remote_id) {
+            unsubscribe(shared, subscriber.spec.id);
+        }
+    }
+
+    fn close(self, shared: &Shared) {
+        for subscriber in self.subscribers.into_values() {
+            unsubscribe(shared, subscriber.spec.id);
+        }
+    }
+
+    /// Takes the deliveries for one response, from the subscribers in turn.
+    fn take_deliveries(&mut self, shared: &Shared) -> Inputs {
+        let mut inputs = Vec::new();
+        let mut bytes = 0;
+        while bytes < ANSWER_BYTES
+            && let Some(id) = self.ready.pop()
+        {
+            let Some(subscriber) = self.subscribers.get(&id) else { continue };
+            match subscriber.queue.take(TURN_BYTES, |input| inputs.push((id, input))) {
+                Ok(taken) => bytes += taken,
+                Err(error) => {
+                    inputs.push((id, Input::Disconnected(shared.me, error)));
+                    self.remove(shared, id);
+                }
+            }
+        }
+        inputs
     }
 }

@@ -6,35 +6,36 @@ use bytes::Bytes;
 use tokio::time::timeout;
 
 use super::{
-    Notice,
-    queue::Item,
-    remote::{Change, FeedSpec, Opening},
+    remote::{Change, Command, FeedSpec},
     remote_subscribers,
 };
 use crate::runtime::{
     Grid,
     tests::{plain_map, put},
 };
-use embergrid_base::types::{Class, Epoch, Generation, Key, NodeId, PartitionId, Position, Seq};
+use embergrid_base::types::{Class, Key, MapId, NodeId, PartitionId, Position, Result};
 use embergrid_core::{
-    feed::{EventKinds, Message, Start},
+    fan_in::{self, Input, Notice},
+    feed::{Delivery, EventKinds, Message, Start, SubscriberId},
     partition::{Op, PutMode, Request},
 };
 
 /// The node on whose behalf the feed is read.
 const READER: NodeId = NodeId(9);
 
-fn open(grid: &Grid, spec: &FeedSpec, partition: PartitionId, start: Start) {
-    let opens = vec![Opening { partition, start, credits: 100 }];
-    let change = Change { spec: spec.clone(), opens, credits: Vec::new(), is_over: false };
-    remote_subscribers::change(grid, READER, change).unwrap();
+/// Opens one part in a session. Returns the number of refusals.
+fn open(grid: &Grid, session: u64, map: MapId, partition: PartitionId, start: Start) -> Result<usize> {
+    let spec = FeedSpec { map, condition: None, kinds: EventKinds::ALL, credits: 100 };
+    let requests = vec![(partition, fan_in::Request::Open { attempt: 1, start })];
+    let commands = vec![(SubscriberId(1), Command::Requests { spec: Some(spec.into()), requests })];
+    Ok(remote_subscribers::change(grid, READER, Change { session, commands })?.len())
 }
 
 /// Polls for the next non-empty changes. Returns the position that they follow, and their values.
-async fn changes(grid: &Grid, spec: &FeedSpec) -> (Position, Vec<Vec<u8>>) {
+async fn changes(grid: &Grid, session: u64) -> (Position, Vec<Vec<u8>>) {
     loop {
-        for (_, item) in remote_subscribers::poll(grid.clone(), READER, spec.subscriber).await.unwrap() {
-            if let Item::Message(Message::Changes { after, events, .. }) = item
+        for (_, input) in remote_subscribers::poll(grid.clone(), READER, session).await.unwrap() {
+            if let Input::Delivery(_, Delivery::Message(_, Message::Changes { after, events, .. })) = input
                 && !events.is_empty()
             {
                 return (after, events.iter().map(|event| event.row.value().to_vec()).collect());
@@ -44,50 +45,29 @@ async fn changes(grid: &Grid, spec: &FeedSpec) -> (Position, Vec<Vec<u8>>) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_an_earlier_reading_left_unread_does_not_come_before_what_its_successor_is_told() {
+async fn a_session_replaces_its_predecessor_and_gets_nothing_that_was_meant_for_that() {
     let (node, grid, map) = plain_map().await;
     let partition = grid.partition_of(&Key::from(1));
-    let subscription = grid.subscribe("m", None, EventKinds::ALL, None, false).unwrap();
 
-    let first = subscription.reading();
-    open(&grid, &first, partition, Start::Now);
+    assert_eq!(open(&grid, 1, map, partition, Start::Now), Ok(0));
     grid.call(put(map, 1, "one")).await.unwrap();
     // This response is lost, and another change occurs before the reader notices.
-    let (start, lost) = changes(&grid, &first).await;
+    let (start, lost) = changes(&grid, 1).await;
     assert_eq!(lost, [b"one"]);
     grid.call(put(map, 1, "two")).await.unwrap();
 
-    let second = subscription.reading();
-    open(&grid, &second, partition, Start::After(start));
-    let (after, mut told) = changes(&grid, &second).await;
+    assert_eq!(open(&grid, 2, map, partition, Start::After(start)), Ok(0));
+    let (after, mut told) = changes(&grid, 2).await;
     assert_eq!(after, start);
     while told.len() < 2 {
-        told.extend(changes(&grid, &second).await.1);
+        told.extend(changes(&grid, 2).await.1);
     }
     assert_eq!(told, [b"one", b"two"]);
-    node.shutdown().await;
-}
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn changes_that_do_not_follow_what_was_told_end_a_subscription_with_an_error() {
-    let (node, grid, map) = plain_map().await;
-    let partition = grid.partition_of(&Key::from(1));
-    let mut subscription = grid.subscribe("m", None, EventKinds::ALL, None, false).unwrap();
-    grid.call(put(map, 1, "one")).await.unwrap();
-    while subscription.token.positions[usize::from(partition.0)] == Position::default() {
-        subscription.next().await.unwrap();
-    }
-    let later = |seq| Position { generation: Generation(1), epoch: Epoch(9), seq: Seq(seq) };
-    let gap = Message::Changes { after: later(70), upto: later(80), events: Vec::new() };
-    subscription.queue.push(partition, Item::Message(gap));
-    let error = loop {
-        match subscription.next().await {
-            Ok(_) => {}
-            Err(error) => break error,
-        }
-    };
-    assert_eq!(error.class, Class::Internal);
-    assert!(error.message.contains("got those after 1.9.70"), "{}", error.message);
+    assert_eq!(grid.inner.shared.subscribers.len(), 1);
+    let late = open(&grid, 1, map, partition, Start::Now);
+    assert_eq!(late.unwrap_err().class, Class::Unavailable);
+    assert_eq!(open(&grid, 3, MapId(99), partition, Start::Now), Ok(1), "the map is unknown");
     node.shutdown().await;
 }
 

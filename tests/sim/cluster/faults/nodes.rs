@@ -71,7 +71,7 @@ impl World {
             self.control.leader = None;
         }
         self.end_connectors(node);
-        self.break_links_to(node);
+        self.end_subscriptions_at(node);
         self.owing.forgive(node);
     }
 

@@ -64,6 +64,11 @@ impl Follower {
         }
     }
 
+    /// Whether it waits for a snapshot, or for the rest of one.
+    pub(crate) fn is_in_snapshot(&self) -> bool {
+        matches!(self.place, Place::Nowhere)
+    }
+
     /// Where it goes on after a broken connection.
     pub(crate) fn resume(&mut self, history: &History) -> Start {
         match &mut self.place {
@@ -82,11 +87,9 @@ impl Follower {
     /// A message arrives.
     pub(crate) fn take(&mut self, message: &Message, about: &About, history: &History) -> Verdict {
         match message {
-            Message::Overrun => {
-                self.begin();
-                Ok(())
+            Message::Opened { .. } | Message::Overrun | Message::Blocked { .. } | Message::Unused { .. } => {
+                Err(format!("{message:?} is not for the subscriber"))
             }
-            Message::Blocked { .. } | Message::Unused { .. } => Ok(()),
             Message::Snapshot { events } => {
                 ensure(matches!(self.place, Place::Nowhere), || "a snapshot out of turn".into())?;
                 events.iter().try_for_each(|event| self.fold(event))
@@ -126,7 +129,7 @@ impl Follower {
     }
 
     /// All that it knows is void.
-    fn begin(&mut self) {
+    pub(crate) fn begin(&mut self) {
         *self = Follower { events: self.events, ..Follower::default() };
     }
 

@@ -47,7 +47,7 @@ const FEED_STEPS: u64 = 500;
 pub(crate) enum Message {
     Input(Input),
     Scored(Vec<Scored>),
-    Subscribe(PartitionId, Subscription),
+    Subscribe(PartitionId, Opening),
     Compact(PartitionId),
 }
 
@@ -59,8 +59,9 @@ impl From<Input> for Message {
 
 /// What a subscriber asks for.
 #[derive(Clone, Debug)]
-pub(crate) struct Subscription {
+pub(crate) struct Opening {
     pub(crate) id: SubscriberId,
+    pub(crate) attempt: u32,
     pub(crate) map: &'static str,
     pub(crate) condition: Option<&'static str>,
     pub(crate) start: feed::Start,
@@ -94,10 +95,7 @@ pub(crate) enum Out {
     Invoked(PartitionId, Ticket, Result<ProcessorOutput, Error>),
     /// What one tick has for the models.
     Score(Vec<(PartitionId, ScoreTask)>),
-    Feed {
-        partition: PartitionId,
-        effect: feed::Effect,
-    },
+    Feed(SubscriberId, feed::Delivery),
     /// A subscriber is told that it missed something which the log has still.
     Needless {
         partition: PartitionId,
@@ -228,6 +226,10 @@ impl Process {
         self.primaries.node(partition)
     }
 
+    pub(crate) fn primaries(&self) -> &Primaries {
+        &self.primaries
+    }
+
     pub(crate) fn core(&self, partition: PartitionId) -> Option<&Core> {
         self.workers[self.worker_of(partition)].core(partition)
     }
@@ -281,7 +283,7 @@ impl Process {
                 ChannelId { from, to, incarnation, worker, workers, is_tcp: traffic == Traffic::Writes };
             tick.out.push(Out::Peer(channel, traffic, message));
         });
-        self.workers[worker].serve_feeds(&mut self.effects);
+        self.workers[worker].serve_feeds(now, &mut self.effects);
         self.perform(tick);
         // A hand-over that the flush has given up resumes the writes that were waiting for it.
         tick.score();
@@ -306,9 +308,9 @@ impl Process {
                 self.perform(tick);
             }
             Message::Scored(_) => unreachable!("scores are posted one by one"),
-            Message::Subscribe(partition, subscription) => match self.subscribe(partition, subscription) {
+            Message::Subscribe(partition, opening) => match self.subscribe(partition, &opening) {
                 Ok(input) => self.handle(Input::Feed(partition, input), tick),
-                Err(effect) => tick.out.push(Out::Feed { partition, effect }),
+                Err(error) => tick.out.push(Out::Feed(opening.id, feed::Delivery::End(partition, error))),
             },
         }
     }
@@ -380,10 +382,10 @@ impl Process {
                 }
                 Effect::ReadLog(read) => self.disk.as_mut().unwrap().reads.push(read),
                 Effect::Read(partition, reader) => self.readers[usize::from(partition.0)] = reader,
-                Effect::Feed(partition, effect) => {
-                    let needless = self.overruns.note(partition, &effect, worker.core(partition));
-                    out.extend(needless.map(|(id, why)| Out::Needless { partition, id, why }));
-                    out.push(Out::Feed { partition, effect });
+                Effect::Feed(id, delivery) => {
+                    let needless = self.overruns.note(id, &delivery, worker);
+                    out.extend(needless.map(|(partition, why)| Out::Needless { partition, id, why }));
+                    out.push(Out::Feed(id, delivery));
                 }
                 Effect::Committed(partition, entry) => out.push(Out::Published { partition, entry }),
                 Effect::Decided(_)
@@ -400,20 +402,15 @@ impl Process {
     }
 
     /// What the worker is to be asked, or the refusal of a node that does not know the map.
-    fn subscribe(
-        &mut self,
-        partition: PartitionId,
-        subscription: Subscription,
-    ) -> Result<feed::Input, feed::Effect> {
-        let Subscription { id, map, condition, start, credits } = subscription;
+    fn subscribe(&mut self, partition: PartitionId, opening: &Opening) -> Result<feed::Input, Error> {
+        let Opening { id, attempt, map, condition, start, credits } = *opening;
         let view = self.workers[self.worker_of(partition)].view();
         let Some(map) = view.maps.values().find(|view| view.map.name == map) else {
-            let error = Primaries::elsewhere(partition, self.primary(partition));
-            return Err(feed::Effect::End { to: id, error });
+            return Err(Primaries::elsewhere(partition, self.primary(partition)));
         };
         let filter = RowFilter::compile(&map.map, condition).unwrap();
-        self.overruns.begin(partition, id, start);
-        Ok(feed::Input::Subscribe { id, filter, kinds: feed::EventKinds::ALL, start, credits })
+        self.overruns.begin(partition, id, attempt, start);
+        Ok(feed::Input::Subscribe { id, attempt, filter, kinds: feed::EventKinds::ALL, start, credits })
     }
 
     /// Puts the rows at their memory limit, or lifts it.

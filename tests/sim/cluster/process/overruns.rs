@@ -3,12 +3,15 @@
 use std::collections::BTreeMap;
 
 use embergrid_base::types::{PartitionId, Position};
-use embergrid_core::feed::{self, Start, SubscriberId};
+use embergrid_core::feed::{Delivery, Message, Start, SubscriberId};
 use embergrid_core::partition::Core;
+use embergrid_core::worker::Worker;
 
 /// The subscribers of one node.
 #[derive(Default)]
 pub(super) struct Overruns {
+    /// The starts of the attempts that the feeds have yet to confirm.
+    starts: BTreeMap<(PartitionId, SubscriberId, u32), Start>,
     /// Up to where each has been told; none while it is given a snapshot.
     places: BTreeMap<(PartitionId, SubscriberId), Option<Position>>,
     count: u64,
@@ -19,40 +22,47 @@ impl Overruns {
         self.count
     }
 
-    pub(super) fn begin(&mut self, partition: PartitionId, id: SubscriberId, start: Start) {
-        let place = match start {
-            Start::After(place) => Some(place),
-            Start::Snapshot | Start::Now => None,
-        };
-        self.places.insert((partition, id), place);
+    pub(super) fn begin(&mut self, partition: PartitionId, id: SubscriberId, attempt: u32, start: Start) {
+        self.starts.insert((partition, id, attempt), start);
     }
 
-    /// A subscriber is told something. If that is an overrun of which the log has everything still: whom, and why not.
+    /// A subscriber is told something. If that is an overrun of which the log has everything still: where, and why not.
     pub(super) fn note(
         &mut self,
-        partition: PartitionId,
-        effect: &feed::Effect,
-        core: Option<&Core>,
-    ) -> Option<(SubscriberId, String)> {
-        match effect {
-            feed::Effect::Deliver { to, message: feed::Message::Overrun } => {
+        id: SubscriberId,
+        delivery: &Delivery,
+        worker: &Worker,
+    ) -> Option<(PartitionId, String)> {
+        match delivery {
+            Delivery::Message(partition, Message::Overrun) => {
                 self.count += 1;
-                let place = self.places.insert((partition, *to), None).flatten()?;
-                let core = core.filter(|core| is_kept(core, place))?;
+                let place = self.places.insert((*partition, id), None).flatten()?;
+                let core = worker.core(*partition).filter(|core| is_kept(core, place))?;
                 let (log, end) = (core.log(), core.end());
-                return Some((
-                    *to,
-                    format!("at {place}; kept is {} to {}, and {end}", log.floor(), log.last()),
-                ));
+                let why = format!("at {place}; kept is {} to {}, and {end}", log.floor(), log.last());
+                return Some((*partition, why));
             }
-            feed::Effect::Deliver { to, message: feed::Message::Changes { upto, .. } } => {
-                self.places.insert((partition, *to), Some(*upto));
+            Delivery::Message(partition, Message::Opened { attempt }) => {
+                let place = match self.starts.remove(&(*partition, id, *attempt)) {
+                    Some(Start::After(place)) => Some(place),
+                    _ => None,
+                };
+                self.places.insert((*partition, id), place);
             }
-            feed::Effect::Deliver { to, message: feed::Message::SnapshotEnd { at } } => {
-                self.places.insert((partition, *to), Some(*at));
+            Delivery::Message(partition, Message::Changes { upto: at, .. } | Message::SnapshotEnd { at }) => {
+                self.places.insert((*partition, id), Some(*at));
             }
-            feed::Effect::Deliver { .. } => {}
-            feed::Effect::End { to, .. } => drop(self.places.remove(&(partition, *to))),
+            Delivery::Message(..) => {}
+            Delivery::End(partition, _) => drop(self.places.remove(&(*partition, id))),
+            Delivery::Heartbeat(heartbeat) => {
+                for (partition, position) in heartbeat.bookmarks.iter() {
+                    if let Some(place) = self.places.get_mut(&(*partition, id))
+                        && !heartbeat.behind.contains(*partition)
+                    {
+                        *place = Some(*position);
+                    }
+                }
+            }
         }
         None
     }

@@ -68,7 +68,8 @@ impl Process {
             Input::Keys(limit) => self.post_to_all(&|| Input::Keys(limit)),
             Input::EndSession(session) => self.post_to_all(&|| Input::EndSession(session)),
             Input::Tick => self.post_to_all(&|| Input::Tick),
-            Input::Bookmark => self.post_to_all(&|| Input::Bookmark),
+            Input::Heartbeat => self.post_to_all(&|| Input::Heartbeat),
+            Input::Unsubscribe(id) => self.post_to_all(&|| Input::Unsubscribe(id)),
         }
     }
 

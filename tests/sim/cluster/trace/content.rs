@@ -102,6 +102,7 @@ impl Trace {
                 self.add((after, upto));
                 events.iter().for_each(|event| self.add_event(event));
             }
+            feed::Message::Opened { attempt } => self.add(attempt),
             feed::Message::Overrun => {}
             feed::Message::Blocked { credits } | feed::Message::Unused { credits } => self.add(credits),
         }

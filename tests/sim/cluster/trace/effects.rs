@@ -52,11 +52,11 @@ impl Trace {
             Effect::Read(partition, reader) => {
                 self.add((partition, reader.as_ref().map(|reader| reader.epoch())))
             }
-            Effect::Feed(partition, feed::Effect::Deliver { to, message }) => {
+            Effect::Feed(to, feed::Delivery::Message(partition, message)) => {
                 self.add((partition, to));
                 self.add_news(message);
             }
-            Effect::Feed(partition, effect) => self.add_text((partition, effect)),
+            Effect::Feed(to, delivery) => self.add_encoded((to, delivery)),
             // The content is hashed at its first commit, and an oracle compares all others with that.
             Effect::Committed(partition, entry) => self.add((partition, entry.position)),
             Effect::Free(replica) => self.add(replica.committed()),
@@ -120,7 +120,7 @@ impl Trace {
             | Out::Explain(..)
             | Out::Invoked(..)
             | Out::Score(_)
-            | Out::Feed { .. }
+            | Out::Feed(..)
             | Out::Needless { .. }
             | Out::Reported(..)
             | Out::Differ(_) => {}

@@ -29,8 +29,8 @@ impl Trace {
                     self.add_text(outage);
                 }
             }
-            Event::Subscriber(subscriber, partition, event) => {
-                self.add((subscriber, partition));
+            Event::Subscriber(subscriber, event) => {
+                self.add(subscriber);
                 self.subscriber(event);
             }
             Event::PowerOn(node) | Event::FreeDisk(node) => self.add(node),
@@ -73,10 +73,6 @@ impl Trace {
                 self.add((from, forwarded.to, forwarded.partition, forwarded.placement, until_us));
                 self.add_request(&forwarded.request);
             }
-            Arrival::Subscriber(partition, subscription) => {
-                self.add(partition);
-                self.add_text(subscription);
-            }
             Arrival::Records(batch, generation) => {
                 self.add(generation);
                 self.add_input(batch);
@@ -89,12 +85,13 @@ impl Trace {
         match inner {
             Inner::Work
             | Inner::Beat
-            | Inner::Bookmark
+            | Inner::Heartbeat
             | Inner::Deposed
             | Inner::Disk
             | Inner::Synced
             | Inner::Connectors => {}
             Inner::Wake(at_us) | Inner::SupervisorTick(at_us) => self.add(at_us),
+            Inner::FeedRequest(id) => self.add(id),
             Inner::Post(message) => self.add_message(message),
             Inner::Look { read, reader } => self.add((read.slot, reader.epoch())),
             Inner::Check { read, reader, found, .. } => {
@@ -154,11 +151,10 @@ impl Trace {
         self.add_kind(event);
         match event {
             SubscriberEvent::Connect => {}
-            SubscriberEvent::Message(id, message) => {
-                self.add(id);
-                self.add_news(message);
-            }
-            SubscriberEvent::Ended(id, hint) => self.add((id, hint)),
+            SubscriberEvent::Retry(number) | SubscriberEvent::Check(number) => self.add(number),
+            SubscriberEvent::Disconnected(number, node) => self.add((number, node)),
+            // Its content was hashed when it was sent.
+            SubscriberEvent::Delivery(node, id, _) => self.add((node, id)),
         }
     }
 

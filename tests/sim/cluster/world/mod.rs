@@ -229,8 +229,8 @@ pub(crate) struct World {
     over: BTreeSet<SessionId>,
     pub(super) owing: Owing,
     subscribers: Vec<Subscriber>,
-    /// Which subscriber's stream it is.
-    links: BTreeMap<SubscriberId, (usize, PartitionId)>,
+    /// The subscriber of each session with a node's feeds.
+    sessions: BTreeMap<SubscriberId, usize>,
     pub(super) oracles: Oracles,
     /// What the clients pack rows by.
     view: Arc<View>,
@@ -354,7 +354,7 @@ impl World {
             over: BTreeSet::new(),
             owing: Owing::default(),
             subscribers,
-            links: BTreeMap::new(),
+            sessions: BTreeMap::new(),
             oracles,
             view,
             limits,
@@ -398,9 +398,7 @@ impl World {
             self.after(after_us, Event::Client(client, ClientEvent::Think));
         }
         for subscriber in 0..self.subscribers.len() {
-            for partition in (0..PARTITIONS).map(PartitionId) {
-                self.after(350_000, Event::Subscriber(subscriber, partition, SubscriberEvent::Connect));
-            }
+            self.after(350_000, Event::Subscriber(subscriber, SubscriberEvent::Connect));
         }
         self.after(600_000, Event::Trouble(0));
         self.after(1_000_000, Event::Operator);
@@ -510,9 +508,7 @@ impl World {
             Event::Control(event) => return self.govern(event),
             Event::Client(client, event) => return self.client(client, event),
             Event::Stream(id, event) => return self.stream(id, event),
-            Event::Subscriber(subscriber, partition, event) => {
-                return self.subscriber(subscriber, partition, event);
-            }
+            Event::Subscriber(subscriber, event) => return self.subscriber(subscriber, event),
             Event::PowerOn(node) => self.power_on(node),
             Event::Start { node, life } => {
                 if self.machine(node).life == life {

@@ -21,7 +21,8 @@ use super::{PARTITIONS, World};
 
 /// The polling interval for the workers' deadlines. It is the shortest gap between two wake-ups in a real node.
 const WAKE_EVERY_US: u64 = 5_000;
-const BOOKMARK_EVERY_US: u64 = 250_000;
+/// The interval of the heartbeats for subscribers, and of their checks. It is shorter than in a real node, as storms are.
+pub(super) const HEARTBEAT_EVERY_US: u64 = 250_000;
 
 impl World {
     pub(super) fn arrive(&mut self, node: NodeId, arrival: Arrival) -> Verdict {
@@ -40,9 +41,6 @@ impl World {
             Arrival::Passed(batch) => self.take_batch(node, batch),
             Arrival::Forwarded { from, forwarded, until_us } => {
                 self.take_forwarded(node, from, forwarded, until_us);
-            }
-            Arrival::Subscriber(partition, subscription) => {
-                process.post(Message::Subscribe(partition, subscription));
             }
             Arrival::Records(batch, generation) => self.take_records(node, batch, generation),
         }
@@ -92,10 +90,11 @@ impl World {
                 self.check_links(node)?;
                 self.within_after(node, BEACON_EVERY_US, Inner::Beat);
             }
-            Inner::Bookmark => {
-                process.post(worker::Input::Bookmark);
-                self.within_after(node, BOOKMARK_EVERY_US, Inner::Bookmark);
+            Inner::Heartbeat => {
+                process.post(worker::Input::Heartbeat);
+                self.within_after(node, HEARTBEAT_EVERY_US, Inner::Heartbeat);
             }
+            Inner::FeedRequest(id) => self.take_feed_request(node, id),
             Inner::Disk => self.tend_disk(node),
             Inner::Synced if machine.disk.0.lock().hangs => self.within_after(node, 50_000, Inner::Synced),
             Inner::Synced => process.end_sync(),
@@ -198,7 +197,7 @@ impl World {
                     self.within_after(node, delay_us, Inner::Post(Message::Scored(scored)));
                 }
             }
-            Out::Feed { partition, effect } => self.deliver(node, partition, effect),
+            Out::Feed(id, delivery) => self.deliver(node, id, delivery),
             Out::Needless { partition, id, why } => {
                 return Err(format!(
                     "node {node}, partition {partition}: {id:?} is told of an overrun {why}"
@@ -366,7 +365,7 @@ impl World {
         debug_assert!(said.is_ok(), "a node that starts has nothing to say");
         let beat_us = self.dice.below(BEACON_EVERY_US);
         self.within_after(node, beat_us, Inner::Beat);
-        self.within_after(node, BOOKMARK_EVERY_US, Inner::Bookmark);
+        self.within_after(node, HEARTBEAT_EVERY_US, Inner::Heartbeat);
         if self.plan.durable {
             self.within_after(node, beat_us, Inner::Disk);
         }

@@ -1,187 +1,267 @@
-//! Streams to subscribers: what is sent on one arrives in order, until it breaks.
+//! Carries the requests and deliveries of subscriptions between nodes.
+//!
+//! A session breaks when its link is cut, a message is lost or a node ends. Often the subscription is not told of that, so that
+//! only the missing heartbeats reveal it. After the storm every subscriber must still catch up: see `ailing`.
 
-use embergrid_base::types::{NodeId, PartitionId};
-use embergrid_core::feed::{self, SubscriberId};
+use std::collections::VecDeque;
+
+use embergrid_base::types::{Error, NodeId, PartitionId};
+use embergrid_core::fan_in::{self, Request};
+use embergrid_core::feed::{self, Delivery, Start, SubscriberId};
 use embergrid_core::worker::Input;
 
-use super::super::events::{Arrival, Event, Inner, SubscriberEvent};
+use super::super::events::{Event, Inner, SubscriberEvent};
 use super::super::oracle::Verdict;
-use super::super::process::Subscription;
-use super::super::subscriber::{CREDITS, Link, Subscriber};
-use super::super::target::Item;
-use super::{Place, World};
+use super::super::process::{self, Message};
+use super::super::subscriber::{CREDITS, Session, Subscriber, Subscription};
+use super::World;
+use super::nodes::HEARTBEAT_EVERY_US;
 use crate::dice::Dice;
-use crate::grid;
 
-/// Subscribers are numbered from here among those who use the cluster.
-const FIRST: usize = 1_000;
+/// The share of broken sessions that the subscription is not told of, in percent.
+const UNNOTICED: u64 = 30;
 
 impl World {
-    pub(super) fn subscriber(
-        &mut self,
-        subscriber: usize,
-        partition: PartitionId,
-        event: SubscriberEvent,
-    ) -> Verdict {
-        match event {
-            SubscriberEvent::Connect => self.connect(subscriber, partition),
-            SubscriberEvent::Message(id, message) => return self.hear(subscriber, partition, id, &message),
-            SubscriberEvent::Ended(id, hint) => {
-                if self.is_linked(subscriber, partition, id) {
-                    let node = hint.unwrap_or_else(|| self.any_founder());
-                    self.subscribers[subscriber].places[usize::from(partition.0)] = node;
-                    self.break_link(subscriber, partition);
-                }
+    pub(super) fn subscriber(&mut self, subscriber: usize, event: SubscriberEvent) -> Verdict {
+        let number = self.subscription(subscriber).map(|subscription| subscription.number);
+        let input = match event {
+            SubscriberEvent::Connect => {
+                self.connect(subscriber);
+                return Ok(());
             }
-        }
-        Ok(())
+            SubscriberEvent::Retry(of) if Some(of) == number => {
+                self.send_requests(subscriber);
+                return Ok(());
+            }
+            SubscriberEvent::Check(of) if Some(of) == number => {
+                self.after(HEARTBEAT_EVERY_US, Event::Subscriber(subscriber, SubscriberEvent::Check(of)));
+                fan_in::Input::Check
+            }
+            SubscriberEvent::Disconnected(of, node) if Some(of) == number => {
+                fan_in::Input::Disconnected(node, Error::unavailable("the session has ended"))
+            }
+            SubscriberEvent::Delivery(node, id, delivery) if self.session(subscriber, node, id).is_some() => {
+                fan_in::Input::Delivery(node, delivery)
+            }
+            _ => return Ok(()),
+        };
+        self.hand_in(subscriber, input).map_err(|broken| format!("subscriber {subscriber}: {broken}"))
     }
 
-    /// A sink subscribes. Returns the index of its subscriber.
-    pub(super) fn open_subscriber(&mut self, mut subscriber: Subscriber) -> usize {
+    /// A sink subscribes on its node. Returns the index of its subscriber.
+    pub(super) fn open_subscriber(&mut self, subscriber: Subscriber, host: NodeId) -> usize {
         let index = self.subscribers.len();
-        for (partition, place) in (0..).map(PartitionId).zip(&mut subscriber.places) {
-            *place = self.primary_node(partition).unwrap_or(*place);
-            self.after(0, Event::Subscriber(index, partition, SubscriberEvent::Connect));
-        }
         self.subscribers.push(subscriber);
+        self.subscribe(index, host);
         index
     }
 
     pub(super) fn close_subscriber(&mut self, subscriber: usize) {
         self.subscribers[subscriber].is_closed = true;
-        (0..super::PARTITIONS).for_each(|partition| self.break_link(subscriber, PartitionId(partition)));
+        self.end_subscription(subscriber);
     }
 
-    fn is_linked(&mut self, subscriber: usize, partition: PartitionId, id: SubscriberId) -> bool {
-        self.subscribers[subscriber].link(partition).is_some_and(|link| link.id == id)
+    fn subscription(&mut self, subscriber: usize) -> Option<&mut Subscription> {
+        self.subscribers[subscriber].subscription.as_mut()
     }
 
-    fn connect(&mut self, subscriber: usize, partition: PartitionId) {
-        if self.subscribers[subscriber].link(partition).is_some() || self.subscribers[subscriber].is_closed {
-            return;
-        }
-        let map = grid::map_id(&self.view, self.subscribers[subscriber].about.map);
-        let of = &mut self.subscribers[subscriber];
-        let node = of.places[usize::from(partition.0)];
-        let machine = &self.machines[node.0 as usize - 1];
-        let is_there = machine.process.is_some()
-            && self.network.connects(node.into(), Place::Client(FIRST + subscriber));
-        let Some(incarnation) = machine.incarnation().filter(|_| is_there) else {
-            self.subscribers[subscriber].places[usize::from(partition.0)] = self.any_founder();
+    /// The session of a subscriber with a node, if it is still the one with this id.
+    fn session(&mut self, subscriber: usize, node: NodeId, id: SubscriberId) -> Option<&mut Session> {
+        self.subscription(subscriber)?.sessions.get_mut(&node).filter(|session| session.id == id)
+    }
+
+    /// A client tries any node.
+    fn connect(&mut self, subscriber: usize) {
+        let members: Vec<NodeId> = self.members().map(|machine| machine.node).collect();
+        let host = self.dice.one_of(&members);
+        if self.machine(host).process.is_some() {
+            self.subscribe(subscriber, host);
+        } else {
             let pause_us = self.dice.between(20_000, 100_000);
-            let again = Event::Subscriber(subscriber, partition, SubscriberEvent::Connect);
-            return self.after(pause_us, again);
-        };
-        let id = SubscriberId(self.links.len() as u64);
-        self.links.insert(id, (subscriber, partition));
-        let start = of.resume(partition, map, self.oracles.of(partition));
-        if start == feed::Start::Snapshot {
-            of.keep(partition, || vec![Item::SnapshotBegin]);
-        }
-        let goes_on = matches!(start, feed::Start::After(_));
-        let left = of.left[usize::from(partition.0)].filter(|left| *left != node);
-        let is_drained = |node| self.control.latest().member(node).is_some_and(|member| member.draining);
-        self.seen.resumed += u64::from(goes_on);
-        self.seen.resumed_after_drain += u64::from(goes_on && left.is_some_and(is_drained));
-        *of.link(partition) = Some(Link { id, node, incarnation, arrives_us: self.now_us });
-        let subscription =
-            Subscription { id, map: of.about.map, condition: of.about.condition, start, credits: CREDITS };
-        let delay_us = self.network.transit_us(&mut self.dice);
-        self.after(delay_us, Event::Arrives(node, Arrival::Subscriber(partition, subscription)));
-        // It gives up a stream on which nothing comes for long: the node may be another by then.
-        let patience_us = self.dice.between(400_000, 3_000_000);
-        let ended = SubscriberEvent::Ended(id, None);
-        if self.dice.percent(30) && !self.is_calm {
-            self.after(patience_us, Event::Subscriber(subscriber, partition, ended));
+            self.after(pause_us, Event::Subscriber(subscriber, SubscriberEvent::Connect));
         }
     }
 
-    /// The stream is gone with all that is on its way; another is opened in a moment.
-    pub(in crate::cluster) fn break_link(&mut self, subscriber: usize, partition: PartitionId) {
-        let of = &mut self.subscribers[subscriber];
-        let Some(link) = of.link(partition).take() else { return };
-        of.left[usize::from(partition.0)] = Some(link.node);
+    fn subscribe(&mut self, subscriber: usize, host: NodeId) {
+        // Each event that is scheduled raises it.
+        let number = self.scheduled;
+        self.subscribers[subscriber].subscribe(number, host, &self.oracles);
+
+        let first_us = self.dice.below(HEARTBEAT_EVERY_US);
+        self.after(first_us, Event::Subscriber(subscriber, SubscriberEvent::Check(number)));
+        self.send_requests(subscriber);
+    }
+
+    /// Drops a subscription with all that is on its way. A client then resumes; a sink does that by starting again.
+    fn end_subscription(&mut self, subscriber: usize) {
+        let Some(subscription) = self.subscribers[subscriber].subscription.take() else { return };
+        for (node, session) in subscription.sessions {
+            self.unsubscribe(node, &session);
+        }
+        if self.subscribers[subscriber].inbox.is_none() {
+            let pause_us = self.dice.between(1_000, 100_000);
+            self.after(pause_us, Event::Subscriber(subscriber, SubscriberEvent::Connect));
+        }
+    }
+
+    fn unsubscribe(&mut self, node: NodeId, session: &Session) {
         let delay_us = self.dice.below(50_000);
-        let cancel = Inner::Post(Input::Feed(partition, feed::Input::Cancel { id: link.id }).into());
-        self.after(delay_us, Event::Within(link.node, link.incarnation, cancel));
-        let pause_us = self.dice.between(1_000, 100_000);
-        self.after(pause_us, Event::Subscriber(subscriber, partition, SubscriberEvent::Connect));
+        let input = Inner::Post(Input::Unsubscribe(session.id).into());
+        self.after(delay_us, Event::Within(node, session.incarnation, input));
     }
 
-    /// A node has something for a subscriber.
-    pub(super) fn deliver(&mut self, node: NodeId, partition: PartitionId, effect: feed::Effect) {
-        let (feed::Effect::Deliver { to: id, .. } | feed::Effect::End { to: id, .. }) = effect;
-        let (subscriber, _) = self.links[&id];
-        if !self.is_linked(subscriber, partition, id) {
-            return;
-        }
-        let who = Place::Client(FIRST + subscriber);
-        if self.network.is_cut(node.into(), who) || self.dice.percent(self.network.weather.lost / 2) {
-            return self.break_link(subscriber, partition);
-        }
-        let delay_us = self.network.transit_us(&mut self.dice);
-        let hint = self.machine(node).process.as_ref().and_then(|process| process.primary(partition));
-        let Some(link) = self.subscribers[subscriber].link(partition) else { return };
-        link.arrives_us = (self.now_us + delay_us).max(link.arrives_us + 1);
-        let wait_us = link.arrives_us - self.now_us;
-        let event = match effect {
-            feed::Effect::Deliver { message, .. } => SubscriberEvent::Message(id, message),
-            feed::Effect::End { .. } => SubscriberEvent::Ended(id, hint),
-        };
-        self.after(wait_us, Event::Subscriber(subscriber, partition, event));
-    }
-
-    fn hear(
-        &mut self,
-        subscriber: usize,
-        partition: PartitionId,
-        id: SubscriberId,
-        message: &feed::Message,
-    ) -> Verdict {
-        if !self.is_linked(subscriber, partition, id) {
-            return Ok(());
-        }
-        let of = &mut self.subscribers[subscriber];
-        let about = of.about;
-        let said = of.follower(partition).take(message, &about, self.oracles.of(partition));
-        said.map_err(|broken| format!("partition {partition}, subscriber {subscriber}: {broken}"))?;
-        of.keep(partition, || Item::all_of(message));
-        // What it lacks it gives at once, and for good.
-        let credits =
-            if let feed::Message::Blocked { credits } = message { *credits } else { message.cost() };
-        if let Some(Link { node, incarnation, .. }) = *of.link(partition)
-            && credits > 0
-        {
-            // Mostly it keeps up; now and then the log moves on without it.
-            let is_slow = !self.is_calm && self.dice.percent(2);
-            let pause_us =
-                if is_slow { self.dice.between(300_000, 1_500_000) } else { self.dice.below(2_000) };
-            let credit = feed::Input::Credit { id, credits };
-            let credit = Inner::Post(Input::Feed(partition, credit).into());
-            self.after(pause_us, Event::Within(node, incarnation, credit));
-        }
+    fn hand_in(&mut self, subscriber: usize, input: fan_in::Input) -> Verdict {
+        let Some(subscription) = self.subscription(subscriber) else { return Ok(()) };
+        subscription.fan_in.handle(input).map_err(|error| format!("the subscription fails: {error}"))?;
+        self.seen.unavailable_notices += self.subscribers[subscriber].read(&self.oracles)?;
+        self.send_requests(subscriber);
         Ok(())
     }
 
-    /// The node is gone, and its streams with it.
-    pub(in crate::cluster) fn break_links_to(&mut self, node: NodeId) {
+    /// Opens the parts that are due, and sends all requests.
+    fn send_requests(&mut self, subscriber: usize) {
+        let Some(subscription) = &mut self.subscribers[subscriber].subscription else { return };
+        let Some(process) = &self.machines[subscription.host.0 as usize - 1].process else { return };
+
+        let mut retry_at_us = None;
+        if subscription.fan_in.has_closed_parts() {
+            retry_at_us = subscription.fan_in.open_parts(process.primaries(), self.now_us, self.dice.roll());
+        }
+        let is_new = std::mem::replace(&mut subscription.retry_at_us, retry_at_us) != retry_at_us;
+        let retry = SubscriberEvent::Retry(subscription.number);
+        let requests = subscription.fan_in.take_requests();
+
+        if is_new && let Some(at_us) = retry_at_us {
+            self.after(at_us - self.now_us, Event::Subscriber(subscriber, retry));
+        }
+        for (node, partition, request) in requests {
+            self.send_request(subscriber, node, partition, request);
+        }
+    }
+
+    fn send_request(&mut self, subscriber: usize, node: NodeId, partition: PartitionId, request: Request) {
+        if let Request::Open { start, .. } = request {
+            self.count_opening(subscriber, node, partition, start);
+        }
+        let Some(host) = self.subscription(subscriber).map(|subscription| subscription.host) else { return };
+        let Some(incarnation) = self.machine(node).incarnation().filter(|_| self.gets_through(host, node))
+        else {
+            return self.break_session(subscriber, node);
+        };
+
+        // Mostly the subscriber keeps up; now and then the log moves on without it.
+        let is_slow = matches!(request, Request::Credit(_)) && !self.is_calm && self.dice.percent(2);
+        let delay_us = match is_slow {
+            true => self.dice.between(300_000, 1_500_000),
+            false => self.network.transit_us(&mut self.dice),
+        };
+
+        let about = self.subscribers[subscriber].about;
+        let Some(subscription) = &mut self.subscribers[subscriber].subscription else { return };
+        let session = subscription.sessions.entry(node).or_insert_with(|| {
+            let id = SubscriberId(self.sessions.len() as u64);
+            self.sessions.insert(id, subscriber);
+            Session { id, incarnation, requests: VecDeque::new(), requested_us: 0, delivered_us: 0 }
+        });
+        let id = session.id;
+        session.requests.push_back(match request {
+            Request::Open { attempt, start } => {
+                let (map, condition) = (about.map, about.condition);
+                let opening = process::Opening { id, attempt, map, condition, start, credits: CREDITS };
+                Message::Subscribe(partition, opening)
+            }
+            Request::Credit(credits) => Input::Feed(partition, feed::Input::Credit { id, credits }).into(),
+        });
+        session.requested_us = session.requested_us.max(self.now_us + delay_us);
+        let wait_us = session.requested_us - self.now_us;
+        self.after(wait_us, Event::Within(node, incarnation, Inner::FeedRequest(id)));
+    }
+
+    fn count_opening(&mut self, subscriber: usize, node: NodeId, partition: PartitionId, start: Start) {
+        let before = self.subscribers[subscriber].sources[usize::from(partition.0)].replace(node);
+        if matches!(start, Start::After(_)) {
+            let left =
+                before.filter(|before| *before != node).and_then(|left| self.control.latest().member(left));
+            self.seen.resumed_after_drain += u64::from(left.is_some_and(|member| member.draining));
+            self.seen.resumed += 1;
+        }
+    }
+
+    /// Whether a message of a session arrives. Sessions are made of calls, which need both directions of a link.
+    fn gets_through(&mut self, from: NodeId, to: NodeId) -> bool {
+        let is_lost = from != to && self.dice.percent(self.network.weather.lost / 2);
+        self.network.connects(from.into(), to.into()) && !is_lost
+    }
+
+    /// The next request of a session reaches its node.
+    pub(super) fn take_feed_request(&mut self, node: NodeId, id: SubscriberId) {
+        let request =
+            self.session(self.sessions[&id], node, id).and_then(|session| session.requests.pop_front());
+        if let Some(request) = request
+            && let Some(process) = &mut self.machine(node).process
+        {
+            process.post(request);
+        }
+    }
+
+    /// A node has a delivery for a subscriber.
+    pub(super) fn deliver(&mut self, node: NodeId, id: SubscriberId, delivery: Delivery) {
+        let subscriber = self.sessions[&id];
+        if self.session(subscriber, node, id).is_none() {
+            return;
+        }
+        let Some(host) = self.subscription(subscriber).map(|subscription| subscription.host) else { return };
+        if !self.gets_through(node, host) {
+            return self.break_session(subscriber, node);
+        }
+
+        let now_us = self.now_us;
+        let delay_us = self.network.transit_us(&mut self.dice);
+        let Some(session) = self.session(subscriber, node, id) else { return };
+        session.delivered_us = session.delivered_us.max(now_us + delay_us);
+        let wait_us = session.delivered_us - now_us;
+        self.after(wait_us, Event::Subscriber(subscriber, SubscriberEvent::Delivery(node, id, delivery)));
+    }
+
+    /// The session with a node is gone, with all that is on its way.
+    fn break_session(&mut self, subscriber: usize, node: NodeId) {
+        let Some(subscription) = self.subscription(subscriber) else { return };
+        let number = subscription.number;
+        if let Some(session) = subscription.sessions.remove(&node) {
+            self.unsubscribe(node, &session);
+        }
+
+        if self.dice.percent(UNNOTICED) {
+            self.seen.unnoticed_breaks += 1;
+            return;
+        }
+        let delay_us = self.dice.between(1_000, 100_000);
+        self.after(delay_us, Event::Subscriber(subscriber, SubscriberEvent::Disconnected(number, node)));
+    }
+
+    /// The node is gone, with the subscriptions on it and the sessions with it.
+    pub(in crate::cluster) fn end_subscriptions_at(&mut self, node: NodeId) {
         for subscriber in 0..self.subscribers.len() {
-            for partition in (0..super::PARTITIONS).map(PartitionId) {
-                if self.subscribers[subscriber].link(partition).is_some_and(|link| link.node == node) {
-                    self.break_link(subscriber, partition);
-                }
+            let Some(subscription) = self.subscription(subscriber) else { continue };
+            if subscription.host == node {
+                self.end_subscription(subscriber);
+            } else if subscription.sessions.contains_key(&node) {
+                self.break_session(subscriber, node);
             }
         }
     }
 
-    /// A client's connection breaks: all its streams do.
+    /// A subscriber loses its connection. A client resumes at any node, and a sink stays where it is.
     pub(in crate::cluster) fn reconnect(&mut self, dice: &mut Dice) -> Option<String> {
         let open: Vec<usize> =
-            (0..self.subscribers.len()).filter(|at| !self.subscribers[*at].is_closed).collect();
+            (0..self.subscribers.len()).filter(|at| self.subscribers[*at].subscription.is_some()).collect();
         let subscriber = (!open.is_empty()).then(|| dice.one_of(&open))?;
-        for partition in (0..super::PARTITIONS).map(PartitionId) {
-            self.break_link(subscriber, partition);
+
+        if self.subscribers[subscriber].inbox.is_none() {
+            self.end_subscription(subscriber);
+        } else {
+            let nodes: Vec<NodeId> = self.subscription(subscriber)?.sessions.keys().copied().collect();
+            nodes.into_iter().for_each(|node| self.break_session(subscriber, node));
         }
         Some(format!("the streams of subscriber {subscriber} break"))
     }

@@ -72,6 +72,7 @@ fn a_snapshot_waits_until_the_overdue_rows_are_gone() {
     let mut cluster = failed_over();
     let subscribe = feed::Input::Subscribe {
         id: SubscriberId(1),
+        attempt: 1,
         filter: RowFilter::compile(&cluster.view.maps[&PLAIN].map, None).unwrap(),
         kinds: feed::EventKinds::ALL,
         start: Start::Snapshot,
@@ -79,13 +80,16 @@ fn a_snapshot_waits_until_the_overdue_rows_are_gone() {
     };
     cluster.input(2, Input::Feed(PARTITION, subscribe));
     run_ticks(&mut cluster);
+    cluster.input(2, Input::Heartbeat);
+    cluster.flush(2);
 
     let mut rows = 0;
     let mut has_ended = false;
-    for effect in std::mem::take(&mut cluster.events) {
-        match effect {
-            feed::Effect::Deliver { message: feed::Message::Snapshot { events }, .. } => rows += events.len(),
-            feed::Effect::Deliver { message: feed::Message::SnapshotEnd { .. }, .. } => has_ended = true,
+    for delivery in std::mem::take(&mut cluster.events) {
+        match delivery {
+            feed::Delivery::Message(_, feed::Message::Snapshot { events }) => rows += events.len(),
+            feed::Delivery::Message(_, feed::Message::SnapshotEnd { .. }) => has_ended = true,
+            feed::Delivery::Message(_, feed::Message::Opened { .. }) | feed::Delivery::Heartbeat(_) => {}
             other => panic!("{other:?}"),
         }
     }

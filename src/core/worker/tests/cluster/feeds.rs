@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::{
-    feed::{self, Start, SubscriberId},
+    feed::{self, Delivery, Message, Start, SubscriberId},
     filter::RowFilter,
 };
 
@@ -14,6 +14,7 @@ fn subscribed() -> Cluster {
     let filter = RowFilter::compile(&cluster.view.maps[&PLAIN].map, None).unwrap();
     let subscribe = feed::Input::Subscribe {
         id: ME,
+        attempt: 1,
         filter,
         kinds: feed::EventKinds::ALL,
         start: Start::Now,
@@ -30,7 +31,8 @@ fn subscribed() -> Cluster {
 fn told(cluster: &mut Cluster) -> usize {
     let events = std::mem::take(&mut cluster.events).into_iter();
     let count = |event| match event {
-        feed::Effect::Deliver { to: ME, message: feed::Message::Changes { events, .. } } => events.len(),
+        Delivery::Message(_, Message::Changes { events, .. }) => events.len(),
+        Delivery::Message(_, Message::Opened { .. }) => 0,
         other => panic!("{other:?}"),
     };
     events.map(count).sum()
@@ -55,6 +57,34 @@ fn a_subscription_ends_with_the_role_of_its_primary() {
     let mut cluster = subscribed();
     cluster.command(Command::Promote(NodeId(2)));
     cluster.configure_all();
-    let [feed::Effect::End { to: ME, error }] = &cluster.events[..] else { panic!("{:?}", cluster.events) };
+    let [Delivery::End(_, error)] = &cluster.events[..] else { panic!("{:?}", cluster.events) };
     assert_eq!(error.class, embergrid_base::types::Class::NotPrimary);
+}
+
+/// Whether a heartbeat of the first node names the subscriber's partition.
+fn is_named(cluster: &mut Cluster) -> bool {
+    cluster.events.clear();
+    cluster.input(1, Input::Heartbeat);
+    let names = |delivery: &Delivery| matches!(delivery, Delivery::Heartbeat(beat) if beat.served.contains(PARTITION));
+    cluster.events.iter().any(names)
+}
+
+#[test]
+fn heartbeats_name_a_partition_only_while_it_serves_the_subscriber() {
+    let mut cluster = subscribed();
+    assert!(is_named(&mut cluster));
+    cluster.input(1, Input::Unsubscribe(ME));
+    assert!(!is_named(&mut cluster));
+
+    let mut cluster = subscribed();
+    cluster.command(Command::Promote(NodeId(2)));
+    cluster.configure_all();
+    assert!(!is_named(&mut cluster));
+}
+
+#[test]
+fn a_primary_without_a_lease_sends_no_heartbeat() {
+    let mut cluster = subscribed();
+    cluster.now_us += 60_000_000;
+    assert!(!is_named(&mut cluster));
 }

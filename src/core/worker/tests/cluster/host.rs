@@ -84,7 +84,7 @@ impl Host {
     pub(crate) fn flush(&mut self, now_us: u64, effects: &mut Vec<Effect>) {
         let now = self.now(now_us);
         self.worker.flush(now, effects);
-        self.worker.serve_feeds(effects);
+        self.worker.serve_feeds(now, effects);
     }
 
     /// Takes its outgoing frames.

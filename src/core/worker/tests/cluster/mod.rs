@@ -76,7 +76,7 @@ pub(crate) struct Cluster {
     pub(crate) forwarded: Vec<(NodeId, Request)>,
     pub(crate) differences: Vec<Difference>,
     /// The messages for subscribers.
-    pub(crate) events: Vec<feed::Effect>,
+    pub(crate) events: Vec<feed::Delivery>,
     pub(crate) history: History,
 }
 

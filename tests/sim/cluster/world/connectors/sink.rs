@@ -103,7 +103,8 @@ impl World {
         let writer = SinkWriter::resume(&sink, stored, POLICY, now_us, now_us)
             .map_err(|error| format!("the sink {} cannot resume: {error:?}", sink.connector.name))?;
         self.seen.sink_resumes += u64::from(writer.start().is_some());
-        let subscriber = self.open_subscriber(Subscriber::of_sink(READINGS, PARTITIONS, writer.start()));
+        let subscriber =
+            self.open_subscriber(Subscriber::of_sink(READINGS, PARTITIONS, writer.start()), node);
         let attempt =
             Attempt { writer, epoch, subscriber, items: Vec::new(), committing: None, report_us: 0 };
         Ok(Stage::Running(Box::new(attempt)))

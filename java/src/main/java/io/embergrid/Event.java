@@ -21,6 +21,11 @@ public final class Event {
         /** Changes of one partition were lost. Its rows follow as a snapshot, unless the subscription has left that kind out. */
         OVERRUN,
         /**
+         * One partition has not been readable for 5 seconds, while the others go on. This repeats every 5 seconds until it is
+         * readable again. Its changes then follow without a gap.
+         */
+        UNAVAILABLE,
+        /**
          * The connection broke during a snapshot. The subscription continues after {@link Subscription#token}, so later events
          * come again. Without a token, it begins with a new snapshot.
          */
@@ -81,7 +86,7 @@ public final class Event {
         };
     }
 
-    /** {@return the partition of the row or of the overrun; the events of one partition are in the order of its commits} */
+    /** {@return the partition of the row or of the marker; the events of one partition are in the order of its commits} */
     public OptionalInt partition() {
         return data.has("partition") ? OptionalInt.of(data.get("partition").asInt()) : OptionalInt.empty();
     }

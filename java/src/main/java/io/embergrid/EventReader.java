@@ -129,6 +129,7 @@ final class EventReader {
             case "removed" -> Event.Kind.REMOVED;
             case "snapshot_end" -> Event.Kind.SNAPSHOT_END;
             case "overrun" -> Event.Kind.OVERRUN;
+            case "unavailable" -> Event.Kind.UNAVAILABLE;
             // Skipping it might lose a change.
             default -> throw new EmbergridException(ErrorClass.INTERNAL, "the node sent the unknown event `" + name + "`", "update the client");
         };

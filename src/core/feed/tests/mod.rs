@@ -1,5 +1,7 @@
 //! Rule 26, on exact messages. A message is written as one line, see [`line`].
 
+mod index;
+
 use std::sync::Arc;
 
 use super::*;
@@ -35,7 +37,7 @@ impl Stream {
 
     fn subscribe(&mut self, map: &str, text: Option<&str>, start: Start, credits: u32) -> Vec<String> {
         let filter = RowFilter::compile(self.bench.catalog.map(map).unwrap(), text).unwrap();
-        self.input(Input::Subscribe { id: ME, filter, kinds: EventKinds::ALL, start, credits })
+        self.input(Input::Subscribe { id: ME, attempt: 1, filter, kinds: EventKinds::ALL, start, credits })
     }
 
     fn put(&mut self, key: &str, value: &str) -> Vec<String> {
@@ -53,11 +55,21 @@ impl Stream {
     }
 
     fn bookmark(&mut self) -> Vec<String> {
-        self.input(Input::Bookmark)
+        let mut effects = Vec::new();
+        let progress = self.feed.heartbeat(&mut effects);
+        let shared = progress.bookmark.filter(|_| !progress.behind.contains(&ME));
+        effects.iter().map(line).chain(shared.map(|at| format!("at {}", at.seq))).collect()
+    }
+
+    fn has_work(&self) -> bool {
+        self.feed.has_work(self.bench.core.log(), self.bench.core.view())
     }
 
     fn input(&mut self, input: Input) -> Vec<String> {
-        self.feed_does(|feed, source, effects| feed.handle(input, source, effects))
+        self.feed_does(|feed, source, effects| {
+            feed.handle(input, source, effects);
+            feed.advance(source, effects);
+        })
     }
 
     fn advance(&mut self) -> Vec<String> {
@@ -69,6 +81,7 @@ impl Stream {
         let reader = self.bench.core.reader();
         let (log, view, steps) = (self.bench.core.log(), self.bench.core.view(), StepBudget::new(self.steps));
         act(&mut self.feed, &Source { log, reader: &reader, view, steps: &steps }, &mut effects);
+        effects.retain(|effect| !matches!(effect, Effect::Deliver { message: Message::Opened { .. }, .. }));
         effects.iter().map(line).collect()
     }
 }
@@ -87,6 +100,7 @@ fn line(effect: &Effect) -> String {
             Message::Changes { after, upto, events: told } => {
                 format!("({}, {}] {}", after.seq, upto.seq, events(told)).trim_end().into()
             }
+            Message::Opened { attempt } => format!("opened {attempt}"),
             Message::Overrun => "overrun".into(),
             Message::Blocked { credits } => format!("lacks {credits}"),
             Message::Unused { credits } => format!("returns {credits}"),
@@ -166,10 +180,11 @@ fn a_change_of_expiry_is_no_change_of_the_row() {
 fn idle_streams_say_how_far_they_are() {
     let mut stream = Stream::new();
     stream.subscribe("cards", None, Start::Now, 100);
+    assert_eq!(stream.bookmark(), ["at 1"]);
     assert_eq!(stream.bookmark(), NOTHING);
     stream.put("a", "x");
     stream.put("a", "y");
-    assert_eq!(stream.bookmark(), ["(1, 3]"]);
+    assert_eq!(stream.bookmark(), ["at 3"]);
     assert_eq!(stream.bookmark(), NOTHING);
     assert_eq!(stream.card("c", 1.0), ["(3, 4] added c=1/-/-@4 at 4"]);
 }
@@ -335,7 +350,14 @@ fn a_dropped_map_ends_its_streams() {
     stream.bench.cut_over();
     assert_eq!(stream.advance(), ["(1, 2] added a=x@2 at 2", "end: the map was dropped"]);
     assert!(stream.feed.is_idle());
-    let again = Input::Subscribe { id: ME, filter, kinds: EventKinds::ALL, start: Start::Now, credits: 1 };
+    let again = Input::Subscribe {
+        id: ME,
+        attempt: 1,
+        filter,
+        kinds: EventKinds::ALL,
+        start: Start::Now,
+        credits: 1,
+    };
     assert_eq!(stream.input(again), ["end: the partition does not have this map at its catalog version"]);
 }
 
@@ -377,6 +399,7 @@ fn below_the_catalog_of_its_log_nothing_is_read() {
     let filter = RowFilter::compile(stream.bench.catalog.map("plain").unwrap(), None).unwrap();
     let subscribe = Input::Subscribe {
         id: SubscriberId(2),
+        attempt: 1,
         filter,
         kinds: EventKinds::ALL,
         start: Start::Now,
@@ -410,7 +433,7 @@ fn long_streams_come_in_messages_of_bounded_size() {
 }
 
 #[test]
-fn what_was_committed_while_the_view_was_behind_is_told_with_the_next_bookmark() {
+fn what_was_committed_while_the_view_was_behind_is_told_once_it_has_caught_up() {
     let mut stream = Stream::new();
     stream.put("z", "before");
     stream.subscribe("plain", None, Start::Now, 100);
@@ -420,9 +443,8 @@ fn what_was_committed_while_the_view_was_behind_is_told_with_the_next_bookmark()
         feed.advance(&Source { view: &behind, ..*source }, effects);
     });
     assert_eq!(told, NOTHING);
-    // Nothing more is committed, so that nothing else would tell.
-    assert_eq!(stream.bookmark(), ["(2, 3] added a=one@3 at 3"]);
-    assert_eq!(stream.bookmark(), NOTHING);
+    assert!(stream.has_work(), "although nothing more is committed");
+    assert_eq!(stream.advance(), ["(2, 3] added a=one@3 at 3"]);
 }
 
 /// A snapshot of sixty rows with changes in between, and the number of turns that it takes to tell of them.
@@ -437,10 +459,11 @@ fn told_in_turns(steps: u64) -> (Vec<String>, usize) {
         told.extend(stream.card(&format!("{number:02}"), f64::from(90 - number)));
         turns += 1;
     }
-    while stream.feed.is_interrupted() {
+    while stream.has_work() {
         told.extend(stream.advance());
         turns += 1;
     }
+    stream.steps = u64::MAX;
     assert_eq!(stream.card("99", 1.0).len(), 1, "it follows");
     (told, turns)
 }
@@ -463,6 +486,7 @@ fn who_has_much_to_hear_lets_others_have_their_turn() {
     let filter = RowFilter::compile(stream.bench.catalog.map("cards").unwrap(), None).unwrap();
     stream.input(Input::Subscribe {
         id: SubscriberId(2),
+        attempt: 1,
         filter,
         kinds: EventKinds::ALL,
         start: Start::Now,
@@ -472,12 +496,13 @@ fn who_has_much_to_hear_lets_others_have_their_turn() {
     (0..50).for_each(|number| drop(stream.bench.request(put(0, &number.to_string(), "x"))));
     // Enough for one entry.
     stream.steps = 1;
-    assert_eq!(stream.advance(), NOTHING, "the first entry is not for the first subscriber");
+    assert_eq!(stream.advance(), NOTHING, "this turn only wakes the subscribers");
     assert_eq!(stream.advance(), ["(1, 2] added a=1/-/-@2 at 2"]);
     assert_eq!(stream.advance(), ["(1, 3] added 0=x@3 at 3"]);
-    while stream.feed.is_interrupted() {
+    while stream.has_work() {
         stream.advance();
     }
+    stream.steps = u64::MAX;
     assert_eq!(stream.put("last", "x"), ["(52, 53] added last=x@53 at 53"]);
 }
 
@@ -525,6 +550,7 @@ fn a_turn_may_end_within_an_entry_which_is_told_whole() {
     let mut stream = scored_at_once(&["a", "b", "c"], "risk > 0.5 AND __key <> 'b'");
     // Enough for one row.
     stream.steps = 1;
+    assert_eq!(stream.advance(), NOTHING, "this turn only wakes the subscriber");
     assert_eq!(stream.advance(), NOTHING);
     assert_eq!(stream.advance(), NOTHING);
     assert_eq!(
@@ -549,13 +575,14 @@ fn other_kinds_are_left_out_and_the_ranges_have_no_gap() {
     stream.put("z", "before");
     let filter = RowFilter::compile(stream.bench.catalog.map("plain").unwrap(), None).unwrap();
     let kinds = [EventKind::Added].into_iter().collect();
-    let subscribe = Input::Subscribe { id: ME, filter, kinds, start: Start::Snapshot, credits: 100 };
+    let subscribe =
+        Input::Subscribe { id: ME, attempt: 1, filter, kinds, start: Start::Snapshot, credits: 100 };
     assert_eq!(stream.input(subscribe), ["snapshot end 2"]);
     assert_eq!(stream.put("z", "label"), NOTHING);
     assert_eq!(stream.put("a", "x"), ["(2, 4] added a=x@4 at 4"]);
     stream.bench.request(remove(0, "a", None));
     assert_eq!(stream.advance(), NOTHING);
-    assert_eq!(stream.bookmark(), ["(4, 5]"]);
+    assert_eq!(stream.bookmark(), ["at 5"]);
 }
 
 #[test]

@@ -1,6 +1,10 @@
 //! PURE: row filter: the rows of one map that satisfy a SQL condition.
 
+mod equalities;
+
 use std::sync::Arc;
+
+pub(crate) use equalities::{Equalities, Subjects};
 
 use crate::{
     catalog::Map,
@@ -25,6 +29,7 @@ pub struct RowFilter {
     predicate: Option<Arc<Predicate>>,
     /// The value of `now()`; none where it is refused.
     now: Option<Timestamp>,
+    equalities: Arc<Equalities>,
 }
 
 impl RowFilter {
@@ -42,7 +47,8 @@ impl RowFilter {
         let schema = map.schema().cloned();
         let scope = map.scope().with_now(now);
         let predicate = condition.map(|text| Predicate::parse(text, &scope).map(Arc::new)).transpose()?;
-        Ok(RowFilter { map: map.id, schema, predicate, now })
+        let equalities = Arc::new(Equalities::of(map.id, schema.as_deref(), predicate.as_deref()));
+        Ok(RowFilter { map: map.id, schema, predicate, now, equalities })
     }
 
     /// The map.
@@ -53,6 +59,16 @@ impl RowFilter {
     /// The condition; none if it selects every row.
     pub fn predicate(&self) -> Option<&Predicate> {
         self.predicate.as_deref()
+    }
+
+    /// The values that the condition requires of the key and of columns.
+    pub(crate) fn equalities(&self) -> &Equalities {
+        &self.equalities
+    }
+
+    /// The hash by which a row is compared with the [`equalities`](Self::equalities); `None` if it may satisfy any of them.
+    pub(crate) fn hash_row(&self, record: &Record) -> Option<u64> {
+        self.equalities.hash_row(self.schema.as_deref(), record)
     }
 
     /// Compiles the condition again if the map has a later schema, which reads the rows of all earlier ones.

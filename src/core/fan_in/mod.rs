@@ -1,0 +1,413 @@
+//! PURE: the subscriber's end of a subscription, which merges the feeds of all partitions (protocol rule 26).
+//!
+//! A subscription has one *part* for each partition. [`FanIn`] opens each part at the node of its primary, turns the deliveries
+//! of the [feeds](crate::feed) into [`Notice`]s, and returns their credits. If a part ends, because its primary has moved or the
+//! connection has broken, it is opened again after the last position that has arrived. The subscriber notices only a pause.
+//!
+//! The end of a part may itself be lost, so nothing relies on hearing of it. Every primary names the parts that it serves in a
+//! heartbeat, and a [`Watchdog`] counts the checks at which a part has not been heard. A silent part is opened again, and one
+//! that stays silent is reported to the subscriber.
+//!
+//! The caller carries requests and deliveries. It must keep their order for each node, and after losing one it must lose all
+//! later ones that belong to the same attempts.
+//!
+//! Architecture invariants:
+//! - A position advances only by a delivery from the node at which its part is open, after that node has confirmed the
+//!   latest attempt.
+//! - In an idle subscription, the work for a heartbeat and for a check does not depend on the number of parts.
+
+mod loans;
+mod part;
+#[cfg(test)]
+mod tests;
+mod watchdog;
+
+use std::{
+    collections::{BTreeMap, VecDeque},
+    mem,
+    time::Duration,
+};
+
+use serde::{Deserialize, Serialize};
+
+use self::{
+    loans::Loans,
+    part::{Part, Progress},
+    watchdog::Watchdog,
+};
+use crate::{
+    feed::{Delivery, Event, EventKind, EventKinds, Heartbeat, Message, PartitionSet, Start},
+    worker::Primaries,
+};
+use embergrid_base::{
+    mutant::Mutant,
+    types::{Backoff, Class, Error, NodeId, PartitionId, Position, Result},
+};
+
+/// The pauses before parts are opened again.
+const RETRY: Backoff = Backoff::new(Duration::from_millis(5), Duration::from_millis(250));
+
+/// An input of a [`FanIn`].
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub enum Input {
+    /// A delivery from a node, which may be the subscriber's own.
+    Delivery(NodeId, Delivery),
+    /// All parts at this node have ended.
+    Disconnected(NodeId, Error),
+    /// The interval between two heartbeats has passed.
+    ///
+    /// It must queue behind the deliveries that have arrived, and at most one may be queued. A subscriber that reads slowly
+    /// then does not take its own backlog for silence.
+    Check,
+}
+
+/// A request for the feed of a partition.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Request {
+    /// Opens a part: see [`feed::Input::Subscribe`](crate::feed::Input::Subscribe).
+    Open {
+        /// The number of this attempt.
+        attempt: u32,
+        /// The starting point.
+        start: Start,
+    },
+    /// Gives a part more credits.
+    Credit(u32),
+}
+
+/// The next item of a subscription.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Notice {
+    /// Rows of the snapshot, or changes.
+    Events {
+        /// The partition they belong to.
+        partition: PartitionId,
+        /// The events, in order, with those that report a [failure](Event::failure) of the condition.
+        events: Vec<Event>,
+        /// The partition's position after them; `None` for rows of the snapshot.
+        upto: Option<Position>,
+    },
+    /// The snapshot is complete in every partition.
+    SnapshotEnd,
+    /// No matching change has occurred, but there is a newer token.
+    Bookmark,
+    /// Changes of this partition were missed, or its snapshot was interrupted. A new snapshot of it follows.
+    Overrun {
+        /// The affected partition.
+        partition: PartitionId,
+    },
+    /// This partition has not been readable for several seconds. The notice repeats until it is. Its events then follow.
+    Unavailable {
+        /// The affected partition.
+        partition: PartitionId,
+    },
+}
+
+/// The state of one subscription in all partitions: see the [module](self).
+///
+/// Take all notices before the next input. The positions then describe exactly the notices that have been taken.
+#[derive(Debug)]
+pub struct FanIn {
+    /// By partition.
+    parts: Vec<Part>,
+    kinds: EventKinds,
+    /// The number of parts that have no position yet.
+    incomplete: usize,
+    /// The parts that are open or being opened, by their node.
+    sources: BTreeMap<NodeId, PartitionSet>,
+    /// The other parts. They are opened together, at `retry_at_us`.
+    closed: PartitionSet,
+    retry_at_us: Option<u64>,
+    backoff: Backoff,
+    watchdog: Watchdog,
+    loans: Loans,
+    /// A position has advanced without an event since the subscriber last got a token.
+    has_moved: bool,
+    /// The subscriber has a token to resume from, or was notified of one.
+    is_resumable: bool,
+    overruns: u64,
+    notices: VecDeque<Notice>,
+    requests: Vec<(NodeId, PartitionId, Request)>,
+}
+
+impl FanIn {
+    /// Creates a subscription to these kinds of events, with one start for each partition. [`FanIn::open_parts`] opens them.
+    pub fn new(starts: impl IntoIterator<Item = Start>, kinds: EventKinds) -> Self {
+        let parts: Vec<Part> = starts.into_iter().map(Part::new).collect();
+        let all: PartitionSet = (0..).map(PartitionId).take(parts.len()).collect();
+        let incomplete = parts.iter().filter(|part| part.position().is_none()).count();
+        FanIn {
+            parts,
+            kinds,
+            incomplete,
+            sources: BTreeMap::new(),
+            closed: all.clone(),
+            retry_at_us: Some(0),
+            backoff: RETRY,
+            watchdog: Watchdog::new(all),
+            loans: Loans::default(),
+            has_moved: false,
+            is_resumable: incomplete == 0,
+            overruns: 0,
+            notices: VecDeque::new(),
+            requests: Vec::new(),
+        }
+    }
+
+    /// Takes one input.
+    ///
+    /// # Errors
+    /// An error ends the subscription: a feed has refused it for good, or its messages have a gap.
+    pub fn handle(&mut self, input: Input) -> Result<()> {
+        match input {
+            Input::Delivery(node, Delivery::Message(partition, message)) => {
+                self.take_message(node, partition, message)?;
+            }
+            Input::Delivery(node, Delivery::Heartbeat(heartbeat)) => self.take_heartbeat(node, &heartbeat),
+            Input::Delivery(node, Delivery::End(partition, error)) => {
+                if self.sources.get(&node).is_some_and(|parts| parts.contains(partition)) {
+                    check_transient(error)?;
+                    self.close(partition);
+                }
+            }
+            Input::Disconnected(node, error) => {
+                let parts = self.sources.remove(&node).unwrap_or_default();
+                if !parts.is_empty() {
+                    check_transient(error)?;
+                }
+                parts.iter().for_each(|partition| self.close(partition));
+            }
+            Input::Check => self.check(),
+        }
+
+        // The loans of closed parts, and repaid ones, are free for the parts that wait for one.
+        while let Some((partition, credits)) = self.loans.grant() {
+            self.request(partition, Request::Credit(credits));
+        }
+        Ok(())
+    }
+
+    /// Whether some parts are not open. If so, call [`FanIn::open_parts`].
+    pub fn has_closed_parts(&self) -> bool {
+        !self.closed.is_empty()
+    }
+
+    /// Opens the closed parts at their primaries, if their pause is over. Returns the time at which to call this again, unless
+    /// all are open. `random` is the jitter of the pauses.
+    pub fn open_parts(&mut self, primaries: &Primaries, now_us: u64, random: u64) -> Option<u64> {
+        if self.retry_at_us.take_if(|due_us| *due_us <= now_us).is_some() {
+            for partition in mem::take(&mut self.closed).iter() {
+                match primaries.node(partition) {
+                    Some(node) => self.open(partition, node),
+                    None => self.closed.insert(partition),
+                }
+            }
+        }
+
+        if self.has_closed_parts() && self.retry_at_us.is_none() {
+            self.retry_at_us = Some(now_us + self.backoff.next_delay(random).as_micros() as u64);
+        }
+        self.retry_at_us
+    }
+
+    /// Takes the next notice for the subscriber.
+    pub fn next_notice(&mut self) -> Option<Notice> {
+        self.notices.pop_front()
+    }
+
+    /// Takes the requests that are to be sent, each with the node and the partition that it is for.
+    pub fn take_requests(&mut self) -> Vec<(NodeId, PartitionId, Request)> {
+        mem::take(&mut self.requests)
+    }
+
+    /// The position of a partition after the last notice; `None` while its snapshot is unfinished.
+    pub fn position(&self, partition: PartitionId) -> Option<Position> {
+        self.parts.get(usize::from(partition.0))?.position()
+    }
+
+    /// The [`position`](Self::position) of every partition, in order.
+    pub fn positions(&self) -> impl Iterator<Item = Option<Position>> {
+        self.parts.iter().map(Part::position)
+    }
+
+    /// Whether every partition has a position.
+    pub fn is_complete(&self) -> bool {
+        self.incomplete == 0
+    }
+
+    /// Records that the subscriber has got the present positions, so that no bookmark repeats them.
+    pub fn note_token(&mut self) {
+        self.has_moved = false;
+    }
+
+    /// The partitions that have been reported as [unavailable](Notice::Unavailable), and have not been heard since.
+    pub fn unavailable(&self) -> impl Iterator<Item = PartitionId> {
+        self.watchdog.unavailable()
+    }
+
+    /// The number of times that a partition has missed changes. Unlike [`Notice::Overrun`], it leaves out the restarts of
+    /// unfinished snapshots.
+    pub fn overruns(&self) -> u64 {
+        self.overruns
+    }
+
+    fn open(&mut self, partition: PartitionId, node: NodeId) {
+        let request = self.parts[usize::from(partition.0)].open(node);
+        self.sources.entry(node).or_default().insert(partition);
+        self.request(partition, request);
+    }
+
+    /// Gives up the present attempt of a part. The feed need not be told: the next attempt replaces this one, and a primary that
+    /// has been replaced ends its subscriptions by itself.
+    fn close(&mut self, partition: PartitionId) {
+        let part = &mut self.parts[usize::from(partition.0)];
+        let Some(node) = part.close() else { return };
+        if let Some(parts) = self.sources.get_mut(&node) {
+            parts.remove(partition);
+        }
+        self.closed.insert(partition);
+        self.loans.cancel(partition);
+
+        // A snapshot cannot be resumed, so the subscriber has to discard the rows that it has got.
+        if part.progress == Progress::InSnapshot {
+            part.progress = Progress::Beginning(Start::Snapshot);
+            self.notices.push_back(Notice::Overrun { partition });
+        }
+    }
+
+    fn request(&mut self, partition: PartitionId, request: Request) {
+        if let Some(node) = self.parts[usize::from(partition.0)].node() {
+            self.requests.push((node, partition, request));
+        }
+    }
+
+    fn check(&mut self) {
+        let verdict = self.watchdog.check();
+        if !Mutant::KeepsSilentParts.is_on() {
+            verdict.reopen.into_iter().for_each(|partition| self.close(partition));
+        }
+        for partition in verdict.report {
+            self.notices.push_back(Notice::Unavailable { partition });
+
+            // The other partitions have long begun, so the subscriber expects all changes. But a part without a position misses
+            // those between the return of its primary and its opening, unless the rows of a snapshot show them.
+            let may_miss_changes = match self.parts[usize::from(partition.0)].progress {
+                Progress::Beginning(start) => {
+                    start == Start::Now || !self.kinds.contains(EventKind::Snapshot)
+                }
+                Progress::InSnapshot | Progress::At(_) => false,
+            };
+            if may_miss_changes {
+                self.close(partition);
+                self.set_progress(partition, Progress::Beginning(Start::Snapshot));
+                self.notices.push_back(Notice::Overrun { partition });
+            }
+        }
+
+        // One bookmark covers all heartbeats since the last check.
+        if self.has_moved && self.is_complete() {
+            self.notify_of_token(Notice::Bookmark);
+        }
+    }
+
+    fn take_heartbeat(&mut self, node: NodeId, heartbeat: &Heartbeat) {
+        let Some(parts) = self.sources.get(&node) else { return };
+        let mut served = heartbeat.served.intersection(parts);
+        self.watchdog.heard_all(&served);
+
+        if !Mutant::BookmarksUnreadChanges.is_on() {
+            served.remove_all(&heartbeat.behind);
+        }
+        for (partition, position) in heartbeat.bookmarks.iter() {
+            if !served.contains(*partition) {
+                continue;
+            }
+            // Until the node has confirmed the latest attempt, its heartbeats may describe an earlier one.
+            let part = &mut self.parts[usize::from(partition.0)];
+            if part.is_open_at(node) && part.position().is_some_and(|known| known != *position) {
+                part.progress = Progress::At(*position);
+                self.has_moved = true;
+            }
+        }
+    }
+
+    fn take_message(&mut self, node: NodeId, partition: PartitionId, message: Message) -> Result<()> {
+        let Some(part) = self.parts.get_mut(usize::from(partition.0)) else { return Ok(()) };
+        if let Message::Opened { attempt } = message
+            && part.confirm(node, attempt)
+        {
+            self.backoff.reset();
+        }
+        if !part.is_open_at(node) {
+            return Ok(());
+        }
+        let known = part.position();
+        self.watchdog.heard(partition);
+
+        let own_credits = self.loans.repay(partition, message.cost());
+        if own_credits > 0 {
+            self.request(partition, Request::Credit(own_credits));
+        }
+
+        match message {
+            Message::Snapshot { events } => {
+                self.set_progress(partition, Progress::InSnapshot);
+                self.notices.push_back(Notice::Events { partition, events, upto: None });
+            }
+            Message::SnapshotEnd { at } => {
+                self.set_progress(partition, Progress::At(at));
+                if self.is_complete() {
+                    self.notify_of_token(Notice::SnapshotEnd);
+                }
+            }
+            Message::Changes { after, upto, events } => {
+                if let Some(known) = known
+                    && known != after
+                {
+                    // Never hide a gap or a duplicate from the subscriber.
+                    return Err(Error::internal(format!(
+                        "expected the changes of partition {partition} after {known}, got those after {after}"
+                    ))
+                    .hint("subscribe again with the last token"));
+                }
+
+                self.set_progress(partition, Progress::At(upto));
+                if !events.is_empty() {
+                    self.notices.push_back(Notice::Events { partition, events, upto: Some(upto) });
+                } else if self.is_complete() && !self.is_resumable {
+                    // A subscription without a snapshot has begun in its last partition, and needs a first token.
+                    self.notify_of_token(Notice::Bookmark);
+                } else {
+                    self.has_moved = true;
+                }
+            }
+            Message::Overrun => {
+                self.overruns += u64::from(known.is_some());
+                self.set_progress(partition, Progress::Beginning(Start::Snapshot));
+                self.notices.push_back(Notice::Overrun { partition });
+            }
+            Message::Blocked { credits } => self.loans.request(partition, credits),
+            Message::Opened { .. } | Message::Unused { .. } => {}
+        }
+        Ok(())
+    }
+
+    fn set_progress(&mut self, partition: PartitionId, progress: Progress) {
+        let part = &mut self.parts[usize::from(partition.0)];
+        self.incomplete -= usize::from(part.position().is_none());
+        part.progress = progress;
+        self.incomplete += usize::from(part.position().is_none());
+    }
+
+    /// Queues a notice that always comes with a token.
+    fn notify_of_token(&mut self, notice: Notice) {
+        self.has_moved = false;
+        self.is_resumable = true;
+        self.notices.push_back(notice);
+    }
+}
+
+/// Passes on an error that opening the part again would not cure. An overloaded node is not asked again either.
+fn check_transient(error: Error) -> Result<()> {
+    if error.is_transient() && error.class != Class::Overloaded { Ok(()) } else { Err(error) }
+}

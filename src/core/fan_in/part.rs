@@ -1,0 +1,93 @@
+//! The progress and the source of a subscription in one partition.
+
+use super::Request;
+use crate::feed::Start;
+use embergrid_base::types::{NodeId, Position};
+
+/// One partition of a subscription.
+#[derive(Debug)]
+pub(super) struct Part {
+    pub(super) progress: Progress,
+    source: Source,
+    /// The number of the latest attempt to open it.
+    attempt: u32,
+}
+
+/// The events of a part that the subscriber has got.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Progress {
+    /// None, so there is no position to resume from. The part opens with this start.
+    Beginning(Start),
+    /// Some rows of a snapshot, but not all.
+    InSnapshot,
+    /// All changes up to this position.
+    At(Position),
+}
+
+/// The node that a part is read from.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Source {
+    Closed,
+    /// The node has yet to confirm the latest attempt. Its messages until then belong to earlier ones.
+    Opening(NodeId),
+    Open(NodeId),
+}
+
+impl Part {
+    pub(super) fn new(start: Start) -> Self {
+        let progress = match start {
+            Start::After(position) => Progress::At(position),
+            Start::Snapshot | Start::Now => Progress::Beginning(start),
+        };
+        Part { progress, source: Source::Closed, attempt: 0 }
+    }
+
+    /// The position to resume from, if there is one.
+    pub(super) fn position(&self) -> Option<Position> {
+        match self.progress {
+            Progress::At(position) => Some(position),
+            Progress::Beginning(_) | Progress::InSnapshot => None,
+        }
+    }
+
+    /// The node at which it is open or being opened.
+    pub(super) fn node(&self) -> Option<NodeId> {
+        match self.source {
+            Source::Opening(node) | Source::Open(node) => Some(node),
+            Source::Closed => None,
+        }
+    }
+
+    pub(super) fn is_open_at(&self, node: NodeId) -> bool {
+        self.source == Source::Open(node)
+    }
+
+    /// Begins an attempt to open it at a node, and returns the request for that node.
+    pub(super) fn open(&mut self, node: NodeId) -> Request {
+        self.source = Source::Opening(node);
+        self.attempt = self.attempt.wrapping_add(1);
+
+        let start = match self.progress {
+            Progress::Beginning(start) => start,
+            Progress::InSnapshot => Start::Snapshot,
+            Progress::At(position) => Start::After(position),
+        };
+        Request::Open { attempt: self.attempt, start }
+    }
+
+    /// Takes a node's confirmation of an attempt. Returns false if that is not the latest one.
+    pub(super) fn confirm(&mut self, node: NodeId, attempt: u32) -> bool {
+        let is_latest = self.source == Source::Opening(node) && self.attempt == attempt;
+        if is_latest {
+            self.source = Source::Open(node);
+        }
+        is_latest
+    }
+
+    /// Ends the present attempt, and returns its node; `None` if it was closed already.
+    pub(super) fn close(&mut self) -> Option<NodeId> {
+        let node = self.node();
+        self.source = Source::Closed;
+        node
+    }
+}
