@@ -98,8 +98,13 @@ impl LinkMonitor {
             outages.total_us = outages.total_us.saturating_add(elapsed_us);
             outages.is_bad = outages.total_us >= settings.link_fault_us;
         }
-        self.outages
-            .retain(|_, outages| now_us < outages.last_down_us.saturating_add(settings.link_recovery_us));
+
+        // The others miss a stalled node, and find it again, at slightly different times. These moments must not add up to a
+        // bad link, so they are forgotten whenever nobody reaches the node.
+        self.outages.retain(|link, outages| {
+            let is_recent = now_us < outages.last_down_us.saturating_add(settings.link_recovery_us);
+            is_recent && (outages.is_bad || link.ends().iter().all(|node| self.alive.contains(node)))
+        });
     }
 
     /// Whether some node reaches this one.

@@ -142,6 +142,24 @@ fn one_end_of_a_bad_link_is_drained_until_the_link_works_again() {
 }
 
 #[test]
+fn a_node_that_stalls_again_and_again_has_no_bad_link() {
+    let mut network = Network::new(durable_cluster(3, 1, 1));
+    for _ in 0..15 {
+        network.dead.insert(NodeId(3));
+        network.run(600);
+
+        // One node finds it again a moment before the other.
+        network.dead.clear();
+        network.down.insert(link(2, 3));
+        network.run(200);
+        network.down.clear();
+        network.run(500);
+    }
+    assert_eq!(network.changes_ms, [0; 0]);
+    assert!(network.bench.supervisor.bad_links().is_empty());
+}
+
+#[test]
 fn a_drain_takes_no_replica_out_of_sync() {
     let mut network = Network::new(durable_cluster(3, 1, 1));
     network.down.insert(link(2, 3));
