@@ -14,13 +14,16 @@ use super::{
     params::Params,
     row_text,
 };
-use embergrid_base::types::{Error, Key};
+use embergrid_base::types::{Class, Error, Key};
 use embergrid_client::{Event, EventKind};
 use embergrid_service::row_json::{Change, Keyed, Old, Stored, keyed};
 
 /// The time allowed for printing the last event at shutdown. Without a limit, a write to an unread pipe would
 /// block forever.
 const LAST_EVENT: Duration = Duration::from_secs(1);
+
+/// The interval of the warnings while the subscription cannot resume.
+const WARN_AFTER: Duration = Duration::from_secs(5);
 
 /// Print a map's matching rows, then every change: one event per line, in order and without gaps.
 #[derive(Debug, Args)]
@@ -42,7 +45,7 @@ pub(super) struct Subscribe {
     /// Resume after this token. `--json` prints a token with the last event of each batch.
     #[arg(long, value_name = "TOKEN")]
     from: Option<String>,
-    /// Skip the initial snapshot and print only new changes.
+    /// Skip the initial snapshot, and begin with the next change. An `overrun` is still followed by the rows of its partition.
     #[arg(long, conflicts_with = "from")]
     no_snapshot: bool,
     /// Stop after this many row events; markers are not counted.
@@ -92,12 +95,22 @@ impl Subscribe {
             from: self.from.clone(),
             no_snapshot: self.no_snapshot,
             token_each: env.output.json(),
-            max_outage: None,
+            max_outage: Some(WARN_AFTER),
         };
         let mut events = map.subscribe(what).await?;
         let mut left = self.limit.unwrap_or(u64::MAX);
         while left > 0 {
-            let event = events.next().await?;
+            let event = match events.next().await {
+                Ok(event) => event,
+                // The next call tries again, from the same position.
+                Err(error) if error.class == Class::Unavailable => {
+                    env.output.note(
+                        "no node can serve the subscription: still trying; see `embergrid cluster status`",
+                    );
+                    continue;
+                }
+                Err(error) => return Err(error.into()),
+            };
             left -= u64::from(event.key.is_some());
             print(env, &event)?;
         }

@@ -23,8 +23,7 @@ use embergrid_node::budget::Budget;
 use embergrid_service::Limits;
 
 const REASON: &str = "the node has not joined its cluster yet";
-const HINT: &str =
-    "retry in a moment; if most nodes are gone for good, see `embergrid cluster force-new --help`";
+const HINT: &str = "start the other nodes, and check their seeds and peer ports; if most are gone for good, see `embergrid cluster force-new --help`";
 
 /// A sentence about what the start is waiting for.
 type Waiting = watch::Receiver<String>;
