@@ -66,7 +66,7 @@ async fn find_start(grid: &Grid, sink: &Sink) -> Result<()> {
     let mut subscription = grid.subscribe(&sink.spec.map, None, EventKinds::from_iter([]), None, false)?;
     let token = loop {
         subscription.next().await?;
-        if let Some(token) = subscription.token() {
+        if let Some(token) = subscription.first_token() {
             break token;
         }
     };

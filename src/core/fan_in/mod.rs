@@ -36,12 +36,12 @@ use self::{
     watchdog::Watchdog,
 };
 use crate::{
-    feed::{Delivery, Event, EventKind, EventKinds, Heartbeat, Message, PartitionSet, Start},
+    feed::{Delivery, Event, EventKinds, Heartbeat, Message, PartitionSet, Start},
     worker::Primaries,
 };
 use embergrid_base::{
     mutant::Mutant,
-    types::{Backoff, Class, Error, NodeId, PartitionId, Position, Result},
+    types::{Backoff, Class, Error, NodeId, PartitionId, Position, Result, Timestamp},
 };
 
 /// The pauses before parts are opened again.
@@ -110,9 +110,10 @@ pub enum Notice {
 pub struct FanIn {
     /// By partition.
     parts: Vec<Part>,
-    kinds: EventKinds,
     /// The number of parts that have no position yet.
     incomplete: usize,
+    /// A snapshot has been asked for or announced, and its end has yet to be reported.
+    is_in_snapshot: bool,
     /// The parts that are open or being opened, by their node.
     sources: BTreeMap<NodeId, PartitionSet>,
     /// The other parts. They are opened together, at `retry_at_us`.
@@ -123,23 +124,23 @@ pub struct FanIn {
     loans: Loans,
     /// A position has advanced without an event since the subscriber last got a token.
     has_moved: bool,
-    /// The subscriber has a token to resume from, or was notified of one.
-    is_resumable: bool,
     overruns: u64,
     notices: VecDeque<Notice>,
     requests: Vec<(NodeId, PartitionId, Request)>,
 }
 
 impl FanIn {
-    /// Creates a subscription to these kinds of events, with one start for each partition. [`FanIn::open_parts`] opens them.
-    pub fn new(starts: impl IntoIterator<Item = Start>, kinds: EventKinds) -> Self {
-        let parts: Vec<Part> = starts.into_iter().map(Part::new).collect();
+    /// Creates a subscription to these kinds of events, with one start for each partition. `now` is the cluster time.
+    /// [`FanIn::open_parts`] opens the parts.
+    pub fn new(starts: impl IntoIterator<Item = Start>, kinds: EventKinds, now: Timestamp) -> Self {
+        let parts: Vec<Part> = starts.into_iter().map(|start| Part::new(start, kinds, now)).collect();
+        let is_in_snapshot = parts.iter().any(|part| part.progress == Progress::Beginning(Start::Snapshot));
         let all: PartitionSet = (0..).map(PartitionId).take(parts.len()).collect();
         let incomplete = parts.iter().filter(|part| part.position().is_none()).count();
         FanIn {
             parts,
-            kinds,
             incomplete,
+            is_in_snapshot,
             sources: BTreeMap::new(),
             closed: all.clone(),
             retry_at_us: Some(0),
@@ -147,7 +148,6 @@ impl FanIn {
             watchdog: Watchdog::new(all),
             loans: Loans::default(),
             has_moved: false,
-            is_resumable: incomplete == 0,
             overruns: 0,
             notices: VecDeque::new(),
             requests: Vec::new(),
@@ -199,7 +199,10 @@ impl FanIn {
             for partition in mem::take(&mut self.closed).iter() {
                 match primaries.node(partition) {
                     Some(node) => self.open(partition, node),
-                    None => self.closed.insert(partition),
+                    None => {
+                        self.parts[usize::from(partition.0)].note_delay();
+                        self.closed.insert(partition);
+                    }
                 }
             }
         }
@@ -228,6 +231,11 @@ impl FanIn {
     /// The [`position`](Self::position) of every partition, in order.
     pub fn positions(&self) -> impl Iterator<Item = Option<Position>> {
         self.parts.iter().map(Part::position)
+    }
+
+    /// The first position that each partition has had, in order. Once the subscription is complete, each has one.
+    pub fn first_positions(&self) -> impl Iterator<Item = Option<Position>> {
+        self.parts.iter().map(|part| part.first_position)
     }
 
     /// Whether every partition has a position.
@@ -286,27 +294,12 @@ impl FanIn {
         if !Mutant::KeepsSilentParts.is_on() {
             verdict.reopen.into_iter().for_each(|partition| self.close(partition));
         }
-        for partition in verdict.report {
-            self.notices.push_back(Notice::Unavailable { partition });
-
-            // The other partitions have long begun, so the subscriber expects all changes. But a part without a position misses
-            // those between the return of its primary and its opening, unless the rows of a snapshot show them.
-            let may_miss_changes = match self.parts[usize::from(partition.0)].progress {
-                Progress::Beginning(start) => {
-                    start == Start::Now || !self.kinds.contains(EventKind::Snapshot)
-                }
-                Progress::InSnapshot | Progress::At(_) => false,
-            };
-            if may_miss_changes {
-                self.close(partition);
-                self.set_progress(partition, Progress::Beginning(Start::Snapshot));
-                self.notices.push_back(Notice::Overrun { partition });
-            }
-        }
+        self.notices.extend(verdict.report.into_iter().map(|partition| Notice::Unavailable { partition }));
 
         // One bookmark covers all heartbeats since the last check.
         if self.has_moved && self.is_complete() {
-            self.notify_of_token(Notice::Bookmark);
+            self.has_moved = false;
+            self.notices.push_back(Notice::Bookmark);
         }
     }
 
@@ -356,9 +349,7 @@ impl FanIn {
             }
             Message::SnapshotEnd { at } => {
                 self.set_progress(partition, Progress::At(at));
-                if self.is_complete() {
-                    self.notify_of_token(Notice::SnapshotEnd);
-                }
+                self.notify_if_complete();
             }
             Message::Changes { after, upto, events } => {
                 if let Some(known) = known
@@ -374,15 +365,15 @@ impl FanIn {
                 self.set_progress(partition, Progress::At(upto));
                 if !events.is_empty() {
                     self.notices.push_back(Notice::Events { partition, events, upto: Some(upto) });
-                } else if self.is_complete() && !self.is_resumable {
-                    // A subscription without a snapshot has begun in its last partition, and needs a first token.
-                    self.notify_of_token(Notice::Bookmark);
+                } else if known.is_none() {
+                    self.notify_if_complete();
                 } else {
                     self.has_moved = true;
                 }
             }
             Message::Overrun => {
                 self.overruns += u64::from(known.is_some());
+                self.is_in_snapshot = true;
                 self.set_progress(partition, Progress::Beginning(Start::Snapshot));
                 self.notices.push_back(Notice::Overrun { partition });
             }
@@ -395,14 +386,17 @@ impl FanIn {
     fn set_progress(&mut self, partition: PartitionId, progress: Progress) {
         let part = &mut self.parts[usize::from(partition.0)];
         self.incomplete -= usize::from(part.position().is_none());
-        part.progress = progress;
+        part.set_progress(progress);
         self.incomplete += usize::from(part.position().is_none());
     }
 
-    /// Queues a notice that always comes with a token.
-    fn notify_of_token(&mut self, notice: Notice) {
+    /// Once the last part has got a position, tells the subscriber, which can resume from then on.
+    fn notify_if_complete(&mut self) {
+        if !self.is_complete() {
+            return;
+        }
         self.has_moved = false;
-        self.is_resumable = true;
+        let notice = if mem::take(&mut self.is_in_snapshot) { Notice::SnapshotEnd } else { Notice::Bookmark };
         self.notices.push_back(notice);
     }
 }

@@ -1,11 +1,12 @@
 //! The rules of [`FanIn`], on a subscription with two partitions.
 
 use super::*;
-use crate::store::Record;
+use crate::{feed::EventKind, store::Record};
 use embergrid_base::types::{Epoch, Generation, Key, RowVersion, Seq};
 
 const A: NodeId = NodeId(1);
 const B: NodeId = NodeId(2);
+const NOW: Timestamp = Timestamp(1_000);
 const FIRST: PartitionId = PartitionId(0);
 const SECOND: PartitionId = PartitionId(1);
 
@@ -29,7 +30,7 @@ impl Bench {
     /// A subscription whose first partition is open at `A`, and whose second is open at `B`.
     fn open(start: Start) -> Self {
         let mut bench = Bench {
-            fan_in: FanIn::new([start; 2], EventKinds::ALL),
+            fan_in: FanIn::new([start; 2], EventKinds::ALL, NOW),
             primaries: [Some(A), Some(B)],
             now_us: 0,
         };
@@ -161,16 +162,29 @@ fn a_subscription_without_a_snapshot_gets_a_token_as_soon_as_it_has_begun_everyw
 }
 
 #[test]
-fn a_part_that_could_not_begin_with_the_next_change_is_an_overrun() {
-    let mut bench = Bench::open(Start::Now);
-    let notices: Vec<Notice> = (0..6).flat_map(|_| bench.check_without_second()).collect();
-    assert_eq!(notices, [Notice::Unavailable { partition: SECOND }, Notice::Overrun { partition: SECOND }]);
-    assert_eq!(bench.requests(), [(B, SECOND, Request::Open { attempt: 2, start: Start::Snapshot })]);
+fn a_part_without_snapshot_rows_that_opens_late_begins_at_the_time_of_the_subscription() {
+    let added = EventKinds::from_iter([EventKind::Added]);
+    for (start, kinds, first_token) in
+        [(Start::Now, EventKinds::ALL, Notice::Bookmark), (Start::Snapshot, added, Notice::SnapshotEnd)]
+    {
+        // The first partition's primary has just failed, and the second has none.
+        let mut bench =
+            Bench { fan_in: FanIn::new([start; 2], kinds, NOW), primaries: [Some(A), None], now_us: 0 };
+        assert_eq!(bench.requests(), [(A, FIRST, Request::Open { attempt: 1, start })]);
+        bench.input(Input::Disconnected(A, Error::unavailable("down")));
 
-    let mut bench = Bench::open(Start::Snapshot);
-    bench.fan_in.kinds = EventKinds::from_iter([EventKind::Added]);
-    let notices: Vec<Notice> = (0..6).flat_map(|_| bench.check_without_second()).collect();
-    assert_eq!(notices.last(), Some(&Notice::Overrun { partition: SECOND }), "its snapshot has no rows");
+        bench.primaries = [Some(B); 2];
+        let open = |attempt| Request::Open { attempt, start: Start::Since(NOW) };
+        assert_eq!(bench.requests(), [(B, FIRST, open(2)), (B, SECOND, open(1))]);
+
+        let begin = || Message::Changes { after: at(5), upto: at(5), events: Vec::new() };
+        bench.message(B, FIRST, Message::Opened { attempt: 2 });
+        bench.message(B, FIRST, begin());
+        bench.heartbeat(B, FIRST, 9, false);
+        bench.message(B, SECOND, Message::Opened { attempt: 1 });
+        assert_eq!(bench.message(B, SECOND, begin()), [first_token]);
+        assert!(bench.fan_in.first_positions().eq([Some(at(5)); 2]));
+    }
 }
 
 #[test]

@@ -49,7 +49,7 @@ use crate::{
     partition::{Entry, Gone, Log, LogRange, View},
     store::Reader,
 };
-use embergrid_base::types::{Error, Position};
+use embergrid_base::types::{Error, Position, Timestamp};
 
 use self::{
     backlog::Backlog,
@@ -71,6 +71,8 @@ pub enum Start {
     Snapshot,
     /// With the next change.
     Now,
+    /// With the first change at or after this cluster time. It is an overrun if the log in memory does not reach back that far.
+    Since(Timestamp),
     /// With the change after this position.
     After(Position),
 }
@@ -202,14 +204,15 @@ impl Feed {
                 }
 
                 effects.push(Effect::Deliver { to: id, message: Message::Opened { attempt } });
-                if start == Start::Now {
+                let subscriber = Subscriber::new(filter, kinds, start, credits, self.is_durable, source);
+                if matches!(start, Start::Now | Start::Since(_))
+                    && let Some(first) = subscriber.position()
+                {
                     // Send the starting position, without which the subscriber could not resume.
-                    let last = source.log.last();
-                    let message = Message::Changes { after: last, upto: last, events: Vec::new() };
+                    let message = Message::Changes { after: first, upto: first, events: Vec::new() };
                     effects.push(Effect::Deliver { to: id, message });
                 }
 
-                let subscriber = Subscriber::new(filter, kinds, start, credits, self.is_durable, source);
                 self.subscribers.insert(id, Box::new(subscriber));
                 self.ready.push_back(id);
             }

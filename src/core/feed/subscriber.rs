@@ -86,6 +86,10 @@ impl Subscriber {
         let phase = match start {
             Start::Snapshot => Phase::Beginning { overrun: false },
             Start::Now => Phase::Following { told: head, read: head },
+            Start::Since(time) => match source.log.position_before(time) {
+                Some(position) => Phase::Following { told: position, read: position },
+                None => Phase::Beginning { overrun: true },
+            },
             Start::After(position) if is_durable || source.log.after(position).is_ok() => {
                 let is_early = Mutant::ResumesTooEarly.is_on();
                 let read = if is_early { source.log.floor() } else { position };
@@ -110,6 +114,14 @@ impl Subscriber {
     pub(super) fn credit(&mut self, credits: u32) {
         self.credits = self.credits.saturating_add(credits);
         self.is_blocked = false;
+    }
+
+    /// The position that it was told last; `None` until its snapshot is complete.
+    pub(super) fn position(&self) -> Option<Position> {
+        match self.phase {
+            Phase::Following { told, .. } => Some(told),
+            Phase::Beginning { .. } | Phase::Scanning(_) => None,
+        }
     }
 
     /// Whether it has credits, and the next event is not known to cost more.

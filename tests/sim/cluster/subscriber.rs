@@ -2,7 +2,9 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use embergrid_base::types::{Epoch, Generation, Incarnation, MapId, NodeId, PartitionId, Position, Seq};
+use embergrid_base::types::{
+    Epoch, Generation, Incarnation, MapId, NodeId, PartitionId, Position, Seq, Timestamp,
+};
 use embergrid_core::fan_in::{FanIn, Notice};
 use embergrid_core::feed::{EventKinds, Message, Start, SubscriberId, Token, TokenKey};
 
@@ -99,10 +101,10 @@ impl Subscriber {
     }
 
     /// Subscribes at a node, after all that it has been told.
-    pub(crate) fn subscribe(&mut self, number: u64, host: NodeId, oracles: &Oracles) {
+    pub(crate) fn subscribe(&mut self, number: u64, host: NodeId, now: Timestamp, oracles: &Oracles) {
         let mut starts = Vec::new();
         for (partition, follower) in (0..).map(PartitionId).zip(&mut self.followers) {
-            let start = follower.resume(oracles.of(partition));
+            let start = follower.resume(oracles.of(partition), now);
             if start == Start::Snapshot
                 && let Some(inbox) = &mut self.inbox
             {
@@ -111,7 +113,7 @@ impl Subscriber {
             starts.push(start);
         }
 
-        let fan_in = FanIn::new(starts, EventKinds::ALL);
+        let fan_in = FanIn::new(starts, EventKinds::ALL, now);
         let sessions = BTreeMap::new();
         self.subscription =
             Some(Subscription { number, host, fan_in, sessions, retry_at_us: None, overruns: 0 });

@@ -208,6 +208,19 @@ fn a_stream_resumes_where_it_was() {
 }
 
 #[test]
+fn a_stream_may_begin_at_a_time_that_the_log_reaches() {
+    let mut stream = Stream::of(Limits { log_entries: 3, ..Limits::default() });
+    for (second, key) in (1..).zip(["a", "b", "c", "d", "e", "f"]) {
+        stream.bench.now_us = second * 1_000_000;
+        stream.put(key, "x");
+    }
+    let mut since = |ms| stream.subscribe("plain", None, Start::Since(Timestamp(WALL + ms)), 100);
+    assert_eq!(since(6_001), ["(7, 7]"]);
+    assert_eq!(since(5_000), ["(5, 5]", "(5, 7] added e=x@6 at 6, added f=x@7 at 7"]);
+    assert_eq!(since(1_000)[0], "overrun");
+}
+
+#[test]
 fn without_credit_nothing_is_sent_and_nothing_is_lost() {
     let mut stream = Stream::new();
     stream.subscribe("plain", None, Start::Now, 1);

@@ -109,10 +109,11 @@ impl Subscription {
     fn open(grid: &Grid, filter: RowFilter, spec: FeedSpec, starts: Vec<Start>) -> Subscription {
         let shared = grid.inner.shared.clone();
         let (id, queue) = shared.subscribers.add(Reader::local());
+        let fan_in = FanIn::new(starts, spec.kinds, shared.now().wall);
         let mut subscription = Subscription {
             shared,
             catalog: grid.follow(),
-            fan_in: FanIn::new(starts, spec.kinds),
+            fan_in,
             queue,
             local: LocalSpec { id, filter, kinds: spec.kinds, credits: spec.credits },
             condition_hash: open::condition_hash(spec.condition.as_deref()),
@@ -163,11 +164,21 @@ impl Subscription {
     /// A token that exists during a snapshot too, for [`Grid::resubscribe`]. Partitions whose snapshot is unfinished begin it
     /// again; the others resume after the last notice.
     pub fn partial_token(&self) -> String {
+        self.encode(self.fan_in.positions())
+    }
+
+    /// The token of the positions at which the partitions have begun; `None` until the snapshot is complete. It leaves out the
+    /// progress that some have made while others were unavailable.
+    pub fn first_token(&self) -> Option<String> {
+        self.fan_in.is_complete().then(|| self.encode(self.fan_in.first_positions()))
+    }
+
+    fn encode(&self, positions: impl Iterator<Item = Option<Position>>) -> String {
         let token = Token {
             cluster: self.shared.cluster,
             map: self.remote.map,
             filter: self.condition_hash,
-            positions: self.fan_in.positions().map(|position| position.unwrap_or(IN_SNAPSHOT)).collect(),
+            positions: positions.map(|position| position.unwrap_or(IN_SNAPSHOT)).collect(),
         };
         token.encode(&self.shared.token_key)
     }

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use embergrid_base::types::{Position, RowVersion};
+use embergrid_base::types::{Position, RowVersion, Timestamp};
 use embergrid_core::feed::{Event, EventKind, Message, Start};
 use embergrid_core::partition::Change;
 use embergrid_core::store::Record;
@@ -39,8 +39,8 @@ enum Place {
     /// It wants a snapshot, or one is under way.
     #[default]
     Nowhere,
-    /// It wants what comes after it has asked, when that was committed.
-    Now(Option<Position>),
+    /// It wants what comes after it has asked: when that was committed, at that cluster time.
+    Now(Option<Position>, Timestamp),
     /// It knows of everything up to there.
     At(Position),
 }
@@ -48,7 +48,7 @@ enum Place {
 impl Follower {
     /// One that begins with the next change.
     pub(crate) fn from_now() -> Self {
-        Follower { place: Place::Now(None), ..Follower::default() }
+        Follower { place: Place::Now(None, Timestamp::UNKNOWN), ..Follower::default() }
     }
 
     /// One that resumes after a position, and does not know the rows.
@@ -60,7 +60,7 @@ impl Follower {
     pub(crate) fn place(&self) -> Option<Position> {
         match self.place {
             Place::At(place) => Some(place),
-            Place::Nowhere | Place::Now(_) => None,
+            Place::Nowhere | Place::Now(..) => None,
         }
     }
 
@@ -70,10 +70,11 @@ impl Follower {
     }
 
     /// Where it goes on after a broken connection.
-    pub(crate) fn resume(&mut self, history: &History) -> Start {
+    pub(crate) fn resume(&mut self, history: &History, now: Timestamp) -> Start {
         match &mut self.place {
             Place::At(place) => Start::After(*place),
-            Place::Now(committed) => {
+            Place::Now(committed, asked) => {
+                *asked = now;
                 *committed = history.timeline().entries.last().map(|entry| entry.position);
                 Start::Now
             }
@@ -107,10 +108,14 @@ impl Follower {
                 })
             }
             Message::Changes { after, upto, events } => {
-                if let Place::Now(committed) = self.place {
-                    ensure(Some(*after) >= committed, || {
-                        format!("asked for what comes after {committed:?}, told {message:?}")
-                    })?;
+                if let Place::Now(committed, asked) = self.place {
+                    // A part that opens late goes by the time, which a change just before the subscription may share.
+                    let timeline = timeline(history, *after)?;
+                    let next = timeline.entries.get(timeline.upto(after.seq).len());
+                    ensure(
+                        Some(*after) >= committed || next.is_some_and(|entry| entry.time >= asked),
+                        || format!("asked for what comes after {committed:?}, told {message:?}"),
+                    )?;
                     self.place = Place::At(*after);
                 }
                 ensure(self.place() == Some(*after), || {

@@ -85,7 +85,8 @@ impl World {
     fn subscribe(&mut self, subscriber: usize, host: NodeId) {
         // Each event that is scheduled raises it.
         let number = self.scheduled;
-        self.subscribers[subscriber].subscribe(number, host, &self.oracles);
+        let now = self.process_of(host).now(&self.machines[host.0 as usize - 1].clock, self.now_us).wall;
+        self.subscribers[subscriber].subscribe(number, host, now, &self.oracles);
 
         let first_us = self.dice.below(HEARTBEAT_EVERY_US);
         self.after(first_us, Event::Subscriber(subscriber, SubscriberEvent::Check(number)));

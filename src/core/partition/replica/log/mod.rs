@@ -130,6 +130,30 @@ impl Log {
         Ok((seq.0 + 1..=self.last().seq.0).map(Seq))
     }
 
+    /// The position after which all entries have a partition time from `time` on. Returns `None` if some of those may no longer be
+    /// retained, or if `time` is unknown.
+    pub fn position_before(&self, time: Timestamp) -> Option<Position> {
+        let time = time.known().ok()?;
+
+        // A binary search, because partition time does not decrease. Entries up to `earlier` are before `time`, unless that is the floor.
+        let mut earlier = self.floor.seq.0;
+        let mut later = self.last().seq.0 + 1;
+        while later - earlier > 1 {
+            let middle = earlier + (later - earlier) / 2;
+            if self.get(Seq(middle))?.time < time {
+                earlier = middle;
+            } else {
+                later = middle;
+            }
+        }
+
+        // The time of the entry at the floor is not retained.
+        if earlier == self.floor.seq.0 && earlier > 0 {
+            return None;
+        }
+        self.position_at(Seq(earlier))
+    }
+
     /// Unpacks the entry at `seq`, if it is retained.
     pub fn get(&self, seq: Seq) -> Option<Arc<Entry>> {
         Some(Arc::new(

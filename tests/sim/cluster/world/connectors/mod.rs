@@ -161,7 +161,7 @@ impl World {
     }
 
     /// The process of a node whose task is running.
-    fn process_of(&self, node: NodeId) -> &Process {
+    pub(super) fn process_of(&self, node: NodeId) -> &Process {
         self.machines[node.0 as usize - 1].process.as_ref().unwrap()
     }
 
