@@ -20,7 +20,7 @@ use smallvec::SmallVec;
 use super::{Source, SubscriberId};
 use crate::{
     filter::{RowFilter, Subjects},
-    partition::{Change, Entry, Log},
+    partition::{Change, Entry, IntMap, Log},
 };
 use embergrid_base::types::Seq;
 
@@ -42,8 +42,9 @@ pub(super) struct Index {
 struct Group {
     /// The filter of one of them, which hashes rows for all.
     filter: RowFilter,
-    /// Those that have read the whole log, under each of their hashes.
-    waiting: BTreeSet<(u64, SubscriberId)>,
+    /// Those that have read the whole log, under each of their hashes. No set is empty. Every write looks its rows up here,
+    /// and a hash table does that with fewer cache misses than a tree.
+    waiting: IntMap<u64, BTreeSet<SubscriberId>>,
     signatures: Signatures,
 }
 
@@ -53,15 +54,21 @@ type Hashes = Option<SmallVec<[u64; 2]>>;
 impl Index {
     /// Lets a subscriber wait for an entry that it may select.
     pub(super) fn insert(&mut self, id: SubscriberId, filter: &RowFilter) {
-        let hashes = &filter.equalities().hashes;
-        self.group(filter).waiting.extend(hashes.iter().map(|hash| (*hash, id)));
+        let group = self.group(filter);
+        for hash in &filter.equalities().hashes {
+            group.waiting.entry(*hash).or_default().insert(id);
+        }
     }
 
     /// Ends the wait of a subscriber. Its filter must be the one that it was inserted with.
     pub(super) fn remove(&mut self, id: SubscriberId, filter: &RowFilter) {
         let group = self.group(filter);
         for hash in &filter.equalities().hashes {
-            group.waiting.remove(&(*hash, id));
+            let Some(ids) = group.waiting.get_mut(hash) else { continue };
+            ids.remove(&id);
+            if ids.is_empty() {
+                group.waiting.remove(hash);
+            }
         }
     }
 
@@ -72,7 +79,7 @@ impl Index {
 
     /// All subscribers that wait. One may appear several times.
     pub(super) fn waiting(&self) -> impl Iterator<Item = SubscriberId> {
-        self.groups.values().flat_map(|group| &group.waiting).map(|(_, id)| *id)
+        self.groups.values().flat_map(|group| group.waiting.values().flatten()).copied()
     }
 
     /// Appends the waiting subscribers that may select a row of this entry. One may appear several times.
@@ -83,12 +90,11 @@ impl Index {
             *group.signatures.slot(entry.position.seq) = Some(signature(&hashes));
 
             let Some(hashes) = hashes else {
-                found.extend(group.waiting.iter().map(|(_, id)| *id));
+                found.extend(group.waiting.values().flatten());
                 continue;
             };
             for hash in hashes {
-                let matching = group.waiting.range((hash, SubscriberId(0))..);
-                found.extend(matching.take_while(|(other, _)| *other == hash).map(|(_, id)| *id));
+                found.extend(group.waiting.get(&hash).into_iter().flatten());
             }
         }
     }
@@ -122,7 +128,7 @@ impl Index {
     fn group(&mut self, filter: &RowFilter) -> &mut Group {
         self.groups.entry(filter.equalities().subjects.clone()).or_insert_with(|| Group {
             filter: filter.clone(),
-            waiting: BTreeSet::new(),
+            waiting: IntMap::default(),
             signatures: Signatures::default(),
         })
     }

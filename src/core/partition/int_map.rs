@@ -6,12 +6,12 @@ use std::{
 };
 
 /// A map by hashes or counters.
-pub(super) type IntMap<K, V> = HashMap<K, V, BuildHasherDefault<IntHasher>>;
+pub(crate) type IntMap<K, V> = HashMap<K, V, BuildHasherDefault<IntHasher>>;
 
 /// Multiplicative (Fibonacci) hashing of one integer. It spreads the low bits over the high ones, where the
 /// table takes its tags from.
 #[derive(Clone, Copy, Debug, Default)]
-pub(super) struct IntHasher(u64);
+pub(crate) struct IntHasher(u64);
 
 impl Hasher for IntHasher {
     fn finish(&self) -> u64 {

@@ -91,6 +91,7 @@ pub use upkeep::eviction::{Evicted, Eviction};
 pub use view::{Cutover, MapView, View, drift::NewLabel, memory_pool::MemoryPool, redaction::redact_error};
 pub use write::invocation::{ProcessorOutput, ProcessorTask, RowEdit};
 
+pub(crate) use int_map::IntMap;
 pub(crate) use jobs::journal::journalled;
 pub(crate) use replica::{
     packed::Packer,
