@@ -94,9 +94,12 @@ impl LinkMonitor {
             }
         }
 
+        // The others list a crashed node for one more failure timeout, but a node that starts meanwhile never does. That must not
+        // be long enough for a bad link, or the replacement of a node would take its predecessor for alive.
+        let limit_us = settings.link_fault_us.max(settings.failure_timeout_us.saturating_mul(5) / 4);
         for outages in self.outages.values_mut().filter(|outages| outages.last_down_us == now_us) {
             outages.total_us = outages.total_us.saturating_add(elapsed_us);
-            outages.is_bad = outages.total_us >= settings.link_fault_us;
+            outages.is_bad = outages.total_us >= limit_us;
         }
 
         // The others miss a stalled node, and find it again, at slightly different times. These moments must not add up to a

@@ -10,7 +10,7 @@ use crate::{
     Catalog, ClusterHealth, Command, Configuration, Health, Integrity, Inventory, NodeState, Observations,
     Step,
     invariants::check_step,
-    supervisor::{Beacon, Input, MemoryUse, NetworkLink, Reach},
+    supervisor::{Beacon, Input, MemoryUse, NetworkLink, Reach, Settings, Supervisor},
 };
 use embergrid_base::types::{Incarnation, NodeId, PartitionId};
 
@@ -157,6 +157,26 @@ fn a_node_that_stalls_again_and_again_has_no_bad_link() {
     }
     assert_eq!(network.changes_ms, [0; 0]);
     assert!(network.bench.supervisor.bad_links().is_empty());
+}
+
+#[test]
+fn a_node_that_the_others_list_only_until_its_timeout_has_no_bad_link() {
+    let mut network = Network::new(durable_cluster(3, 1, 1));
+    let patient = Settings { failure_timeout_us: 3_000_000, ..Settings::default() };
+    network.bench.supervisor = Supervisor::new(NodeId(1), patient);
+    network.bench.publish();
+
+    // This node has just started, and has never heard the third. The second has, and waits for it for three seconds.
+    network.down.insert(link(1, 3));
+    network.run(3_000);
+    assert!(network.bench.supervisor.bad_links().is_empty());
+
+    network.run(1_000);
+    assert_eq!(
+        network.bench.supervisor.bad_links(),
+        [link(1, 3)].into(),
+        "the third has not crashed after all"
+    );
 }
 
 #[test]
