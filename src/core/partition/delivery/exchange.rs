@@ -115,6 +115,15 @@ pub struct Announcement {
     pub event: Vec<u8>,
 }
 
+impl Announcement {
+    /// Whether it may be of the event of its row with this number. A later announcement of the same primary is of a row that was
+    /// removed and written again. That of a later primary may be a retry, which is void if the first attempt commits after all.
+    pub(super) fn may_be(&self, number: Position) -> bool {
+        self.earliest <= number
+            || (self.earliest.generation == number.generation && self.tenure > number.epoch)
+    }
+}
+
 /// Events of one map, from one partition for another.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Delivery {

@@ -5,7 +5,7 @@ use std::{cmp::Ordering, collections::BTreeMap};
 use bytes::Bytes;
 use embergrid_base::{
     mutant::Mutant,
-    types::{Key, MapId, PartitionId, Position, Seq, Timestamp},
+    types::{Key, MapId, PartitionId, Seq, Timestamp},
 };
 use hashbrown::HashTable;
 use smallvec::SmallVec;
@@ -142,7 +142,8 @@ impl PendingEvents {
             return;
         };
         let (row, number) = (delivered.row(), delivered.number());
-        let is_announced = |pending: &PendingEvent| pending.awaits(source, row) && pending.may_be(number);
+        let is_announced =
+            |pending: &PendingEvent| pending.awaits(source, row) && pending.announcement.may_be(number);
         if let Some(at) = entity.events.iter().position(is_announced) {
             if entity.events[at].announcement.event == event {
                 entity.events[at].folded_by = Some(seq);
@@ -311,13 +312,6 @@ impl PendingEvent {
     /// Whether it waits for the delivery of this row.
     fn awaits(&self, source: PartitionId, row: RowId) -> bool {
         self.announcement.row == row && self.source == source && self.folded_by.is_none()
-    }
-
-    /// Whether it may be the event of its row with this number. A later announcement of the same primary is of a row that was removed
-    /// and written again. That of a later primary may be a retry, which is void if the first attempt commits after all.
-    fn may_be(&self, number: Position) -> bool {
-        let Announcement { earliest, tenure, .. } = self.announcement;
-        earliest <= number || (earliest.generation == number.generation && tenure > number.epoch)
     }
 
     /// About how many bytes it takes if it is the only event of this entity.

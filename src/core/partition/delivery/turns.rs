@@ -119,7 +119,7 @@ impl Turns {
                 && read
                     .announcement
                     .as_ref()
-                    .is_some_and(|event| event.row == row && event.earliest <= delivered.number())
+                    .is_some_and(|event| event.row == row && event.may_be(delivered.number()))
             {
                 self.bytes -= arrival.size() - Arrival::Skip.size();
                 *arrival = Arrival::Skip;

@@ -35,6 +35,31 @@ fn held_reads_are_answered_together_when_the_first_arrives() {
 }
 
 #[test]
+fn the_held_retry_of_a_later_primary_is_void_once_the_first_attempt_is_delivered() {
+    let mut map = Payments::new(&[ROLLING, SALES]);
+    let [a, b] = map.batch([("a1", "s"), ("b1", "s")]);
+    map.request(b);
+
+    // A later primary has taken the same row in another batch, and has then failed.
+    let [Exchange::Read(read)] = &map.sent[..] else { panic!("{:?}", map.sent) };
+    let mut retry = read.clone();
+    let announcement = retry.announcement.as_mut().unwrap();
+    announcement.tenure.0 += 1;
+    announcement.earliest.epoch.0 += 1;
+    let turn = retry.turn.as_mut().unwrap();
+    turn.batch += 1;
+    let mut turn_before = *turn;
+    turn_before.rank -= 1;
+    map.sent.push(Exchange::Read(retry));
+
+    map.request(a);
+    assert_eq!(map.settle(), ["a1 n=0 sales=0", "b1 n=0 sales=1"]);
+    map.sent.push(Exchange::Skip(turn_before));
+    map.settle();
+    assert_eq!(map.pay("c1", &[]), ["c1 n=0 sales=2"]);
+}
+
+#[test]
 fn a_row_that_is_no_event_skips_its_turn() {
     let mut map = Payments::new(&[ROLLING, SALES]);
     map.pay("a1", &[]);
