@@ -92,6 +92,15 @@ async fn features_come_from_columns_parameters_lookups_and_expressions() {
     let whole = "SELECT abs(dot(predict('breast-cancer', 'probabilities'), [1, 1]) - 1) < 1e-6 AS same";
     assert_eq!(rows(&client, given(whole)).await, same);
 
+    // The lookup `mean` gives the feature `mean_area`, although no placeholder names it.
+    let means = "format = 1\nmap = 'means'\nkey = { name = 'id', type = 'i64' }\ncolumns = [{ name = 'area', type = 'f64' }]";
+    client.create_map("means", Some(means)).await.unwrap();
+    client.map("means").await.unwrap().set(1, &json!({"area": patient["mean_area"]})).await.unwrap();
+    let others = numbers().filter(|(name, _)| *name != "mean_area");
+    let implicit = others.fold(Sql::new(&is_stored), |sql, (name, value)| sql.bind(name, value));
+    let implicit = implicit.lookup("it", "screening", *id).lookup("mean", "means", 1);
+    assert_eq!(rows(&client, implicit).await, same);
+
     let from = |list: &str| Sql::new(format!("SELECT {list} FROM screening"));
     let null_in_one_row = format!("{RISK}, mean_area => CASE WHEN __key <> {id} THEN mean_area END)");
     let cases: [(Statement, _, _); 9] = [

@@ -6,7 +6,7 @@ use super::{
     pinned::PinnedModel,
     scanner::{CompiledScan, Scanner, schema_id},
     select::{SelectScanner, SelectSpec},
-    sql::{CALL, SqlQuery},
+    sql::{CALL, RowLookup, SqlQuery},
 };
 use crate::{Caller, Service, offload::offload};
 use embergrid_base::{
@@ -93,6 +93,32 @@ impl PreparedSelect {
     }
 }
 
+/// The parameters that a statement may read from its lookups.
+///
+/// `predict` also reads a parameter without a placeholder, if a feature of its model has that name. Only the compiler knows which
+/// model that is, and it needs the values first. So the features of all models count.
+fn used_parameters(
+    text: &str,
+    parsed: &ParsedSelect,
+    lookups: &[RowLookup],
+    catalog: &Catalog,
+) -> BTreeSet<String> {
+    if lookups.is_empty() {
+        return BTreeSet::new();
+    }
+
+    let mut used = parsed.parameters.clone();
+    if text.to_ascii_lowercase().contains("predict") {
+        let versions = catalog.models().values().flat_map(|model| model.versions().values());
+        for feature in versions.flat_map(|version| &version.inputs).flat_map(|input| &input.features) {
+            if lookups.iter().any(|lookup| feature.starts_with(&lookup.name)) {
+                used.insert(feature.clone());
+            }
+        }
+    }
+    used
+}
+
 impl Service {
     /// Compiles a `SELECT` over `map`, which the caller may read.
     pub(super) async fn prepare_select(
@@ -105,21 +131,17 @@ impl Service {
         // The looked-up values count here until the scan reserves the memory of its plan.
         let memory =
             self.grid.budget().reservation(Owner::Queries, caller.tenant()).with_allowance(FREE_BYTES);
+        let catalog = self.grid.catalog();
+        let used = used_parameters(&statement, &parsed, &lookups, &catalog);
         let arguments = Arguments {
-            parameters: self.with_lookups(caller, parameters, &lookups, &parsed.parameters, &memory).await?,
+            parameters: self.with_lookups(caller, parameters, &lookups, &used, &memory).await?,
             now: self.grid.cluster_time(),
             began_under: map.as_ref().and_then(|map| schema_id(&map.map)),
             predicted: Vec::new(),
         };
         let (grid, spec) = (self.grid.clone(), SelectSpec { statement, arguments, models: Vec::new() });
-        let mut compilation = Box::new(Compilation {
-            catalog: grid.catalog(),
-            grid,
-            caller: caller.clone(),
-            parsed,
-            map,
-            spec,
-        });
+        let mut compilation =
+            Box::new(Compilation { catalog, grid, caller: caller.clone(), parsed, map, spec });
         loop {
             match offload(SelectScanner::compile_bytes(&compilation.spec), move || compilation.next_stage())
                 .await?
