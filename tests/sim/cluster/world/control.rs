@@ -290,8 +290,10 @@ impl World {
             }
         }
         if let Some(before) = before.filter(|before| *before != leader) {
-            // It learns so from the new leader, if it hears it.
-            let hears = self.network.connects(before.into(), leader.into());
+            // The old leader learns so from the new one, or from the first voter that answers its heartbeat
+            // with the new term. A storm leaves out the second way, so that stale leaders live longer.
+            let hears_a_voter = self.is_calm && self.leads(before);
+            let hears = hears_a_voter || self.network.connects(before.into(), leader.into());
             let delay_us = self.dice.between(1_000, if hears { 50_000 } else { 8_000_000 });
             self.within_after(before, delay_us, Inner::Deposed);
         }
