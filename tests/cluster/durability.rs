@@ -62,7 +62,7 @@ async fn check_resumes(map: &Map, from: Option<String>, rounds: i64) {
     while (seen.len() as i64) < 5 * rounds * CARDS {
         let event = soon(events.next()).await.unwrap();
         assert!(
-            event.kind == EventKind::Bookmark
+            matches!(event.kind, EventKind::Bookmark | EventKind::Unavailable)
                 || (event.kind == EventKind::Added && seen.insert(event.key.clone())),
             "{event:?}"
         );

@@ -62,7 +62,7 @@ async fn a_subscription_goes_on_after_its_connection_broke() {
     let mut keys = Vec::new();
     while keys.len() < 50 {
         let event = events.next().await.unwrap();
-        if event.kind != EventKind::Bookmark {
+        if !matches!(event.kind, EventKind::Bookmark | EventKind::Unavailable) {
             assert_eq!(event.kind, EventKind::Added);
             keys.extend(event.key);
         }

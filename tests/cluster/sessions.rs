@@ -155,7 +155,7 @@ async fn calls_and_subscriptions_go_on_at_another_node() {
     let mut keys = Vec::new();
     while keys.len() < 50 {
         let event = soon(events.next()).await.unwrap();
-        if event.kind != EventKind::Bookmark {
+        if !matches!(event.kind, EventKind::Bookmark | EventKind::Unavailable) {
             assert_eq!(event.kind, EventKind::Added);
             keys.extend(event.key);
         }

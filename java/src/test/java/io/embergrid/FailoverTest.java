@@ -82,6 +82,10 @@ class FailoverTest {
         long[] last = new long[KEYS];
         for (int count = 0; count < INCREMENTS; count++) {
             Event event = changes.poll(Node.PATIENCE).orElseThrow();
+            // A slow failover is reported, and the changes follow afterwards.
+            while (event.kind() == Event.Kind.UNAVAILABLE) {
+                event = changes.poll(Node.PATIENCE).orElseThrow();
+            }
             assertEquals(Event.Kind.UPDATED, event.kind());
             Row row = event.row().orElseThrow();
             assertEquals(++last[(int) row.key().asLong()], row.get("n", long.class));
