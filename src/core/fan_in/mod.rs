@@ -56,8 +56,8 @@ pub enum Input {
     Disconnected(NodeId, Error),
     /// The interval between two heartbeats has passed.
     ///
-    /// It must queue behind the deliveries that have arrived, and at most one may be queued. A subscriber that reads slowly
-    /// then does not take its own backlog for silence.
+    /// A check must queue behind the deliveries that have arrived, and at most one may be queued. A subscriber that reads
+    /// slowly then does not take its own backlog for silence.
     Check,
 }
 

@@ -1,6 +1,6 @@
 //! Detects the parts of a subscription that hear nothing from their primaries.
 //!
-//! It counts checks and reads no clock. A check comes as often as a heartbeat, which on a node is once a second.
+//! The watchdog counts checks and reads no clock. A check comes as often as a heartbeat, which on a node is once a second.
 
 use std::{collections::BTreeMap, mem};
 

@@ -42,8 +42,8 @@ pub(super) struct Index {
 struct Group {
     /// The filter of one of them, which hashes rows for all.
     filter: RowFilter,
-    /// Those that have read the whole log, under each of their hashes. No set is empty. Every write looks its rows up here,
-    /// and a hash table does that with fewer cache misses than a tree.
+    /// The subscribers that have read the whole log, under each of their hashes. No set is empty. Every write looks its rows
+    /// up here, and a hash table does that with fewer cache misses than a tree.
     waiting: IntMap<u64, BTreeSet<SubscriberId>>,
     signatures: Signatures,
 }

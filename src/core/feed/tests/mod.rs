@@ -57,8 +57,15 @@ impl Stream {
     fn bookmark(&mut self) -> Vec<String> {
         let mut effects = Vec::new();
         let progress = self.feed.heartbeat(&mut effects);
-        let shared = progress.bookmark.filter(|_| !progress.behind.contains(&ME));
-        effects.iter().map(line).chain(shared.map(|at| format!("at {}", at.seq))).collect()
+
+        let mut lines: Vec<String> = effects.iter().map(line).collect();
+        // The shared bookmark does not hold for a subscriber that is behind.
+        if let Some(at) = progress.bookmark
+            && !progress.behind.contains(&ME)
+        {
+            lines.push(format!("at {}", at.seq));
+        }
+        lines
     }
 
     fn has_work(&self) -> bool {
