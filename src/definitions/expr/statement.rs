@@ -44,6 +44,8 @@ pub struct ParsedSelect {
     pub map: Option<String>,
     /// The names of the parameters that it uses.
     pub parameters: BTreeSet<String>,
+    /// Whether it calls `predict`, which also reads the parameters that are named like its model's features.
+    pub calls_predict: bool,
     alias: Option<String>,
     pub(super) is_distinct: bool,
     pub(super) items: Vec<Item>,
@@ -166,6 +168,7 @@ impl Clauses<'_> {
         Ok(ParsedSelect {
             map,
             parameters,
+            calls_predict: self.has_called("predict"),
             alias,
             is_distinct,
             items,
@@ -185,6 +188,20 @@ impl Clauses<'_> {
             _ => None,
         };
         (0..self.0.index()).filter_map(name).collect()
+    }
+
+    /// Whether a call of this function has been read so far.
+    fn has_called(&self, function: &str) -> bool {
+        let mut follows_name = false;
+        for at in 0..self.0.index() {
+            match &self.0.token_at(at).token {
+                Token::Whitespace(_) => {}
+                Token::LParen if follows_name => return true,
+                Token::Word(word) => follows_name = word.value.eq_ignore_ascii_case(function),
+                _ => follows_name = false,
+            }
+        }
+        false
     }
 
     fn item(&mut self) -> Result<Item> {

@@ -95,20 +95,15 @@ impl PreparedSelect {
 
 /// The parameters that a statement may read from its lookups.
 ///
-/// `predict` also reads a parameter without a placeholder, if a feature of its model has that name. Only the compiler knows which
-/// model that is, and it needs the values first. So the features of all models count.
-fn used_parameters(
-    text: &str,
-    parsed: &ParsedSelect,
-    lookups: &[RowLookup],
-    catalog: &Catalog,
-) -> BTreeSet<String> {
+/// `predict` also reads a parameter without a placeholder, if a feature of its model has that name. The name of the model
+/// may itself be a looked-up value, so the features of all models count.
+fn used_parameters(parsed: &ParsedSelect, lookups: &[RowLookup], catalog: &Catalog) -> BTreeSet<String> {
     if lookups.is_empty() {
         return BTreeSet::new();
     }
 
     let mut used = parsed.parameters.clone();
-    if text.to_ascii_lowercase().contains("predict") {
+    if parsed.calls_predict {
         let versions = catalog.models().values().flat_map(|model| model.versions().values());
         for feature in versions.flat_map(|version| &version.inputs).flat_map(|input| &input.features) {
             if lookups.iter().any(|lookup| feature.starts_with(&lookup.name)) {
@@ -132,7 +127,7 @@ impl Service {
         let memory =
             self.grid.budget().reservation(Owner::Queries, caller.tenant()).with_allowance(FREE_BYTES);
         let catalog = self.grid.catalog();
-        let used = used_parameters(&statement, &parsed, &lookups, &catalog);
+        let used = used_parameters(&parsed, &lookups, &catalog);
         let arguments = Arguments {
             parameters: self.with_lookups(caller, parameters, &lookups, &used, &memory).await?,
             now: self.grid.cluster_time(),
