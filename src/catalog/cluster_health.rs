@@ -40,7 +40,7 @@ pub enum NodeState {
     Drained,
     /// Its disk is full or hangs: other nodes take over its partitions until the disk recovers.
     DiskFault,
-    /// It cannot reach some live nodes: other nodes take over its partitions until its links work again.
+    /// The node cannot reach some live nodes. Other nodes take over its partitions until its links work again.
     LinkFault,
     /// It has stopped for a planned restart, and the cluster waits for it.
     Restarting,

@@ -72,11 +72,12 @@ pub enum Command {
         /// The incarnation that sends the command.
         incarnation: Incarnation,
     },
-    /// Drains a node because of bad network links, or ends that drain. It stays up, and leaves no in-sync set by this command.
+    /// Drains a node because of bad network links, or ends that drain. The node stays up, and this command removes it from no
+    /// in-sync set.
     SetLinkFault {
         /// The node.
         node: NodeId,
-        /// Its present incarnation.
+        /// The node's present incarnation.
         incarnation: Incarnation,
         /// The nodes that it cannot reach. An empty set ends the drain.
         cut_from: BTreeSet<NodeId>,

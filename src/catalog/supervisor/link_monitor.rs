@@ -26,7 +26,7 @@ impl NetworkLink {
         NetworkLink([one.min(other), one.max(other)])
     }
 
-    /// Its two nodes.
+    /// The two nodes that this link connects.
     pub fn ends(self) -> [NodeId; 2] {
         self.0
     }
