@@ -15,7 +15,7 @@ use super::{
     row_text,
 };
 use embergrid_base::types::{Class, Error, Key};
-use embergrid_client::{Event, EventKind};
+use embergrid_client::{Event, EventKind, Subscription};
 use embergrid_service::row_json::{Change, Keyed, Old, Stored, keyed};
 
 /// The time allowed for printing the last event at shutdown. Without a limit, a write to an unread pipe would
@@ -51,7 +51,7 @@ pub(super) struct Subscribe {
     /// Stop after this many row events; markers are not counted.
     #[arg(long, value_name = "N")]
     limit: Option<u64>,
-    /// Stop after this many seconds.
+    /// Stop this many seconds after the subscription has opened.
     #[arg(long, value_name = "SECONDS")]
     timeout: Option<f64>,
 }
@@ -67,7 +67,14 @@ impl Subscribe {
             Some(Ok(timeout)) => timeout,
             None => Duration::MAX,
         };
+
+        // The timeout begins once the subscription is open. Otherwise it could hide a failure to open.
         let mut interrupt = Interrupt::listen()?;
+        let events = tokio::select! {
+            opened = self.open(env) => opened?,
+            () = interrupt.wait() => return Ok(()),
+        };
+
         let (ended, end) = oneshot::channel();
         tokio::spawn(async move {
             tokio::select! {
@@ -79,14 +86,15 @@ impl Subscribe {
             sleep(LAST_EVENT).await;
             std::process::exit(0);
         });
+
         // A signal or timeout is the normal end of a subscription, not a failure.
         tokio::select! {
-            done = self.print(env) => done,
+            done = self.print(env, events) => done,
             _ = end => Ok(()),
         }
     }
 
-    async fn print(&self, env: &CommandEnv) -> Result {
+    async fn open(&self, env: &CommandEnv) -> Result<Subscription> {
         let predicate = self.predicate.as_deref().map(|text| self.params.sql(text)).transpose()?;
         let map = env.map(&self.map).await?;
         let what = embergrid_client::Subscribe {
@@ -97,7 +105,10 @@ impl Subscribe {
             token_each: env.output.json(),
             max_outage: Some(WARN_AFTER),
         };
-        let mut events = map.subscribe(what).await?;
+        Ok(map.subscribe(what).await?)
+    }
+
+    async fn print(&self, env: &CommandEnv, mut events: Subscription) -> Result {
         let mut left = self.limit.unwrap_or(u64::MAX);
         while left > 0 {
             let event = match events.next().await {

@@ -174,6 +174,9 @@ fn a_subscription_goes_on_from_its_token() {
         (&json!("added"), &json!("c"))
     );
     assert_eq!(node.run(&["subscribe", "notes", "--timeout", "0"]).code, Some(0));
+
+    // The timeout does not hide a failure to open the subscription.
+    assert_eq!(node.run(&["subscribe", "missing", "--timeout", "0"]).refusal(1)["class"], "not_found");
 }
 
 #[test]
