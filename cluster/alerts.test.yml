@@ -50,6 +50,24 @@ tests:
               description: >-
                 They are served, but the next failure may lose rows. A node is missing, or none has capacity for another copy.
 
+  - name: the link between two nodes fails for five minutes
+    interval: 15s
+    input_series:
+      - { series: 'embergrid_bad_links{job="grid", instance="a"}', values: 0x3 1x19 0x20 }
+      - { series: 'embergrid_bad_links{job="grid", instance="b"}', values: 0x3 1x19 0x20 }
+    alert_rule_test:
+      - { eval_time: 90s, alertname: EmbergridBadLink, exp_alerts: [] }
+      - eval_time: 3m
+        alertname: EmbergridBadLink
+        exp_alerts:
+          - exp_labels: { job: grid, severity: warning }
+            exp_annotations:
+              summary: some nodes cannot reach each other
+              description: >-
+                The cluster drains one end of each such link until it works again. `embergrid cluster status` names the links. Check the
+                firewalls and routes between their peer ports.
+      - { eval_time: 7m, alertname: EmbergridBadLink, exp_alerts: [] }
+
   - name: two of three nodes die, and the third tells so
     interval: 15s
     input_series:

@@ -49,6 +49,16 @@ groups:
             Another node does not reach it. Start it again: it gets its copies from the others. One that is drained before it is
             stopped raises no alert, nor does one whose restart the cluster waits for.
 
+      - alert: EmbergridBadLink
+        expr: max by (job) (embergrid_bad_links) > 0
+        for: 1m
+        labels: { severity: warning }
+        annotations:
+          summary: some nodes cannot reach each other
+          description: >-
+            The cluster drains one end of each such link until it works again. `embergrid cluster status` names the links. Check the
+            firewalls and routes between their peer ports.
+
       - alert: EmbergridNoControlLeader
         expr: embergrid_control_leader == 0
         for: 30s

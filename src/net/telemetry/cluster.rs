@@ -17,6 +17,8 @@ pub struct ClusterState<'a> {
     pub partitions: Vec<(&'static str, usize)>,
     /// Each node with its name, and whether it is up. Nodes that have left, or that restart as planned, are left out.
     pub nodes: Vec<(NodeId, &'a str, bool)>,
+    /// The number of network links between live nodes that are down or unstable.
+    pub bad_links: usize,
     /// Whether the control group has a leader with a quorum.
     pub has_leader: bool,
     /// The number of voters, and of those that are up.
@@ -38,6 +40,7 @@ pub struct ClusterState<'a> {
 pub(super) struct Cluster {
     partitions: Family<Gauge>,
     nodes: Family<Gauge>,
+    bad_links: Family<Gauge>,
     leader: Family<Gauge>,
     voters: Family<Gauge>,
     diverged: Family<Gauge>,
@@ -64,6 +67,12 @@ impl Cluster {
                 "embergrid_node_up",
                 "1 for each node that this one reaches, 0 for each that is down; none for those that have left or are restarting as planned.",
                 &["node", "name"],
+                Gauge::default,
+            ),
+            bad_links: Family::new(
+                "embergrid_bad_links",
+                "Network links between live nodes that are down or unstable. `embergrid cluster status` names them.",
+                &[],
                 Gauge::default,
             ),
             diverged: Family::new(
@@ -115,6 +124,7 @@ impl Cluster {
         for (node, name, is_up) in &state.nodes {
             self.nodes.with(&[&node.to_string(), name]).set(u64::from(*is_up));
         }
+        self.bad_links.with(&[]).set(state.bad_links as u64);
         self.diverged.with(&[]).set(state.diverged as u64);
         self.time_known.with(&[]).set(u64::from(state.clock_skew_ms.is_some()));
         self.clock_skew.with(&[]).set(state.clock_skew_ms.unwrap_or(0).div_ceil(1_000));
@@ -130,6 +140,7 @@ impl Cluster {
     pub(super) fn write(&self, out: &mut String) -> fmt::Result {
         self.partitions.write(out)?;
         self.nodes.write(out)?;
+        self.bad_links.write(out)?;
         self.diverged.write(out)?;
         self.time_known.write(out)?;
         self.clock_skew.write(out)?;

@@ -340,6 +340,7 @@ mod tests {
         let state = |nodes| ClusterState {
             partitions: vec![("healthy", 7), ("lost", 2)],
             nodes,
+            bad_links: 1,
             votes: (3, 2),
             has_leader: true,
             diverged: 0,
@@ -354,6 +355,7 @@ mod tests {
             "embergrid_partitions{health=\"lost\"} 2",
             "embergrid_node_up{node=\"000000000000000a\",name=\"a\"} 1",
             "embergrid_node_up{node=\"000000000000000b\",name=\"b\"} 0",
+            "embergrid_bad_links 1",
             "embergrid_control_leader 1",
             "embergrid_clock_skew_seconds 3",
         ] {

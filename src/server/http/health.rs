@@ -272,6 +272,7 @@ fn measure(grid: &Grid) {
     grid.metrics().observe_cluster(&ClusterState {
         partitions: Health::ALL.iter().map(|of| (of.name(), health.count(*of))).collect(),
         nodes: present.map(|node| (node.id, node.name.as_str(), health.node(node.id).is_up())).collect(),
+        bad_links: health.bad_links().len(),
         has_leader: grid.leader().is_some(),
         votes: health.votes(),
         diverged: catalog.diverged().values().sum(),
