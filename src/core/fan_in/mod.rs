@@ -123,7 +123,7 @@ pub struct FanIn {
     watchdog: Watchdog,
     loans: Loans,
     /// A position has advanced without an event since the subscriber last got a token.
-    has_moved: bool,
+    has_newer_token: bool,
     overruns: u64,
     notices: VecDeque<Notice>,
     requests: Vec<(NodeId, PartitionId, Request)>,
@@ -147,7 +147,7 @@ impl FanIn {
             backoff: RETRY,
             watchdog: Watchdog::new(all),
             loans: Loans::default(),
-            has_moved: false,
+            has_newer_token: false,
             overruns: 0,
             notices: VecDeque::new(),
             requests: Vec::new(),
@@ -175,7 +175,9 @@ impl FanIn {
                 if !parts.is_empty() {
                     check_transient(error)?;
                 }
-                parts.iter().for_each(|partition| self.close(partition));
+                for partition in parts.iter() {
+                    self.close(partition);
+                }
             }
             Input::Check => self.check(),
         }
@@ -245,7 +247,7 @@ impl FanIn {
 
     /// Records that the subscriber has got the present positions, so that no bookmark repeats them.
     pub fn note_token(&mut self) {
-        self.has_moved = false;
+        self.has_newer_token = false;
     }
 
     /// The partitions that have been reported as [unavailable](Notice::Unavailable), and have not been heard since.
@@ -292,13 +294,17 @@ impl FanIn {
     fn check(&mut self) {
         let verdict = self.watchdog.check();
         if !Mutant::KeepsSilentParts.is_on() {
-            verdict.reopen.into_iter().for_each(|partition| self.close(partition));
+            for partition in verdict.reopen {
+                self.close(partition);
+            }
         }
-        self.notices.extend(verdict.report.into_iter().map(|partition| Notice::Unavailable { partition }));
+        for partition in verdict.report {
+            self.notices.push_back(Notice::Unavailable { partition });
+        }
 
         // One bookmark covers all heartbeats since the last check.
-        if self.has_moved && self.is_complete() {
-            self.has_moved = false;
+        if self.has_newer_token && self.is_complete() {
+            self.has_newer_token = false;
             self.notices.push_back(Notice::Bookmark);
         }
     }
@@ -319,7 +325,7 @@ impl FanIn {
             let part = &mut self.parts[usize::from(partition.0)];
             if part.is_open_at(node) && part.position().is_some_and(|known| known != *position) {
                 part.progress = Progress::At(*position);
-                self.has_moved = true;
+                self.has_newer_token = true;
             }
         }
     }
@@ -337,10 +343,9 @@ impl FanIn {
         let known = part.position();
         self.watchdog.heard(partition);
 
+        // The part's own credits go back when the feed asks for them.
         let own_credits = self.loans.repay(partition, message.cost());
-        if own_credits > 0 {
-            self.request(partition, Request::Credit(own_credits));
-        }
+        part.used_credits = part.used_credits.saturating_add(own_credits);
 
         match message {
             Message::Snapshot { events } => {
@@ -368,14 +373,21 @@ impl FanIn {
                 } else if known.is_none() {
                     self.notify_if_complete();
                 } else {
-                    self.has_moved = true;
+                    self.has_newer_token = true;
                 }
             }
             Message::Overrun => {
-                self.overruns += u64::from(known.is_some());
+                // A part whose snapshot was unfinished has not missed any change.
+                if known.is_some() {
+                    self.overruns += 1;
+                }
                 self.is_in_snapshot = true;
                 self.set_progress(partition, Progress::Beginning(Start::Snapshot));
                 self.notices.push_back(Notice::Overrun { partition });
+            }
+            Message::CreditsWanted => {
+                let credits = mem::take(&mut self.parts[usize::from(partition.0)].used_credits);
+                self.request(partition, Request::Credit(credits));
             }
             Message::Blocked { credits } => self.loans.request(partition, credits),
             Message::Opened { .. } | Message::Unused { .. } => {}
@@ -385,9 +397,14 @@ impl FanIn {
 
     fn set_progress(&mut self, partition: PartitionId, progress: Progress) {
         let part = &mut self.parts[usize::from(partition.0)];
-        self.incomplete -= usize::from(part.position().is_none());
+        let before = part.position();
         part.set_progress(progress);
-        self.incomplete += usize::from(part.position().is_none());
+
+        match (before, part.position()) {
+            (None, Some(_)) => self.incomplete -= 1,
+            (Some(_), None) => self.incomplete += 1,
+            (None, None) | (Some(_), Some(_)) => {}
+        }
     }
 
     /// Once the last part has got a position, tells the subscriber, which can resume from then on.
@@ -395,7 +412,7 @@ impl FanIn {
         if !self.is_complete() {
             return;
         }
-        self.has_moved = false;
+        self.has_newer_token = false;
         let notice = if mem::take(&mut self.is_in_snapshot) { Notice::SnapshotEnd } else { Notice::Bookmark };
         self.notices.push_back(notice);
     }

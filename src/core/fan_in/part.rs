@@ -9,6 +9,8 @@ use embergrid_base::types::{NodeId, Position, Timestamp};
 pub(super) struct Part {
     pub(super) progress: Progress,
     pub(super) first_position: Option<Position>,
+    /// The part's own credits that messages have used, and that it has not returned yet.
+    pub(super) used_credits: u32,
     /// The start in place of the original one, if the first attempt fails.
     late_start: Option<Start>,
     source: Source,
@@ -44,8 +46,14 @@ impl Part {
         let late_start = if has_rows { None } else { Some(Start::Since(now)) };
 
         let progress = Progress::Beginning(start);
-        let mut part =
-            Part { progress, first_position: None, late_start, source: Source::Closed, attempt: 0 };
+        let mut part = Part {
+            progress,
+            first_position: None,
+            used_credits: 0,
+            late_start,
+            source: Source::Closed,
+            attempt: 0,
+        };
         if let Start::After(position) = start {
             part.set_progress(Progress::At(position));
         }
@@ -90,6 +98,7 @@ impl Part {
     pub(super) fn open(&mut self, node: NodeId) -> Request {
         self.source = Source::Opening(node);
         self.attempt = self.attempt.wrapping_add(1);
+        self.used_credits = 0;
 
         let start = match self.progress {
             Progress::Beginning(start) => start,

@@ -196,10 +196,33 @@ fn the_messages_of_an_earlier_attempt_are_ignored() {
     let changes = || Message::Changes { after: at(5), upto: at(6), events: row() };
     bench.message(A, FIRST, Message::Opened { attempt: 1 });
     assert_eq!(bench.message(A, FIRST, changes()), []);
+    bench.message(A, FIRST, Message::CreditsWanted);
     assert_eq!(bench.requests(), [], "they earn no credits");
 
     bench.message(A, FIRST, Message::Opened { attempt: 2 });
     assert_eq!(bench.message(A, FIRST, changes()).len(), 1);
+    bench.message(A, FIRST, Message::CreditsWanted);
+    assert_eq!(bench.requests(), [(A, FIRST, Request::Credit(1))]);
+}
+
+#[test]
+fn credits_go_back_when_the_feed_asks_and_only_to_the_attempt_that_spent_them() {
+    let mut bench = Bench::open(Start::After(at(5)));
+    let change = |seq| Message::Changes { after: at(seq - 1), upto: at(seq), events: row() };
+
+    bench.message(A, FIRST, change(6));
+    bench.message(A, FIRST, change(7));
+    assert_eq!(bench.requests(), []);
+    bench.message(A, FIRST, Message::CreditsWanted);
+    assert_eq!(bench.requests(), [(A, FIRST, Request::Credit(2))]);
+
+    // The next attempt begins with a whole window.
+    bench.message(A, FIRST, change(8));
+    bench.input(Input::Disconnected(A, Error::unavailable("down")));
+    bench.requests();
+    bench.message(A, FIRST, Message::Opened { attempt: 2 });
+    bench.message(A, FIRST, change(9));
+    bench.message(A, FIRST, Message::CreditsWanted);
     assert_eq!(bench.requests(), [(A, FIRST, Request::Credit(1))]);
 }
 

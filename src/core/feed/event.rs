@@ -128,6 +128,8 @@ pub enum Message {
     },
     /// The log no longer reaches back to the subscriber's position: changes were missed. A snapshot follows.
     Overrun,
+    /// Asks the subscriber to return the credits of all earlier messages. The feed does not ask again before it has got them.
+    CreditsWanted,
     /// The next row or entry costs more than all credits of the subscriber. It is sent when it gets these in addition.
     Blocked {
         /// The credits that are missing.
@@ -149,6 +151,7 @@ impl Message {
             Message::Opened { .. }
             | Message::SnapshotEnd { .. }
             | Message::Overrun
+            | Message::CreditsWanted
             | Message::Blocked { .. } => 0,
         }
     }

@@ -219,6 +219,11 @@ impl Feed {
             Input::Credit { id, credits } => {
                 if let Some(subscriber) = self.subscribers.get_mut(&id) {
                     subscriber.credit(credits);
+
+                    // It may have used more credits while these were on their way.
+                    if let Some(message) = subscriber.ask_for_credits() {
+                        effects.push(Effect::Deliver { to: id, message });
+                    }
                     self.resume(id);
                 }
             }

@@ -18,6 +18,10 @@ use embergrid_base::{
     types::{Error, Position},
 };
 
+/// A subscriber is asked to return its credits once it has used one in so many of them. Returning them for each message would
+/// cost as much as the delivery. Waiting until they run out would stall the events for a round trip.
+const RETURN_DIVISOR: u32 = 4;
+
 /// One subscriber of one partition.
 #[derive(Debug)]
 pub(super) struct Subscriber {
@@ -26,8 +30,10 @@ pub(super) struct Subscriber {
     pub(super) state: State,
     /// Its remaining credits, see [`Event::cost`](super::Event::cost).
     credits: u32,
-    /// The credits with which it began: it has them all again once it has read everything.
+    /// The credits with which it began: it has them all again once it has returned those of all messages.
     window: u32,
+    /// It has been asked to return credits, and has given none since.
+    is_asked: bool,
     /// The next row or entry has cost more than its credits, and it has given none since.
     is_blocked: bool,
     /// The credits beyond its window that it was asked for, less those spent since.
@@ -103,6 +109,7 @@ impl Subscriber {
             state: State::Ready,
             credits,
             window: credits,
+            is_asked: false,
             is_blocked: false,
             borrowed: 0,
             phase,
@@ -113,7 +120,22 @@ impl Subscriber {
 
     pub(super) fn credit(&mut self, credits: u32) {
         self.credits = self.credits.saturating_add(credits);
+        self.is_asked = false;
         self.is_blocked = false;
+    }
+
+    /// Asks for the used credits, if they are many or the next event needs them.
+    ///
+    /// Only one request is outstanding at a time, and none while a loan is. So any credit that arrives answers it.
+    pub(super) fn ask_for_credits(&mut self) -> Option<Message> {
+        let used = self.window.saturating_sub(self.credits);
+        let is_needed = self.is_blocked || used >= self.window / RETURN_DIVISOR;
+        if used == 0 || !is_needed || self.is_asked {
+            return None;
+        }
+
+        self.is_asked = true;
+        Some(Message::CreditsWanted)
     }
 
     /// The position that it was told last; `None` until its snapshot is complete.
@@ -169,6 +191,8 @@ impl Subscriber {
                 }
             }
         }
+        served.messages.extend(self.ask_for_credits());
+
         // A subscriber that reads nothing would keep a page in every partition.
         if let Some(backlog) = self.backlog.as_mut().filter(|_| !served.is_interrupted) {
             backlog.drop_page();

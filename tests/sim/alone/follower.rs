@@ -77,7 +77,10 @@ impl Follower {
                 self.place = Some(*at);
                 return self.compare(*at, history);
             }
-            Message::Opened { .. } | Message::Blocked { .. } | Message::Unused { .. } => {}
+            Message::Opened { .. }
+            | Message::CreditsWanted
+            | Message::Blocked { .. }
+            | Message::Unused { .. } => {}
             Message::Changes { after, upto, events } => {
                 ensure(self.place == Some(*after), || {
                     format!("a gap: at {:?}, told {message:?}", self.place)

@@ -24,6 +24,8 @@ struct Stream {
     feed: Feed,
     /// The budget of each turn.
     steps: u64,
+    /// The number of times that the feed has asked for credits. These messages are not among the returned lines.
+    credit_requests: usize,
 }
 
 impl Stream {
@@ -32,7 +34,7 @@ impl Stream {
     }
 
     fn of(limits: Limits) -> Self {
-        Stream { bench: Bench::of(1, limits), feed: Feed::default(), steps: u64::MAX }
+        Stream { bench: Bench::of(1, limits), feed: Feed::default(), steps: u64::MAX, credit_requests: 0 }
     }
 
     fn subscribe(&mut self, map: &str, text: Option<&str>, start: Start, credits: u32) -> Vec<String> {
@@ -88,8 +90,16 @@ impl Stream {
         let reader = self.bench.core.reader();
         let (log, view, steps) = (self.bench.core.log(), self.bench.core.view(), StepBudget::new(self.steps));
         act(&mut self.feed, &Source { log, reader: &reader, view, steps: &steps }, &mut effects);
-        effects.retain(|effect| !matches!(effect, Effect::Deliver { message: Message::Opened { .. }, .. }));
-        effects.iter().map(line).collect()
+
+        let mut lines = Vec::new();
+        for effect in &effects {
+            match effect {
+                Effect::Deliver { message: Message::Opened { .. }, .. } => {}
+                Effect::Deliver { message: Message::CreditsWanted, .. } => self.credit_requests += 1,
+                effect => lines.push(line(effect)),
+            }
+        }
+        lines
     }
 }
 
@@ -109,6 +119,7 @@ fn line(effect: &Effect) -> String {
             }
             Message::Opened { attempt } => format!("opened {attempt}"),
             Message::Overrun => "overrun".into(),
+            Message::CreditsWanted => "wants credits".into(),
             Message::Blocked { credits } => format!("lacks {credits}"),
             Message::Unused { credits } => format!("returns {credits}"),
         },
@@ -238,6 +249,32 @@ fn without_credit_nothing_is_sent_and_nothing_is_lost() {
     assert_eq!(stream.credit(1), ["(2, 3] updated a=1@2 -> a=2@3 at 3"]);
     assert_eq!(stream.credit(5), ["(3, 4] added b=3@4 at 4"]);
     assert_eq!(stream.put("b", "4"), ["(4, 5] updated b=3@4 -> b=4@5 at 5"]);
+}
+
+#[test]
+fn credits_are_asked_back_when_a_quarter_is_used_and_one_request_at_a_time() {
+    let mut stream = Stream::new();
+    stream.subscribe("plain", None, Start::Now, 16);
+    for (number, requests) in [0, 0, 0, 1, 1, 1, 1, 1].into_iter().enumerate() {
+        assert_eq!(stream.put(&number.to_string(), "x").len(), 1);
+        assert_eq!(stream.credit_requests, requests);
+    }
+
+    // Another quarter was used while the first was on its way back.
+    stream.credit(4);
+    assert_eq!(stream.credit_requests, 2);
+    stream.credit(4);
+    assert_eq!(stream.credit_requests, 2);
+}
+
+#[test]
+fn a_row_that_needs_the_whole_window_asks_for_the_few_credits_that_are_used() {
+    let mut stream = Stream::new();
+    stream.subscribe("plain", None, Start::Now, 16);
+    stream.put("a", "x");
+    assert_eq!(stream.put("b", &"v".repeat(256 * 16 - 50)), NOTHING);
+    assert_eq!(stream.credit_requests, 1);
+    assert_eq!(stream.credit(1).len(), 1);
 }
 
 #[test]

@@ -88,9 +88,11 @@ impl Follower {
     /// A message arrives.
     pub(crate) fn take(&mut self, message: &Message, about: &About, history: &History) -> Verdict {
         match message {
-            Message::Opened { .. } | Message::Overrun | Message::Blocked { .. } | Message::Unused { .. } => {
-                Err(format!("{message:?} is not for the subscriber"))
-            }
+            Message::Opened { .. }
+            | Message::Overrun
+            | Message::CreditsWanted
+            | Message::Blocked { .. }
+            | Message::Unused { .. } => Err(format!("{message:?} is not for the subscriber")),
             Message::Snapshot { events } => {
                 ensure(matches!(self.place, Place::Nowhere), || "a snapshot out of turn".into())?;
                 events.iter().try_for_each(|event| self.fold(event))

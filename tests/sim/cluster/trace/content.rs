@@ -103,7 +103,7 @@ impl Trace {
                 events.iter().for_each(|event| self.add_event(event));
             }
             feed::Message::Opened { attempt } => self.add(attempt),
-            feed::Message::Overrun => {}
+            feed::Message::Overrun | feed::Message::CreditsWanted => {}
             feed::Message::Blocked { credits } | feed::Message::Unused { credits } => self.add(credits),
         }
     }

@@ -32,7 +32,7 @@ fn told(cluster: &mut Cluster) -> usize {
     let events = std::mem::take(&mut cluster.events).into_iter();
     let count = |event| match event {
         Delivery::Message(_, Message::Changes { events, .. }) => events.len(),
-        Delivery::Message(_, Message::Opened { .. }) => 0,
+        Delivery::Message(_, Message::Opened { .. } | Message::CreditsWanted) => 0,
         other => panic!("{other:?}"),
     };
     events.map(count).sum()
