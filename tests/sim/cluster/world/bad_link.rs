@@ -2,7 +2,7 @@
 
 use embergrid_base::types::NodeId;
 
-use super::{CHANCES, World};
+use super::{CHANCES, Event, World};
 use crate::cluster::oracle::{Verdict, ensure};
 use crate::dice::Dice;
 
@@ -15,7 +15,10 @@ impl World {
     pub(super) fn outlast_bad_link(&mut self) -> Verdict {
         let mut dice = Dice::fork(self.seed, CHANCES - 2);
         let catalog = self.control.latest();
-        let is_stopping = catalog.members().any(|member| !member.stays());
+
+        // A stop that the storm has begun would be a second fault. The catalog knows nothing of one whose command it has rejected.
+        let is_stopping = catalog.members().any(|member| !member.stays())
+            || self.queue.values().any(|event| matches!(**event, Event::Stop { .. }));
         if self.plan.only_moves || is_stopping || !dice.percent(33) {
             return Ok(());
         }
