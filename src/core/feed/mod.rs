@@ -220,8 +220,11 @@ impl Feed {
                 if let Some(subscriber) = self.subscribers.get_mut(&id) {
                     subscriber.credit(credits);
 
-                    // It may have used more credits while these were on their way.
-                    if let Some(message) = subscriber.ask_for_credits() {
+                    // More credits may have been used while these were on their way. A subscriber with a backlog is asked
+                    // after its turn instead, so that one round trip brings back its whole window.
+                    if matches!(subscriber.state, State::Waiting { .. })
+                        && let Some(message) = subscriber.ask_for_credits()
+                    {
                         effects.push(Effect::Deliver { to: id, message });
                     }
                     self.resume(id);

@@ -32,7 +32,7 @@ pub(super) struct Subscriber {
     credits: u32,
     /// The credits with which it began: it has them all again once it has returned those of all messages.
     window: u32,
-    /// It has been asked to return credits, and has given none since.
+    /// Whether the subscriber has been asked to return credits, and has given none since.
     is_asked: bool,
     /// The next row or entry has cost more than its credits, and it has given none since.
     is_blocked: bool,

@@ -268,6 +268,27 @@ fn credits_are_asked_back_when_a_quarter_is_used_and_one_request_at_a_time() {
 }
 
 #[test]
+fn a_subscriber_with_a_backlog_is_asked_for_its_credits_after_they_are_spent() {
+    let mut stream = Stream::new();
+    stream.subscribe("plain", None, Start::Now, 16);
+    for number in 0..40 {
+        stream.put(&number.to_string(), "x");
+    }
+
+    let mut effects = Vec::new();
+    stream.feed_does(|feed, source, _| {
+        feed.handle(Input::Credit { id: ME, credits: 4 }, source, &mut effects);
+        feed.advance(source, &mut effects);
+    });
+
+    // In the other order, the window would stay split into two parts that take a round trip each.
+    let lines: Vec<String> = effects.iter().map(line).collect();
+    let [changes, request] = &lines[..] else { panic!("{lines:?}") };
+    assert!(changes.starts_with("(17, 21]"), "{changes}");
+    assert_eq!(request, "wants credits");
+}
+
+#[test]
 fn a_row_that_needs_the_whole_window_asks_for_the_few_credits_that_are_used() {
     let mut stream = Stream::new();
     stream.subscribe("plain", None, Start::Now, 16);
