@@ -10,6 +10,9 @@ use embergrid_core::feed::{Event, EventKind};
 const MAX_ITEMS: usize = 16_384;
 const MAX_BYTES: usize = 4 << 20;
 
+/// The time without changes after which a sink knows that it has no backlog, in microseconds.
+pub(super) const QUIET_US: u64 = 1_000_000;
+
 /// The items of consecutive notices.
 #[derive(Default)]
 pub(super) struct Batch {
@@ -53,7 +56,55 @@ impl Batch {
     }
 
     /// Whether more changes are probably waiting: it is full, or a partition has used most of its flow control window.
-    pub(super) fn leaves_backlog(&self, window: u32) -> bool {
+    fn leaves_backlog(&self, window: u32) -> bool {
         self.is_full() || self.costs.values().any(|cost| *cost > window / 2)
+    }
+}
+
+/// Estimates from a sink's batches whether further changes wait for it. Times are on the monotonic clock.
+#[derive(Default)]
+pub(super) struct Backlog {
+    /// The time until which changes are assumed to wait.
+    until_us: u64,
+}
+
+impl Backlog {
+    /// Records a batch that has been read. `window` is the flow control window of each partition.
+    ///
+    /// A batch without events proves nothing. A commit may have cut its read short while the credits for the next events were
+    /// on their way.
+    pub(super) fn note(&mut self, batch: &Batch, window: u32, now_us: u64) {
+        if batch.leaves_backlog(window) {
+            self.until_us = now_us + QUIET_US;
+        } else if !batch.costs.is_empty() {
+            self.until_us = now_us;
+        }
+    }
+
+    pub(super) fn is_drained(&self, now_us: u64) -> bool {
+        now_us >= self.until_us
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const WINDOW: u32 = 64;
+
+    fn costing(credits: u32) -> Batch {
+        Batch { costs: [(PartitionId(0), credits)].into(), ..Batch::default() }
+    }
+
+    #[test]
+    fn a_backlog_ends_with_a_small_batch_or_a_quiet_time_but_not_with_an_empty_batch() {
+        let mut backlog = Backlog::default();
+        backlog.note(&costing(WINDOW), WINDOW, 10);
+        backlog.note(&Batch::default(), WINDOW, 20);
+        assert!(!backlog.is_drained(20));
+        assert!(backlog.is_drained(10 + QUIET_US));
+
+        backlog.note(&costing(1), WINDOW, 30);
+        assert!(backlog.is_drained(30));
     }
 }

@@ -101,8 +101,18 @@ async fn resume(
     let (reports, checkpoints) = watch::channel(None);
     let dead_letters = DeadLetters::new(grid, &sink.connector, status);
     let arbiter = Arbiter::default();
-    let task =
-        Task { grid, definition, status, target, subscription, writer, dead_letters, reports, arbiter };
+    let task = Task {
+        grid,
+        definition,
+        status,
+        target,
+        subscription,
+        backlog: batch::Backlog::default(),
+        writer,
+        dead_letters,
+        reports,
+        arbiter,
+    };
     tokio::select! {
         ended = task.run() => ended,
         () = report::keep_reporting(grid, sink, policy, checkpoints) => Ok(()),

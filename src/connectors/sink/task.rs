@@ -6,7 +6,11 @@ use futures_util::FutureExt;
 use tokio::sync::watch;
 
 use super::{
-    Item, Rejected, Rivals, Target, batch::Batch, letter::dead_letter, moves::Arbiter, retry::Resend,
+    Item, Rejected, Rivals, Target,
+    batch::{Backlog, Batch, QUIET_US},
+    letter::dead_letter,
+    moves::Arbiter,
+    retry::Resend,
 };
 use crate::{
     dead_letters::DeadLetters,
@@ -27,8 +31,6 @@ use embergrid_core::{
 };
 use embergrid_node::runtime::{Grid, Subscription};
 
-/// The longest wait for a notice, in microseconds. After it the sink knows that it has no backlog.
-const QUIET_US: u64 = 1_000_000;
 /// The interval at which a task without a lease checks for one.
 const LEASE_POLL_US: u64 = 50_000;
 
@@ -39,6 +41,7 @@ pub(super) struct Task<'a> {
     pub(super) status: &'a TaskStatus,
     pub(super) target: Box<dyn Target>,
     pub(super) subscription: Subscription,
+    pub(super) backlog: Backlog,
     pub(super) writer: SinkWriter,
     pub(super) arbiter: Arbiter,
     pub(super) dead_letters: DeadLetters,
@@ -58,7 +61,7 @@ impl Task<'_> {
         let mut resend: Option<Resend> = None;
         loop {
             let is_urgent = batch.rows > 0 && std::mem::take(&mut is_overdue);
-            let is_drained = !batch.leaves_backlog(self.subscription.window());
+            let is_drained = self.backlog.is_drained(self.grid.mono_us());
             if let Some(resend) = &mut resend {
                 resend.follow(&batch);
             }
@@ -110,11 +113,14 @@ impl Task<'_> {
             next = if batch.is_full() { None } else { self.subscription.next().now_or_never() };
         }
 
+        let now_us = self.grid.mono_us();
+        self.backlog.note(&batch, self.subscription.window(), now_us);
+
         // A partition that cannot be read may have changes, so the sink lags for as long as that lasts.
         let stalled = self.warning_of_stalled_partitions();
-        let is_drained = stalled.is_none() && !batch.leaves_backlog(self.subscription.window());
+        let is_drained = stalled.is_none() && self.backlog.is_drained(now_us);
         self.status.warn(WarningKind::StalledPartitions, stalled);
-        self.writer.read(batch.rows > 0, is_drained, self.grid.mono_us());
+        self.writer.read(batch.rows > 0, is_drained, now_us);
         self.publish_lag();
         Ok(ControlFlow::Continue(batch))
     }
