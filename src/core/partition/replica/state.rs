@@ -44,7 +44,7 @@ impl ReplicaState {
     pub(crate) fn new(start: Position, store: Writer, limits: &Limits) -> Self {
         ReplicaState {
             store,
-            log: Log::new(start, CatalogVersion::default(), limits),
+            log: Log::new(start, Timestamp::UNKNOWN, CatalogVersion::default(), limits),
             tail: Tail::default(),
             sessions: Sessions::new(limits),
             window_states: WindowStates::default(),
@@ -69,7 +69,7 @@ impl ReplicaState {
         self.store.create_indexed(&catalog.indexed);
         self.store.change_maps(&catalog.created, &catalog.dropped);
         self.window_states = WindowStates::awaiting_copy(definitions, &mut self.store);
-        self.log = Log::new(at, catalog.version, limits);
+        self.log = Log::new(at, time, catalog.version, limits);
         self.tail = Tail::default();
         self.sessions.reset(limits);
         self.purge = catalog.purge.clone().unwrap_or_default();

@@ -96,7 +96,7 @@ fn resumed(mut state: ReplicaState, setup: &Setup) -> ReplicaState {
     if state.committed().generation != start.generation {
         // No copy has more than this one, so all of it counts (rule 41).
         state.apply_tail(Seq(u64::MAX));
-        state.log = Log::new(start, state.log.catalog(), &setup.limits);
+        state.log = Log::new(start, state.time, state.log.catalog(), &setup.limits);
         state.replace_on_disk(Mode::Inheriting);
     }
     state

@@ -37,6 +37,8 @@ pub struct Log {
     sealed_bytes: usize,
     /// The position before the first retained entry.
     floor: Position,
+    /// No entry up to the floor has a later partition time than this.
+    floor_time: Timestamp,
     catalog: CatalogVersion,
     max_entries: usize,
     max_bytes: usize,
@@ -64,13 +66,14 @@ pub struct LogRange {
 }
 
 impl Log {
-    /// An empty log that begins after `start`, where this catalog was in effect.
-    pub(crate) fn new(start: Position, catalog: CatalogVersion, limits: &Limits) -> Self {
+    /// An empty log that begins after `start`, where this partition time and this catalog were in effect.
+    pub(crate) fn new(start: Position, time: Timestamp, catalog: CatalogVersion, limits: &Limits) -> Self {
         Log {
             open: Segment::default().recycle(start),
             sealed: VecDeque::new(),
             sealed_bytes: 0,
             floor: start,
+            floor_time: time,
             catalog,
             max_entries: limits.log_entries,
             max_bytes: limits.log_bytes,
@@ -82,7 +85,7 @@ impl Log {
     /// A piece of an older log: entries that were read from disk. None if they do not follow `after`.
     pub fn page(after: Position, entries: &[Arc<Entry>]) -> Option<Self> {
         let last = entries.last().filter(|_| is_unbroken(after.seq, entries))?;
-        let mut page = Log::new(last.position, last.view, &Limits::default());
+        let mut page = Log::new(last.position, last.time, last.view, &Limits::default());
         page.push_front(after, entries);
         Some(page)
     }
@@ -134,8 +137,11 @@ impl Log {
     /// retained, or if `time` is unknown.
     pub fn position_before(&self, time: Timestamp) -> Option<Position> {
         let time = time.known().ok()?;
+        if self.floor_time >= time {
+            return None;
+        }
 
-        // A binary search, because partition time does not decrease. Entries up to `earlier` are before `time`, unless that is the floor.
+        // A binary search, because partition time does not decrease. The entries up to `earlier` are before `time`.
         let mut earlier = self.floor.seq.0;
         let mut later = self.last().seq.0 + 1;
         while later - earlier > 1 {
@@ -147,10 +153,6 @@ impl Log {
             }
         }
 
-        // The time of the entry at the floor is not retained.
-        if earlier == self.floor.seq.0 && earlier > 0 {
-            return None;
-        }
         self.position_at(Seq(earlier))
     }
 
@@ -233,6 +235,7 @@ impl Log {
     pub(crate) fn purge(&mut self, before: CatalogVersion, store: &Writer) {
         let heads = (self.floor.seq.0 + 1..).map_while(|seq| self.packed(Seq(seq))?.head());
         let Some((floor, _)) = heads.take_while(|(_, view)| *view < before).last() else { return };
+        self.floor_time = self.get(floor.seq).expect("the entry was just read").time;
         self.floor = floor;
         self.sealed.retain(|segment| segment.last.seq > floor.seq);
         let mut rest = Segment::default().recycle(floor);
@@ -315,6 +318,11 @@ impl Log {
         }
         segments.into_iter().rev().for_each(|segment| self.sealed.push_front(segment));
         self.floor = floor;
+
+        // The time of the entry at the new floor is unknown, but it is not after that of the next one.
+        if let Some(first) = entries.first() {
+            self.floor_time = first.time;
+        }
     }
 
     /// The size of a full segment: a power of two, as that of its buffer is.
@@ -345,6 +353,12 @@ impl Log {
             self.sealed_bytes -= oldest.size();
             self.floor = oldest.last;
             dropped = Some(oldest);
+        }
+
+        if let Some(segment) = &dropped
+            && let Some(entry) = segment.get(segment.last.seq).and_then(EntryRef::unpack)
+        {
+            self.floor_time = entry.time;
         }
         dropped
     }

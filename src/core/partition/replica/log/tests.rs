@@ -15,7 +15,7 @@ fn at(epoch: u64, seq: u64) -> Position {
 
 fn log(max_entries: usize, max_bytes: usize) -> Log {
     let limits = Limits { log_entries: max_entries, log_bytes: max_bytes, ..Limits::default() };
-    Log::new(at(1, 0), CatalogVersion(0), &limits)
+    Log::new(at(1, 0), Timestamp::UNKNOWN, CatalogVersion(0), &limits)
 }
 
 fn push(log: &mut Log, position: Position) {
@@ -73,9 +73,29 @@ fn recent_writes_are_bounded_by_time_by_the_changes_of_all_maps_and_by_retention
 }
 
 #[test]
+fn a_time_has_a_position_unless_an_entry_from_then_on_may_be_gone() {
+    // The log of a replica that was copied or restored, and has had no write since.
+    let limits = Limits { log_entries: 2, ..Limits::default() };
+    let mut log = Log::new(at(1, 6), Timestamp(60), CatalogVersion(0), &limits);
+    assert_eq!(log.position_before(Timestamp(60)), None);
+    assert_eq!(log.position_before(Timestamp(61)), Some(at(1, 6)));
+
+    for seq in 7..=10 {
+        let time = Timestamp(10 * seq as i64);
+        let changes = Vec::new().into();
+        log.push(&Entry { position: at(1, seq), time, view: CatalogVersion(0), answered: None, changes });
+        log.trim();
+    }
+    assert_eq!(log.floor(), at(1, 8));
+    assert_eq!(log.position_before(Timestamp(80)), None);
+    assert_eq!(log.position_before(Timestamp(81)), Some(at(1, 8)));
+    assert_eq!(log.position_before(Timestamp(100)), Some(at(1, 9)));
+}
+
+#[test]
 fn what_a_learner_needs_is_kept_within_its_own_limit() {
     let limits = Limits { log_entries: 2, held_bytes: 100 * EMPTY_BYTES, ..Limits::default() };
-    let mut log = Log::new(at(1, 0), CatalogVersion(0), &limits);
+    let mut log = Log::new(at(1, 0), Timestamp::UNKNOWN, CatalogVersion(0), &limits);
     log.hold(Some(Seq(1)));
     (1..=9).for_each(|seq| push(&mut log, at(1, seq)));
     assert_eq!(log.floor(), at(1, 1));
@@ -93,7 +113,7 @@ fn grows_backwards_while_it_fits() {
     (1..=8).for_each(|seq| push(&mut of, at(1, seq)));
     let older: Vec<_> = of.upto(Seq(6)).collect();
     let limits = Limits { log_entries: 5, ..Limits::default() };
-    let mut log = Log::new(at(1, 6), CatalogVersion(0), &limits);
+    let mut log = Log::new(at(1, 6), Timestamp::UNKNOWN, CatalogVersion(0), &limits);
     push(&mut log, at(2, 7));
     log.prepend(at(1, 2), &older[2..5], &store());
     assert_eq!(log.floor(), at(1, 6), "they end elsewhere");
