@@ -57,8 +57,8 @@ use self::{
     subscriber::{State, Subscriber},
 };
 
-/// The steps of a subscriber's turn, beside those of its rows.
-const TURN_STEPS: u64 = 300;
+/// The steps to serve a subscriber once, beside those of its rows.
+const SERVE_STEPS: u64 = 300;
 
 /// Names a subscription on this node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -392,7 +392,7 @@ impl Feed {
 
         let mut entries = self.index.entries(&subscriber.filter, source.log.floor().seq, unpacked);
         let served = subscriber.serve(source, &mut entries);
-        source.steps.spend(TURN_STEPS);
+        source.steps.spend(SERVE_STEPS);
         effects.extend(served.messages.into_iter().map(|message| Effect::Deliver { to: id, message }));
 
         if let Some(error) = served.end {

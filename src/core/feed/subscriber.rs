@@ -293,6 +293,8 @@ impl Subscriber {
         }
         // A snapshot waits for the removal of overdue rows (rule 108). It tries again with each heartbeat.
         if source.reader.check_not_overdue(self.filter.map()) == Err(NotServing::Overdue) {
+            // The check may have visited many rows, and a thousand waiting snapshots must not delay the writes.
+            source.steps.spend(source.reader.len(self.filter.map())? as u64);
             return Ok(false);
         }
         if scan.next_shard(source, self.filter.map())? {

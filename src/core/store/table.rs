@@ -399,15 +399,21 @@ impl Table {
         shard.len()
     }
 
-    /// Whether any row expires before `time`. Only the shards whose bounds allow that are scanned.
+    /// Whether any row expires before `time`. Only the shards whose bounds allow that are searched, up to the first such row.
     pub(super) fn has_expiry_before(&self, time: Timestamp) -> bool {
-        let is_before = |index: usize| self.summary.earliest_expiry(index).is_some_and(|at| at < time);
-        (0..SHARDS).any(|index| {
-            if is_before(index) {
-                self.scan_shard(index, |_| ());
+        let Some(records) = self.records.get() else { return false };
+        for (index, shard) in records.shards().iter().enumerate() {
+            if self.summary.earliest_expiry(index).is_none_or(|at| at >= time) {
+                continue;
             }
-            is_before(index)
-        })
+            if rows_of(&shard.read()).any(|row| row.expires_before(time)) {
+                return true;
+            }
+
+            // The bound was too low. Correcting it spares later calls the search.
+            self.scan_shard(index, |_| ());
+        }
+        false
     }
 
     pub(super) fn has_shard(&self, index: usize) -> bool {

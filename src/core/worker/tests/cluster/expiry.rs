@@ -2,6 +2,7 @@
 
 use super::*;
 use crate::{
+    expr::StepBudget,
     feed::{self, Start, SubscriberId},
     filter::RowFilter,
     partition::PutMode,
@@ -112,4 +113,31 @@ fn a_new_primary_finds_the_rows_without_scores_while_it_serves() {
     cluster.request(2, card(2, "a", 2.0));
     run_ticks(&mut cluster);
     assert_eq!((cluster.core(2).unscored(), cluster.scores.len()), (3, 3));
+}
+
+#[test]
+fn snapshots_that_wait_for_overdue_rows_share_the_budget_of_the_feed() {
+    let cluster = failed_over();
+    let core = cluster.core(2);
+    let reader = core.reader();
+    let steps = StepBudget::new(10_000);
+    let source = feed::Source { log: core.log(), reader: &reader, view: core.view(), steps: &steps };
+
+    let mut feed = feed::Feed::default();
+    let mut effects = Vec::new();
+    for id in 0..20 {
+        let subscribe = feed::Input::Subscribe {
+            id: SubscriberId(id),
+            attempt: 1,
+            filter: RowFilter::compile(&source.view.maps[&PLAIN].map, None).unwrap(),
+            kinds: feed::EventKinds::ALL,
+            start: Start::Snapshot,
+            credits: 10_000,
+        };
+        feed.handle(subscribe, &source, &mut effects);
+    }
+
+    // Each of them may search 600 rows.
+    feed.advance(&source, &mut effects);
+    assert!(feed.has_work(source.log, source.view));
 }
