@@ -29,7 +29,7 @@ pub enum Standing {
     Ready,
     /// Not known to be down, but not caught up.
     Behind,
-    /// Down, but not for long.
+    /// Down, but not for long, or drained because of a bad link. Some voters do not reach it, so a spare node is the better voter.
     Silent,
     /// Down for so long that it should lose its vote even without a replacement.
     Dead,
@@ -195,8 +195,9 @@ pub(super) fn in_critical_zones(
 pub fn lacks_voter(voters: &[BTreeSet<NodeId>], catalog: &Catalog, silent: &BTreeSet<NodeId>) -> bool {
     let standing = |member: &Member| match member.is_up() && !silent.contains(&member.node.id) {
         false => Standing::Silent,
+        true if member.has_link_fault() => Standing::Silent,
         // It gets no vote, and counts while it has one.
-        true if member.draining || member.has_link_fault() => Standing::Behind,
+        true if member.draining => Standing::Behind,
         true => Standing::Ready,
     };
     let members: BTreeMap<_, _> =

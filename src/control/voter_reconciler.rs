@@ -113,7 +113,9 @@ impl Group {
             let node = member.node.id;
             let heard = if self.is_leaving(catalog, member) {
                 Standing::Leaving
-            } else if is_ready(node) && !member.has_link_fault() {
+            } else if member.has_link_fault() {
+                Standing::Silent
+            } else if is_ready(node) {
                 Standing::Ready
             } else {
                 Standing::Behind

@@ -219,6 +219,32 @@ async fn a_voter_that_stays_dead_is_replaced_and_comes_back_as_it_can() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_voter_behind_a_bad_link_gives_its_vote_to_a_spare_node() {
+    let mut nodes = found(4).await;
+    all_vote(&nodes, 3).await;
+    let leader = leader(&mut nodes).await;
+    let voters = leader.voting().await;
+    let (followers, spares): (Vec<&Node>, Vec<&Node>) =
+        nodes.iter().partition(|node| voters.contains(&node.id()));
+
+    // The supervisor would propose this for a bad link between the two followers.
+    let drain = Command::SetLinkFault {
+        node: followers[0].id(),
+        incarnation: followers[0].started().incarnation,
+        cut_from: BTreeSet::from([followers[1].id()]),
+    };
+    leader.control.propose(drain).await.unwrap();
+
+    let connected = BTreeSet::from([leader.id(), followers[1].id(), spares[0].id()]);
+    soon(async {
+        while leader.voting().await != connected {
+            tokio::time::sleep(Duration::from_millis(10)).await;
+        }
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_vote_moves_to_a_new_zone() {
     let in_zone = |zone: &'static str, expect| {
         move |options: &mut Options| {
