@@ -36,18 +36,21 @@ pub struct Subscribe<'a> {
 
 impl Service {
     /// Streams the notices of a subscription, each converted by `encode`. That function gets the map as it is at that moment,
-    /// and the subscription, which has the resume token.
+    /// and the subscription, which has the resume token. The stream covers every write that is made after this has returned.
     ///
     /// # Errors
     /// Fails if the condition does not compile, the token does not fit, or the node is cut off. The stream ends with an error if the caller's access
     /// token is revoked, or the node is cut off or shuts down.
-    pub fn subscribe<T: Send + 'static>(
+    pub async fn subscribe<T: Send + 'static>(
         &self,
         caller: &Caller,
         request: Subscribe<'_>,
         encode: impl Fn(Notice, &MapView, &mut Subscription) -> Result<T> + Copy + Send + 'static,
     ) -> Result<BoxStream<'static, Result<T>>> {
-        let messages = try_unfold(Feed::open(self, caller, request)?, move |mut feed| async move {
+        let mut feed = Feed::open(self, caller, request)?;
+        feed.subscription.wait_until_begun().await?;
+
+        let messages = try_unfold(feed, move |mut feed| async move {
             let notice = feed.next().await?;
             Ok(Some((encode(notice, &feed.map, &mut feed.subscription)?, feed)))
         });

@@ -3,9 +3,10 @@
 use std::{collections::BTreeSet, time::Duration};
 
 use embergrid_base::types::{Class, Key};
-use embergrid_client::{EventKind, Map, Subscribe, Subscription};
+use embergrid_client::{EventKind, Map, Sql, Subscribe, Subscription};
 use embergrid_node::runtime::Options;
 use serde_json::json;
+use tokio::task::JoinSet;
 
 use crate::{
     node::PAYMENTS,
@@ -91,4 +92,25 @@ async fn a_node_that_is_cut_off_ends_its_subscriptions_and_takes_none_until_it_i
     let resumed = Subscribe { from: subscription.token(), ..Subscribe::default() };
     let mut subscription = map.subscribe(resumed).await.unwrap();
     assert_delivered(&map, &mut subscription, &Vec::from_iter(0..ROWS)).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_subscription_without_a_snapshot_gets_a_write_that_follows_it_at_once() {
+    // With many partitions and subscribers, opening takes long enough for a write to overtake it.
+    let cluster = Cluster::found_with(3, Options { partition_count: 271, ..options() }).await;
+    let map = payments(&cluster).await;
+
+    let mut subscribers = JoinSet::new();
+    for id in 0..ROWS {
+        let map = map.clone();
+        subscribers.spawn(async move {
+            let predicate = Some(Sql::new("amount = :id").bind("id", id as f64));
+            let changes = Subscribe { predicate, no_snapshot: true, ..Subscribe::default() };
+            let mut subscription = soon(map.subscribe(changes)).await.unwrap();
+            soon(map.set(id, &json!({"amount": id as f64, "country": "DE"}))).await.unwrap();
+
+            while soon(subscription.next()).await.unwrap().kind != EventKind::Added {}
+        });
+    }
+    subscribers.join_all().await;
 }

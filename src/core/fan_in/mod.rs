@@ -8,6 +8,11 @@
 //! heartbeat, and a [`Watchdog`] counts the checks at which a part has not been heard. A silent part is opened again, and one
 //! that stays silent is reported to the subscriber.
 //!
+//! A subscription without snapshot rows must not miss a write that its subscriber makes after subscribing. Each part begins where
+//! the log ends when the primary opens it, so the subscriber is answered only once [`FanIn::has_begun`]. A part that cannot be
+//! waited for begins at the time of the subscription instead. That is the second choice, because times are less exact than
+//! positions: it may include a change from just before the subscription.
+//!
 //! The caller carries requests and deliveries. It must keep their order for each node, and after losing one it must lose all
 //! later ones that belong to the same attempts.
 //!
@@ -36,7 +41,7 @@ use self::{
     watchdog::Watchdog,
 };
 use crate::{
-    feed::{Delivery, Event, EventKinds, Heartbeat, Message, PartitionSet, Start},
+    feed::{Delivery, Event, EventKind, EventKinds, Heartbeat, Message, PartitionSet, Start},
     worker::Primaries,
 };
 use embergrid_base::{
@@ -110,6 +115,10 @@ pub enum Notice {
 pub struct FanIn {
     /// By partition.
     parts: Vec<Part>,
+    /// The cluster time of the subscription.
+    created: Timestamp,
+    /// The parts that could miss a write: they get no snapshot rows, and their primary has yet to say where they begin.
+    unanchored: PartitionSet,
     /// The number of parts that have no position yet.
     incomplete: usize,
     /// A snapshot has been asked for or announced, and its end has yet to be reported.
@@ -133,12 +142,24 @@ impl FanIn {
     /// Creates a subscription to these kinds of events, with one start for each partition. `now` is the cluster time.
     /// [`FanIn::open_parts`] opens the parts.
     pub fn new(starts: impl IntoIterator<Item = Start>, kinds: EventKinds, now: Timestamp) -> Self {
-        let parts: Vec<Part> = starts.into_iter().map(|start| Part::new(start, kinds, now)).collect();
+        let parts: Vec<Part> = starts.into_iter().map(Part::new).collect();
         let is_in_snapshot = parts.iter().any(|part| part.progress == Progress::Beginning(Start::Snapshot));
         let all: PartitionSet = (0..).map(PartitionId).take(parts.len()).collect();
         let incomplete = parts.iter().filter(|part| part.position().is_none()).count();
+
+        let mut unanchored = PartitionSet::default();
+        for (partition, part) in all.iter().zip(&parts) {
+            let has_rows =
+                part.progress == Progress::Beginning(Start::Snapshot) && kinds.contains(EventKind::Snapshot);
+            if part.position().is_none() && !has_rows {
+                unanchored.insert(partition);
+            }
+        }
+
         FanIn {
             parts,
+            created: now,
+            unanchored,
             incomplete,
             is_in_snapshot,
             sources: BTreeMap::new(),
@@ -182,11 +203,24 @@ impl FanIn {
             Input::Check => self.check(),
         }
 
+        // A notice cannot wait for the other parts, because on a busy map notices would pile up without a limit.
+        if !self.notices.is_empty() && !self.has_begun() {
+            for partition in self.unanchored.clone().iter() {
+                self.close(partition);
+            }
+        }
+
         // The loans of closed parts, and repaid ones, are free for the parts that wait for one.
         while let Some((partition, credits)) = self.loans.grant() {
             self.request(partition, Request::Credit(credits));
         }
         Ok(())
+    }
+
+    /// Whether the subscription is certain to cover every write from now on. It is at the latest when there is a notice, or when
+    /// the silent parts have been opened again.
+    pub fn has_begun(&self) -> bool {
+        self.unanchored.is_empty()
     }
 
     /// Whether some parts are not open. If so, call [`FanIn::open_parts`].
@@ -202,7 +236,7 @@ impl FanIn {
                 match primaries.node(partition) {
                     Some(node) => self.open(partition, node),
                     None => {
-                        self.parts[usize::from(partition.0)].note_delay();
+                        self.anchor_by_time(partition);
                         self.closed.insert(partition);
                     }
                 }
@@ -270,6 +304,8 @@ impl FanIn {
     /// Gives up the present attempt of a part. The feed need not be told: the next attempt replaces this one, and a primary that
     /// has been replaced ends its subscriptions by itself.
     fn close(&mut self, partition: PartitionId) {
+        self.anchor_by_time(partition);
+
         let part = &mut self.parts[usize::from(partition.0)];
         let Some(node) = part.close() else { return };
         if let Some(parts) = self.sources.get_mut(&node) {
@@ -282,6 +318,14 @@ impl FanIn {
         if part.progress == Progress::InSnapshot {
             part.progress = Progress::Beginning(Start::Snapshot);
             self.notices.push_back(Notice::Overrun { partition });
+        }
+    }
+
+    /// Lets a part that could miss a write begin at the time of the subscription. After a failover, for example, the writes that
+    /// were waiting commit before the part opens.
+    fn anchor_by_time(&mut self, partition: PartitionId) {
+        if self.unanchored.contains(partition) {
+            self.set_progress(partition, Progress::Beginning(Start::Since(self.created)));
         }
     }
 
@@ -396,6 +440,8 @@ impl FanIn {
     }
 
     fn set_progress(&mut self, partition: PartitionId, progress: Progress) {
+        self.unanchored.remove(partition);
+
         let part = &mut self.parts[usize::from(partition.0)];
         let before = part.position();
         part.set_progress(progress);

@@ -1,8 +1,8 @@
 //! The progress and the source of a subscription in one partition.
 
 use super::Request;
-use crate::feed::{EventKind, EventKinds, Start};
-use embergrid_base::types::{NodeId, Position, Timestamp};
+use crate::feed::Start;
+use embergrid_base::types::{NodeId, Position};
 
 /// One partition of a subscription.
 #[derive(Debug)]
@@ -11,8 +11,6 @@ pub(super) struct Part {
     pub(super) first_position: Option<Position>,
     /// The part's own credits that messages have used, and that it has not returned yet.
     pub(super) used_credits: u32,
-    /// The start in place of the original one, if the first attempt fails.
-    late_start: Option<Start>,
     source: Source,
     /// The number of the latest attempt to open it.
     attempt: u32,
@@ -39,21 +37,10 @@ enum Source {
 }
 
 impl Part {
-    pub(super) fn new(start: Start, kinds: EventKinds, now: Timestamp) -> Self {
-        // Without the rows of a snapshot, a part that opens late would miss changes. After a failover, for example, the writes
-        // that were waiting commit before it opens again. So it then begins at the time of the subscription.
-        let has_rows = start == Start::Snapshot && kinds.contains(EventKind::Snapshot);
-        let late_start = if has_rows { None } else { Some(Start::Since(now)) };
-
+    pub(super) fn new(start: Start) -> Self {
         let progress = Progress::Beginning(start);
-        let mut part = Part {
-            progress,
-            first_position: None,
-            used_credits: 0,
-            late_start,
-            source: Source::Closed,
-            attempt: 0,
-        };
+        let mut part =
+            Part { progress, first_position: None, used_credits: 0, source: Source::Closed, attempt: 0 };
         if let Start::After(position) = start {
             part.set_progress(Progress::At(position));
         }
@@ -63,15 +50,7 @@ impl Part {
     /// Records a message of its feed.
     pub(super) fn set_progress(&mut self, progress: Progress) {
         self.progress = progress;
-        self.late_start = None;
         self.first_position = self.first_position.or(self.position());
-    }
-
-    /// Records that it could not be opened at once.
-    pub(super) fn note_delay(&mut self) {
-        if let Some(start) = self.late_start.take() {
-            self.progress = Progress::Beginning(start);
-        }
     }
 
     /// The position to resume from, if there is one.
@@ -121,7 +100,6 @@ impl Part {
     pub(super) fn close(&mut self) -> Option<NodeId> {
         let node = self.node();
         self.source = Source::Closed;
-        self.note_delay();
         node
     }
 }

@@ -1,7 +1,7 @@
 //! The rules of [`FanIn`], on a subscription with two partitions.
 
 use super::*;
-use crate::{feed::EventKind, store::Record};
+use crate::store::Record;
 use embergrid_base::types::{Epoch, Generation, Key, RowVersion, Seq};
 
 const A: NodeId = NodeId(1);
@@ -157,8 +157,29 @@ fn a_subscription_without_a_snapshot_gets_a_token_as_soon_as_it_has_begun_everyw
     let mut bench = Bench::open(Start::Now);
     let begin = || Message::Changes { after: at(5), upto: at(5), events: Vec::new() };
     assert_eq!(bench.message(A, FIRST, begin()), []);
+    assert!(!bench.fan_in.has_begun());
     assert_eq!(bench.message(B, SECOND, begin()), [Notice::Bookmark]);
+    assert!(bench.fan_in.has_begun());
     assert_eq!(bench.check_without_second(), []);
+}
+
+#[test]
+fn a_part_that_has_not_begun_by_the_first_event_begins_at_the_time_of_the_subscription() {
+    let mut bench = Bench::open(Start::Now);
+    bench.message(A, FIRST, Message::Changes { after: at(5), upto: at(6), events: row() });
+    assert!(bench.fan_in.has_begun());
+    assert_eq!(bench.requests(), [(B, SECOND, Request::Open { attempt: 2, start: Start::Since(NOW) })]);
+
+    // The first attempt may have begun after a write of the subscriber.
+    bench.message(B, SECOND, Message::Changes { after: at(9), upto: at(9), events: Vec::new() });
+    assert_eq!(bench.fan_in.position(SECOND), None);
+}
+
+#[test]
+fn a_subscription_with_a_snapshot_or_a_token_has_begun_at_once() {
+    for start in [Start::Snapshot, Start::After(at(5))] {
+        assert!(FanIn::new([start; 2], EventKinds::ALL, NOW).has_begun());
+    }
 }
 
 #[test]

@@ -90,7 +90,7 @@ impl Worker {
         !self.feeds.inputs.is_empty() || !self.feeds.published.is_empty()
     }
 
-    /// Handles an input now if the budget allows, so that a subscription sees the writes that follow it. Otherwise queues it.
+    /// Handles an input now if the budget allows, and otherwise queues it.
     pub(super) fn take_feed_input(&mut self, now: Now, input: FeedInput, effects: &mut Vec<Effect>) {
         if self.feeds.inputs.is_empty() && !self.feeds.input_steps.is_exhausted() {
             self.handle_feed_input(now, input, effects);

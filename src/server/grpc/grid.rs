@@ -150,7 +150,7 @@ impl Adapter {
         request: Request<v1::SubscribeRequest>,
     ) -> Reply<BoxStream<v1::SubscribeReply>> {
         let (caller, request) = accept_read(request)?;
-        self.reply(&caller, subscription::open(&self.service, &caller, request))
+        self.reply(&caller, subscription::open(&self.service, &caller, request).await)
     }
 
     async fn predict(&self, request: Request<v1::PredictRequest>) -> Reply<v1::PredictReply> {

@@ -18,7 +18,7 @@ use embergrid_service::{
 };
 
 /// Opens a subscription. It ends when its stream is dropped.
-pub(super) fn open(
+pub(super) async fn open(
     service: &Service,
     caller: &Caller,
     request: v1::SubscribeRequest,
@@ -36,6 +36,7 @@ pub(super) fn open(
     let form = Form { packed: request.packed, positions: request.positions };
     service
         .subscribe(caller, subscribe, move |notice, map, subscription| form.reply(notice, map, subscription))
+        .await
         .map(streaming)
 }
 

@@ -44,7 +44,7 @@ pub(super) async fn subscribe(call: Call) -> Result<Response> {
     let kinds: Vec<i32> = names.map(|name| event_kind(name).map(i32::from)).collect::<Result<_>>()?;
     let (condition, kinds) = (call.condition()?, event_kinds(&kinds)?);
     let request = Subscribe { map, condition: condition.as_deref(), kinds, from, snapshot };
-    let events = call.service.subscribe(&call.caller, request, encode)?;
+    let events = call.service.subscribe(&call.caller, request, encode).await?;
     let last = |error| vec![marker("error", &json!(error::to_json(&error)))];
     let events = events.flat_map(move |events| iter(events.unwrap_or_else(last))).map(Ok::<_, Infallible>);
     Ok((UNBUFFERED, Sse::new(events).keep_alive(KeepAlive::default())).into_response())

@@ -69,8 +69,7 @@ struct LocalSpec {
 impl LocalSpec {
     /// Passes a request to the feed of a partition on this node.
     ///
-    /// The request is deferred, so that a worker gets those of many subscribers together and handles them within its budget. It
-    /// still precedes any write that is posted later.
+    /// The request is deferred, so that a worker gets those of many subscribers together and handles them within its budget.
     fn send(&self, shared: &Shared, partition: PartitionId, request: Request) {
         let LocalSpec { id, kinds, credits, .. } = *self;
         let input = match request {
@@ -124,6 +123,17 @@ impl Subscription {
         subscription
     }
 
+    /// Waits until the subscription is certain to cover every later write. With snapshot rows or a token, it is from the start.
+    ///
+    /// # Errors
+    /// As for [`next`](Self::next).
+    pub async fn wait_until_begun(&mut self) -> Result<()> {
+        while !self.fan_in.has_begun() {
+            self.step().await?;
+        }
+        Ok(())
+    }
+
     /// Waits for the next notice. Cancel-safe.
     ///
     /// # Errors
@@ -134,21 +144,26 @@ impl Subscription {
             if let Some(notice) = self.fan_in.next_notice() {
                 return Ok(notice);
             }
-
-            if let Some(input) = self.queue.pop()? {
-                self.fan_in.handle(input)?;
-                self.send_requests();
-                continue;
-            }
-
-            match self.send_requests() {
-                Some(retry_at_us) => tokio::select! {
-                    () = self.queue.arrived() => {}
-                    () = self.shared.clock.sleep_until(retry_at_us) => {}
-                },
-                None => self.queue.arrived().await,
-            }
+            self.step().await?;
         }
+    }
+
+    /// Handles one input. If there is none, waits until there may be, or until parts are due to be opened.
+    async fn step(&mut self) -> Result<()> {
+        if let Some(input) = self.queue.pop()? {
+            self.fan_in.handle(input)?;
+            self.send_requests();
+            return Ok(());
+        }
+
+        match self.send_requests() {
+            Some(retry_at_us) => tokio::select! {
+                () = self.queue.arrived() => {}
+                () = self.shared.clock.sleep_until(retry_at_us) => {}
+            },
+            None => self.queue.arrived().await,
+        }
+        Ok(())
     }
 
     /// The token that resumes after the last notice; `None` until the snapshot is complete. It encodes and signs the positions of

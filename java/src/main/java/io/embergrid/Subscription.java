@@ -34,8 +34,6 @@ public final class Subscription implements AutoCloseable {
     private final Deque<Item> items = new ArrayDeque<>();
     private Thread thread;
     private String token;
-    /** Whether no later write can be missed: there is a token, or a snapshot that will show it. */
-    private boolean hasBegun;
     /** The error that follows the items. */
     private EmbergridException end;
 
@@ -43,10 +41,9 @@ public final class Subscription implements AutoCloseable {
         this.reader = new EventReader(transport, settings, premise, options, this::add);
         this.onEnd = onEnd;
         this.token = options.token();
-        this.hasBegun = token != null;
     }
 
-    /** Connects, and waits until the subscription {@link #hasBegun}. */
+    /** Connects, and waits for a token or an event. Before that, a broken connection would lose writes without a restart event. */
     void start(Duration timeout) {
         Transport.Response first = reader.connect(timeout);
         synchronized (this) {
@@ -56,7 +53,7 @@ public final class Subscription implements AutoCloseable {
             }
             thread = new DaemonThreads("subscription").newThread(() -> read(first));
             thread.start();
-            if (!await(() -> hasBegun, System.nanoTime() + timeout.toNanos())) {
+            if (!await(() -> token != null || !items.isEmpty(), System.nanoTime() + timeout.toNanos())) {
                 throw new EmbergridException(ErrorClass.DEADLINE, "the subscription has not begun after " + timeout.toMillis() + " ms",
                         "check the partitions with `embergrid cluster status`");
             }
@@ -145,14 +142,13 @@ public final class Subscription implements AutoCloseable {
     }
 
     private synchronized void add(Event event, String token) throws InterruptedException {
-        while (hasBegun && items.size() >= READ_AHEAD) {
+        while (items.size() >= READ_AHEAD) {
             wait();
         }
         if (end != null) {
             throw new InterruptedException();
         }
         items.add(new Item(event, token));
-        hasBegun = hasBegun || token != null || event.kind() == Event.Kind.SNAPSHOT;
         notifyAll();
     }
 
