@@ -10,6 +10,8 @@ use serde::{Deserialize, Serialize};
 pub struct ClusterStatus {
     /// The cluster's id, in hexadecimal.
     pub cluster: String,
+    /// The id of the node that answers.
+    pub answered_by: String,
     /// The protocol version in use. It rises when the last node has been upgraded.
     pub format: u32,
     /// Whether a restore is in progress. Rows cannot be read or written until it ends.

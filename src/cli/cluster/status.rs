@@ -3,6 +3,7 @@
 use std::{cmp::Ordering, collections::BTreeSet};
 
 use clap::Args;
+use futures_util::{StreamExt, stream::FuturesUnordered};
 
 use super::clock;
 use crate::{
@@ -11,11 +12,14 @@ use crate::{
     figures::{bytes, count, duration},
     table::Table,
 };
-use embergrid_client::report::status::{
-    Backlog, ClusterStatus, NodeMemory, NodeStatus, PartitionStatus, PartitionSummary,
+use embergrid_client::{
+    Client, Options,
+    report::status::{Backlog, ClusterStatus, NodeMemory, NodeStatus, PartitionStatus, PartitionSummary},
 };
 
 /// Show the nodes and how many partitions are healthy.
+///
+/// The status is that of the first node that answers. If that node is cut off, the other addresses are tried for one that is not.
 #[derive(Debug, Args)]
 #[command(after_help = "Example:\n  embergrid cluster status")]
 pub(super) struct Status {
@@ -26,15 +30,54 @@ pub(super) struct Status {
 
 impl Status {
     pub(super) async fn run(self, env: &CommandEnv) -> Result {
-        let status = env.connect().await?.status(self.partitions).await?;
+        let mut status = env.connect().await?.status(self.partitions).await?;
+        if is_cut_off(&status)
+            && let Some(better) = self.ask_connected_node(env.client_options()?, &status.cluster).await
+        {
+            status = better;
+        }
         Ok(env.output.answer(&status, text(&status))?)
     }
+
+    /// Asks all addresses at once, and returns the first status of a node of this cluster that is not cut off.
+    async fn ask_connected_node(&self, options: Options, cluster: &str) -> Option<ClusterStatus> {
+        if options.addresses.len() == 1 {
+            return None;
+        }
+
+        let ask = async |address: &String| {
+            let options = Options { addresses: vec![address.clone()], ..options.clone() };
+            Client::with_options(options).await?.status(self.partitions).await
+        };
+        let mut answers: FuturesUnordered<_> = options.addresses.iter().map(ask).collect();
+        while let Some(answer) = answers.next().await {
+            // The status of the first node is still better than an error of another.
+            if let Ok(status) = answer
+                && status.cluster == cluster
+                && !is_cut_off(&status)
+            {
+                return Some(status);
+            }
+        }
+        None
+    }
+}
+
+/// The node that has given this status.
+fn answering_node(status: &ClusterStatus) -> Option<&NodeStatus> {
+    status.nodes.iter().find(|node| node.id == status.answered_by)
+}
+
+/// Whether the answering node may take its own network fault for a failure of the others.
+fn is_cut_off(status: &ClusterStatus) -> bool {
+    status.leader.is_none() || answering_node(status).is_some_and(|node| node.state == "link_fault")
 }
 
 fn text(status: &ClusterStatus) -> String {
     let leader = status.leader.as_deref().unwrap_or("none");
+    let answering = answering_node(status).map_or(&status.answered_by, |node| &node.name);
     let mut text = format!(
-        "cluster {}, control leader {leader}, backup_count {}, min_in_sync {}\n",
+        "cluster {} as {answering} sees it, control leader {leader}, backup_count {}, min_in_sync {}\n",
         status.cluster, status.backup_count, status.min_in_sync
     );
     text.push_str(&health(status));
@@ -122,7 +165,8 @@ fn votes_notice(status: &ClusterStatus) -> Option<String> {
     let ClusterStatus { voters, voters_up, nodes, .. } = status;
     let outlook = match voters_up.cmp(&(voters / 2 + 1)) {
         Ordering::Less if *voters > 0 => {
-            "the majority is lost; start the others, or see `embergrid cluster force-new --help` if they are gone for good"
+            "the majority is lost, unless only this node is cut off; ask the others, start those that are down, or see \
+             `embergrid cluster force-new --help` if they are gone for good"
         }
         Ordering::Equal if nodes.len() > 1 => {
             "if one more fails, there is no failover; start the nodes that are down, or add one"
@@ -411,18 +455,20 @@ mod tests {
 
     #[test]
     fn each_problem_gets_a_line() {
-        let node = |name: &str, learners| NodeStatus { name: name.into(), learners, ..Default::default() };
+        let node =
+            |name: &str, id: &str| NodeStatus { name: name.into(), id: id.into(), ..Default::default() };
         let mut status = ClusterStatus {
             cluster: "c".into(),
+            answered_by: "2".into(),
             leader: Some("a".into()),
-            nodes: vec![node("a", 0), node("b", 0)],
+            nodes: vec![node("a", "1"), node("b", "2")],
             ..Default::default()
         };
         status.partitions = PartitionSummary { total: 9, healthy: 9, ..Default::default() };
         assert_eq!(
             text(&status).lines().take(3).collect::<Vec<_>>(),
             [
-                "cluster c, control leader a, backup_count 0, min_in_sync 0",
+                "cluster c as b sees it, control leader a, backup_count 0, min_in_sync 0",
                 "partitions: 9 of 9 healthy, 0 under-replicated, 0 unavailable, 0 lost",
                 ""
             ]
@@ -464,6 +510,21 @@ mod tests {
         let text = health(&status);
         assert!(text.contains("\nthe link between a and b is down"), "{text}");
         assert!(text.contains("\nb is drained and not ready"), "{text}");
+    }
+
+    #[test]
+    fn a_node_without_a_leader_or_behind_a_bad_link_counts_as_cut_off() {
+        let node =
+            |id: &str, state: &str| NodeStatus { id: id.into(), state: state.into(), ..Default::default() };
+        let status = |answered_by: &str, leader: Option<&str>| ClusterStatus {
+            answered_by: answered_by.into(),
+            leader: leader.map(Into::into),
+            nodes: vec![node("1", "up"), node("2", "link_fault")],
+            ..Default::default()
+        };
+        assert!(!is_cut_off(&status("1", Some("a"))));
+        assert!(is_cut_off(&status("1", None)));
+        assert!(is_cut_off(&status("2", Some("a"))));
     }
 
     #[test]

@@ -21,6 +21,7 @@ use embergrid_node::runtime::{Grid, ReplicaCounts};
 impl Handle<Status> for Service {
     async fn handle(&self, cx: &mut Context, Status { partitions }: Status) -> Result<ClusterStatus> {
         let mut status = status(&cx.catalog, &self.grid.health(), self.grid.leader(), partitions);
+        status.answered_by = self.grid.me().to_string();
         let maps = memory::of_maps(&self.grid).await;
         add_memory(&mut status, &cx.catalog, &self.grid.memory(), &maps);
         let models = self.grid.unavailable_models().into_iter();
