@@ -179,7 +179,7 @@ fn select(grid: &Grid, request: &TakeSample, recent: Vec<RecentWrites>) -> Resul
     let filter = RowFilter::compile_at(&map.map, request.condition.as_deref(), request.now)?;
     let since = recent.iter().map(|writes| writes.since).max().unwrap_or(request.since);
     let partitions =
-        recent.iter().filter(|one| grid.read_table(request.map, one.partition, |_| ()).is_ok()).count();
+        recent.iter().filter(|one| grid.query_table(request.map, one.partition, |_| ()).is_ok()).count();
     let ranked = ranked(recent);
     let (writes, mut rows, mut bytes, mut steps, mut is_cut_short) =
         (ranked.len() as u64, Vec::new(), 0, 0, false);
@@ -221,7 +221,7 @@ fn rank(record: &Record) -> u64 {
 
 /// The row of a write, unless it has been removed or written again. The read does not count for `max_idle` or for eviction.
 fn current_row(grid: &Grid, map: MapId, partition: PartitionId, written: &Record) -> Option<Record> {
-    let found = grid.read_table(map, partition, |table| table.find(written.key())).ok()??;
+    let found = grid.query_table(map, partition, |table| table.find(written.key())).ok()??;
     (found.row_version() == written.row_version()).then_some(found)
 }
 

@@ -12,7 +12,7 @@ pub(super) struct Lease {
     pub(super) join: JoinId,
     pub(super) epoch: Epoch,
     until_us: AtomicU64,
-    /// The partition time at which the tenure began to serve. Rows that expire before it are overdue.
+    /// The partition time since which the lease has been valid without a break. Rows that expire before it are overdue.
     serving_since: AtomicI64,
 }
 

@@ -20,8 +20,8 @@ pub enum NotServing {
     /// dropped.
     #[error("the partition does not have this map at its catalog version")]
     NoMap,
-    /// The read would include a row that expired before this primary began to serve, and is about to be removed.
-    #[error("the partition's new primary is still removing rows that expired before it took over")]
+    /// The read would include a row that expired before this primary got its lease, and is about to be removed.
+    #[error("the partition is still removing rows that expired while it was unavailable")]
     Overdue,
 }
 
@@ -80,7 +80,8 @@ impl Reader {
         }
     }
 
-    /// Checks that a map has no overdue rows (protocol rule 108). Call it before a scan or a count for a client.
+    /// Checks that a map has no overdue rows (protocol rule 108). Call it before a scan or a count for a client, while the
+    /// lease is valid: when a lapsed lease comes back, more rows may be overdue.
     pub fn check_not_overdue(&self, map: MapId) -> Result<(), NotServing> {
         let table = self.shared.tables.read().get(&map).cloned().ok_or(NotServing::NoMap)?;
         if map < MapId::HIDDEN && table.has_expiry_before(self.lease.serving_since()) {

@@ -53,17 +53,17 @@ impl Writer {
         self.lease.covers(mono_us)
     }
 
-    /// The partition time at which this tenure began to serve.
+    /// The partition time since which the lease has been valid without a break.
     pub(crate) fn serving_since(&self) -> Timestamp {
         self.lease.serving_since()
     }
 
-    /// Sets that time, before the first lease. Readers then refuse the rows that expire before it.
+    /// Sets that time, before the lease begins. Readers then refuse the rows that expire before it.
     pub(crate) fn set_serving_since(&mut self, time: Timestamp) {
         self.lease.set_serving_since(time);
     }
 
-    /// Whether a row of this table should have expired before this tenure began to serve.
+    /// Whether a row of this table should have expired before the lease began.
     #[inline]
     pub(crate) fn is_overdue(&self, table: MapId, row: &Record) -> bool {
         self.lease.is_overdue(table, row)

@@ -4,7 +4,7 @@ use smallvec::SmallVec;
 
 use super::Grid;
 use embergrid_base::types::{JoinId, Key, MapId, PartitionId, Result};
-use embergrid_core::store::{Cursor, NotServing, PREFETCH_BATCH, Record, TableReader, prefetch};
+use embergrid_core::store::{Cursor, NotServing, PREFETCH_BATCH, Reader, Record, TableReader, prefetch};
 use embergrid_net::telemetry::MapUsage;
 
 impl Grid {
@@ -30,8 +30,7 @@ impl Grid {
     pub fn scan(&self, map: MapId, partition: PartitionId, from: Cursor) -> Result<Shard> {
         let shared = &self.inner.shared;
         shared.read(partition, |reader| {
-            reader.begun()?;
-            reader.check_not_overdue(map)?;
+            self.check_before_scan(reader, map)?;
             let (records, next) = reader.scan(map, from)?;
             reader.check(shared.clock.mono_us())?;
             Ok::<_, NotServing>(Shard { replica: reader.join(), records, next })
@@ -63,8 +62,7 @@ impl Grid {
     ) -> Result<T> {
         let shared = &self.inner.shared;
         shared.read(partition, |reader| {
-            reader.begun()?;
-            reader.check_not_overdue(map)?;
+            self.check_before_scan(reader, map)?;
             reader.read_table(map, read, || shared.clock.mono_us())
         })
     }
@@ -73,12 +71,17 @@ impl Grid {
     pub fn size_of(&self, map: MapId, partition: PartitionId) -> Result<u64> {
         let shared = &self.inner.shared;
         shared.read(partition, |reader| {
-            reader.begun()?;
-            reader.check_not_overdue(map)?;
+            self.check_before_scan(reader, map)?;
             let rows = reader.len(map)?;
             reader.check(shared.clock.mono_us())?;
             Ok::<_, NotServing>(rows as u64)
         })
+    }
+
+    /// Checks that a partition serves, and that a client would see no overdue row of the map there (protocol rule 108).
+    fn check_before_scan(&self, reader: &Reader, map: MapId) -> std::result::Result<(), NotServing> {
+        reader.check(self.inner.shared.clock.mono_us())?;
+        reader.check_not_overdue(map)
     }
 
     /// The bytes of a map's rows in a partition that this node leads.

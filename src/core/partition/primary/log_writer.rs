@@ -121,7 +121,7 @@ impl LogWriter<'_> {
         self.head.partition_time(self.env.now.wall)
     }
 
-    /// Keeps the start of this tenure from lying in the future after partition time was set back. Otherwise rows would count as
+    /// Keeps the start of serving from lying in the future after partition time was set back. Otherwise rows would count as
     /// overdue that are not due yet, and could not be read until they are.
     pub(crate) fn follow_time_back(&mut self) {
         let now = self.partition_time();
@@ -415,7 +415,8 @@ impl LogWriter<'_> {
 
     /// The lease that allows this primary to serve.
     pub(crate) fn lease(&mut self) -> Lease<'_> {
-        Lease { env: self.env, phase: self.phase, peers: self.peers, store: &mut self.state.store }
+        let time = self.partition_time();
+        Lease { env: self.env, phase: self.phase, peers: self.peers, store: &mut self.state.store, time }
     }
 }
 

@@ -381,8 +381,9 @@ impl Primary<'_> {
     }
 
     pub(crate) fn lease(&mut self) -> Lease<'_> {
-        let PrimaryState { phase, peers, .. } = &*self.primary;
-        Lease { env: self.env, phase, peers, store: &mut self.state.store }
+        let PrimaryState { phase, peers, head, .. } = &*self.primary;
+        let time = head.partition_time(self.env.now.wall);
+        Lease { env: self.env, phase, peers, store: &mut self.state.store, time }
     }
 
     fn replication(&mut self) -> Replication<'_> {

@@ -1,7 +1,7 @@
 //! Leader leases (protocol rules 13 to 15): a primary serves only while every replica that could replace it
 //! has promised not to be promoted.
 
-use embergrid_base::mutant::Mutant;
+use embergrid_base::{mutant::Mutant, types::Timestamp};
 
 use super::{Peers, Phase, handover::HandOver};
 use crate::{partition::replica::env::ReplicaEnv, store::Writer};
@@ -27,6 +27,8 @@ pub(crate) struct Lease<'a> {
     pub(crate) phase: &'a Phase,
     pub(crate) peers: &'a Peers,
     pub(crate) store: &'a mut Writer,
+    /// The present partition time.
+    pub(crate) time: Timestamp,
 }
 
 impl Lease<'_> {
@@ -40,6 +42,12 @@ impl Lease<'_> {
             Phase::HandingOver(_) if Mutant::KeepsLease.is_on() => return,
             Phase::TakingOver { .. } | Phase::HandingOver(HandOver::Proposed { .. }) => 0,
         };
+
+        // Nothing could be removed without a lease. The rows that have expired by now are removed while this primary serves, and
+        // nobody reads them meanwhile (rule 108).
+        if !self.store.leased(self.env.now.mono_us) {
+            self.store.set_serving_since(self.time);
+        }
         self.store.lease(until_us);
     }
 }

@@ -56,9 +56,6 @@ impl Primary<'_> {
             return;
         }
 
-        // The rows that have expired by now are removed while this primary serves, and nobody reads them meanwhile (rule 108).
-        let now = self.log().partition_time();
-        self.state.store.set_serving_since(now);
         self.primary.maintenance.begin_scans(&self.state.store);
         self.serve(effects);
     }

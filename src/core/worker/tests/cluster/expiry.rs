@@ -141,3 +141,24 @@ fn snapshots_that_wait_for_overdue_rows_share_the_budget_of_the_feed() {
     feed.advance(&source, &mut effects);
     assert!(feed.has_work(source.log, source.view));
 }
+
+#[test]
+fn rows_that_expire_while_the_primary_has_no_lease_are_overdue_when_it_gets_one() {
+    let mut cluster = Cluster::new(2, 2, 1);
+    for key in 0..600 {
+        cluster.request(1, put_ttl(1, &key.to_string(), "x", 300));
+    }
+    cluster.request(1, put_ttl(2, "kept", "x", 60_000));
+    cluster.settle();
+
+    // Both nodes are paused for longer than the lease, and neither is replaced.
+    cluster.now_us += 600_000;
+    cluster.input(1, Input::Tick);
+    cluster.flush(1);
+    cluster.deliver_if(is_beacon);
+    cluster.flush(2);
+    cluster.deliver_if(is_beacon);
+
+    assert!(cluster.read(1, PLAIN, "kept").unwrap().is_some());
+    assert_eq!(cluster.read(1, PLAIN, "7"), Err(NotServing::Overdue));
+}
