@@ -70,7 +70,7 @@ impl Subscribe {
 
         // The timeout begins once the subscription is open. Otherwise it could hide a failure to open.
         let mut interrupt = Interrupt::listen()?;
-        let events = tokio::select! {
+        let mut events = tokio::select! {
             opened = self.open(env) => opened?,
             () = interrupt.wait() => return Ok(()),
         };
@@ -89,9 +89,16 @@ impl Subscribe {
 
         // A signal or timeout is the normal end of a subscription, not a failure.
         tokio::select! {
-            done = self.print(env, events) => done,
-            _ = end => Ok(()),
+            done = self.print(env, &mut events) => return done,
+            _ = end => {}
         }
+
+        // There is a token as soon as every partition has been read.
+        if events.token().is_none() {
+            env.output
+                .note("the subscription has ended before every partition was read, so rows may be missing");
+        }
+        Ok(())
     }
 
     async fn open(&self, env: &CommandEnv) -> Result<Subscription> {
@@ -108,7 +115,7 @@ impl Subscribe {
         Ok(map.subscribe(what).await?)
     }
 
-    async fn print(&self, env: &CommandEnv, mut events: Subscription) -> Result {
+    async fn print(&self, env: &CommandEnv, events: &mut Subscription) -> Result {
         let mut left = self.limit.unwrap_or(u64::MAX);
         while left > 0 {
             let event = match events.next().await {
