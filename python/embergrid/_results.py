@@ -198,6 +198,7 @@ class Event:
         version: The row's version.
         affinity: The key's affinity, if it has one.
         cause: For `removed`: `expired` or `evicted` if the grid has removed the row by itself, else None.
+        partition: For `unavailable`: the number of the partition, as in `embergrid cluster status --partitions`.
     """
 
     kind: EventKind | Literal["overrun", "unavailable"]
@@ -207,6 +208,7 @@ class Event:
     version: int
     affinity: bytes | None
     cause: Literal["expired", "evicted"] | None
+    partition: int | None
 
 
 class Rows:

@@ -2,7 +2,7 @@
 
 use std::{sync::Arc, time::Duration};
 
-use embergrid_client::{Event, RemovalCause, Result, Scalar};
+use embergrid_client::{Event, EventKind, RemovalCause, Result, Scalar};
 use parking_lot::Mutex;
 use pyo3::{IntoPyObjectExt, prelude::*};
 use tokio::sync::{Notify, mpsc};
@@ -82,7 +82,8 @@ impl Subscription {
         let affinity = event.key.as_ref().and_then(|key| key.affinity());
         let (row, old, cause) =
             (event.row.map(PyRow), event.old.map(PyRow), event.cause.map(RemovalCause::name));
-        let fields = (event.kind.name(), key, row, old, event.version.0, affinity, cause);
+        let partition = (event.kind == EventKind::Unavailable).then_some(event.partition.0);
+        let fields = (event.kind.name(), key, row, old, event.version.0, affinity, cause, partition);
         Ok(Some((token, fields.into_py_any(py)?)))
     }
 
