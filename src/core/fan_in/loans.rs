@@ -8,8 +8,8 @@ use std::collections::{BTreeMap, VecDeque};
 
 use embergrid_base::types::PartitionId;
 
-/// The maximum number of credits on loan at once. A single row may exceed it.
-const MAX_LENT: u32 = 16_384;
+/// The maximum number of credits on loan at once, which stand for 512 KiB. A single row may exceed it.
+const MAX_LENT: u32 = 2_048;
 
 /// Credits that are lent to the partitions of one subscription.
 #[derive(Debug, Default)]

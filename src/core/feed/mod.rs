@@ -94,6 +94,8 @@ pub enum Input {
         start: Start,
         /// The initial credits, see [`Event::cost`].
         credits: u32,
+        /// The part of these credits that a snapshot at the start may use. The rest follows when the snapshot is complete.
+        snapshot_credits: u32,
     },
     /// A subscriber grants more credits.
     Credit {
@@ -196,7 +198,7 @@ impl Feed {
     /// Takes one input. The work that follows from it is left to [`Feed::advance`].
     pub fn handle(&mut self, input: Input, source: &Source<'_>, effects: &mut Vec<Effect>) {
         match input {
-            Input::Subscribe { id, attempt, mut filter, kinds, start, credits } => {
+            Input::Subscribe { id, attempt, mut filter, kinds, start, credits, snapshot_credits } => {
                 self.cancel(id);
                 if let Err(error) = filter.catch_up(source) {
                     effects.push(Effect::End { to: id, error });
@@ -204,7 +206,10 @@ impl Feed {
                 }
 
                 effects.push(Effect::Deliver { to: id, message: Message::Opened { attempt } });
-                let subscriber = Subscriber::new(filter, kinds, start, credits, self.is_durable, source);
+                let mut subscriber = Subscriber::new(filter, kinds, start, credits, self.is_durable, source);
+                if start == Start::Snapshot {
+                    subscriber.withhold(credits.saturating_sub(snapshot_credits));
+                }
                 if matches!(start, Start::Now | Start::Since(_))
                     && let Some(first) = subscriber.position()
                 {

@@ -30,8 +30,10 @@ pub(super) struct Subscriber {
     pub(super) state: State,
     /// Its remaining credits, see [`Event::cost`](super::Event::cost).
     credits: u32,
-    /// The credits with which it began: it has them all again once it has returned those of all messages.
+    /// The credits that it has once it has returned those of all messages.
     window: u32,
+    /// The credits by which its window grows at the end of its snapshot.
+    withheld: u32,
     /// Whether the subscriber has been asked to return credits, and has given none since.
     is_asked: bool,
     /// The next row or entry has cost more than its credits, and it has given none since.
@@ -109,6 +111,7 @@ impl Subscriber {
             state: State::Ready,
             credits,
             window: credits,
+            withheld: 0,
             is_asked: false,
             is_blocked: false,
             borrowed: 0,
@@ -116,6 +119,13 @@ impl Subscriber {
             partial: Partial::default(),
             backlog: is_durable.then(Backlog::default),
         }
+    }
+
+    /// Narrows the window of a new subscriber until its snapshot is complete.
+    pub(super) fn withhold(&mut self, credits: u32) {
+        self.withheld = credits;
+        self.window -= credits;
+        self.credits -= credits;
     }
 
     pub(super) fn credit(&mut self, credits: u32) {
@@ -215,12 +225,11 @@ impl Subscriber {
                 // It skips to the end of the log, past whatever changed the map's schema on the way.
                 self.filter.catch_up(source)?;
                 let at = source.log.last();
-                self.phase = if self.kinds.contains(EventKind::Snapshot) {
-                    Phase::Scanning(Scan::new(at))
+                if self.kinds.contains(EventKind::Snapshot) {
+                    self.phase = Phase::Scanning(Scan::new(at));
                 } else {
-                    messages.push(Message::SnapshotEnd { at });
-                    Phase::Following { told: at, read: at }
-                };
+                    self.end_snapshot(at, messages);
+                }
                 Ok(true)
             }
             Phase::Scanning(_) => self.scan(source, entries, messages),
@@ -301,9 +310,17 @@ impl Subscriber {
             return Ok(true);
         }
         let at = scan.read;
+        self.end_snapshot(at, messages);
+        Ok(true)
+    }
+
+    fn end_snapshot(&mut self, at: Position, messages: &mut Vec<Message>) {
         messages.push(Message::SnapshotEnd { at });
         self.phase = Phase::Following { told: at, read: at };
-        Ok(true)
+
+        let withheld = mem::take(&mut self.withheld);
+        self.window += withheld;
+        self.credits = self.credits.saturating_add(withheld);
     }
 
     fn send(&mut self, batch: Batch, messages: &mut Vec<Message>) -> bool {

@@ -397,6 +397,7 @@ impl<'p> World<'p> {
             kinds: feed::EventKinds::ALL,
             start,
             credits: CREDITS,
+            snapshot_credits: CREDITS,
         })
     }
 

@@ -46,8 +46,15 @@ impl Orders {
     fn subscribe(&mut self, id: u64, condition: &str, start: Start) {
         let filter = RowFilter::compile(&self.map, Some(condition)).unwrap();
         let id = SubscriberId(id);
-        let input =
-            Input::Subscribe { id, attempt: 1, filter, kinds: EventKinds::ALL, start, credits: 10_000 };
+        let input = Input::Subscribe {
+            id,
+            attempt: 1,
+            filter,
+            kinds: EventKinds::ALL,
+            start,
+            credits: 10_000,
+            snapshot_credits: 10_000,
+        };
         self.steps_of(|feed, source, effects| feed.handle(input, source, effects));
     }
 

@@ -39,7 +39,15 @@ impl Stream {
 
     fn subscribe(&mut self, map: &str, text: Option<&str>, start: Start, credits: u32) -> Vec<String> {
         let filter = RowFilter::compile(self.bench.catalog.map(map).unwrap(), text).unwrap();
-        self.input(Input::Subscribe { id: ME, attempt: 1, filter, kinds: EventKinds::ALL, start, credits })
+        self.input(Input::Subscribe {
+            id: ME,
+            attempt: 1,
+            filter,
+            kinds: EventKinds::ALL,
+            start,
+            credits,
+            snapshot_credits: credits,
+        })
     }
 
     fn put(&mut self, key: &str, value: &str) -> Vec<String> {
@@ -435,6 +443,7 @@ fn a_dropped_map_ends_its_streams() {
         kinds: EventKinds::ALL,
         start: Start::Now,
         credits: 1,
+        snapshot_credits: 1,
     };
     assert_eq!(stream.input(again), ["end: the partition does not have this map at its catalog version"]);
 }
@@ -482,6 +491,7 @@ fn below_the_catalog_of_its_log_nothing_is_read() {
         kinds: EventKinds::ALL,
         start: Start::Now,
         credits: 1,
+        snapshot_credits: 1,
     };
     stream.feed.handle(subscribe, &source, &mut effects);
     let lines: Vec<_> = effects.iter().map(line).collect();
@@ -569,6 +579,7 @@ fn who_has_much_to_hear_lets_others_have_their_turn() {
         kinds: EventKinds::ALL,
         start: Start::Now,
         credits: 1_000,
+        snapshot_credits: 1_000,
     });
     stream.bench.request(card(0, "a", 1.0));
     (0..50).for_each(|number| drop(stream.bench.request(put(0, &number.to_string(), "x"))));
@@ -653,8 +664,15 @@ fn other_kinds_are_left_out_and_the_ranges_have_no_gap() {
     stream.put("z", "before");
     let filter = RowFilter::compile(stream.bench.catalog.map("plain").unwrap(), None).unwrap();
     let kinds = [EventKind::Added].into_iter().collect();
-    let subscribe =
-        Input::Subscribe { id: ME, attempt: 1, filter, kinds, start: Start::Snapshot, credits: 100 };
+    let subscribe = Input::Subscribe {
+        id: ME,
+        attempt: 1,
+        filter,
+        kinds,
+        start: Start::Snapshot,
+        credits: 100,
+        snapshot_credits: 100,
+    };
     assert_eq!(stream.input(subscribe), ["snapshot end 2"]);
     assert_eq!(stream.put("z", "label"), NOTHING);
     assert_eq!(stream.put("a", "x"), ["(2, 4] added a=x@4 at 4"]);
@@ -669,6 +687,30 @@ fn a_filter_fails_on_a_row_of_a_later_schema() {
     let row = Record::of(Key::from(1).packed(), &Builder::new(&later).finish().unwrap());
     let filter = RowFilter::compile(Stream::new().bench.catalog.map("cards").unwrap(), Some("TRUE")).unwrap();
     assert_eq!(filter.matches(&row, &StepBudget::for_row()).unwrap_err().class, Class::Unavailable);
+}
+
+#[test]
+fn a_snapshot_with_a_narrow_window_is_followed_by_changes_with_the_whole() {
+    let mut stream = Stream::new();
+    stream.put("a", "x");
+    stream.put("b", "x");
+
+    let filter = RowFilter::compile(stream.bench.catalog.map("plain").unwrap(), None).unwrap();
+    let first = stream.input(Input::Subscribe {
+        id: ME,
+        attempt: 1,
+        filter,
+        kinds: EventKinds::ALL,
+        start: Start::Snapshot,
+        credits: 10,
+        snapshot_credits: 1,
+    });
+    assert!(matches!(&first[..], [row] if !row.contains(',')), "{first:?}");
+    assert_eq!(stream.credit(1).len(), 1);
+    assert_eq!(stream.credit(1), ["snapshot end 3"]);
+
+    let delivered = (0..12).flat_map(|key| stream.put(&key.to_string(), "x")).count();
+    assert_eq!(delivered, 10);
 }
 
 #[test]

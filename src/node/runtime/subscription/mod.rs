@@ -64,17 +64,24 @@ struct LocalSpec {
     kinds: EventKinds,
     /// The initial credits of each part.
     credits: u32,
+    snapshot_credits: u32,
 }
 
 impl LocalSpec {
+    fn new(id: SubscriberId, filter: RowFilter, spec: &FeedSpec) -> Self {
+        let FeedSpec { kinds, credits, snapshot_credits, .. } = *spec;
+        LocalSpec { id, filter, kinds, credits, snapshot_credits }
+    }
+
     /// Passes a request to the feed of a partition on this node.
     ///
     /// The request is deferred, so that a worker gets those of many subscribers together and handles them within its budget.
     fn send(&self, shared: &Shared, partition: PartitionId, request: Request) {
-        let LocalSpec { id, kinds, credits, .. } = *self;
+        let LocalSpec { id, kinds, credits, snapshot_credits, .. } = *self;
         let input = match request {
             Request::Open { attempt, start } => {
-                feed::Input::Subscribe { id, attempt, filter: self.filter.clone(), kinds, start, credits }
+                let filter = self.filter.clone();
+                feed::Input::Subscribe { id, attempt, filter, kinds, start, credits, snapshot_credits }
             }
             Request::Credit(credits) => feed::Input::Credit { id, credits },
         };
@@ -114,7 +121,7 @@ impl Subscription {
             catalog: grid.follow(),
             fan_in,
             queue,
-            local: LocalSpec { id, filter, kinds: spec.kinds, credits: spec.credits },
+            local: LocalSpec::new(id, filter, &spec),
             condition_hash: open::condition_hash(spec.condition.as_deref()),
             remote: Arc::new(spec),
             nodes: BTreeMap::new(),

@@ -11,6 +11,9 @@ use embergrid_core::{
     filter::RowFilter,
 };
 
+/// The window of a snapshot that begins while the queues of the subscribers are more than half full.
+const CROWDED_SNAPSHOT_CREDITS: u32 = 2;
+
 impl Grid {
     /// Opens a continuous query over the rows of a map that satisfy `condition`, for some kinds of events.
     pub fn subscribe(
@@ -56,12 +59,14 @@ impl Grid {
         kinds: EventKinds,
         start: Vec<Start>,
     ) -> Subscription {
-        let spec = FeedSpec {
-            map: filter.map(),
-            condition: condition.map(str::to_owned),
-            kinds,
-            credits: self.inner.options.subscriber_credits,
-        };
+        // A snapshot fills the windows of all partitions at once, which is 4 MiB by default. Some dozen of them would exceed
+        // the limit of the queues, and since a snapshot that is cut off starts again, they would cut each other off forever.
+        let credits = self.inner.options.subscriber_credits;
+        let is_crowded = self.inner.shared.subscribers.is_half_full();
+        let snapshot_credits = if is_crowded { credits.min(CROWDED_SNAPSHOT_CREDITS) } else { credits };
+
+        let condition = condition.map(str::to_owned);
+        let spec = FeedSpec { map: filter.map(), condition, kinds, credits, snapshot_credits };
         Subscription::open(self, filter, spec, start)
     }
 

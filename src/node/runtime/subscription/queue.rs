@@ -90,6 +90,10 @@ impl TotalSize {
         self.bytes() > self.max_bytes
     }
 
+    pub(super) fn is_half_full(&self) -> bool {
+        self.bytes() > self.max_bytes / 2
+    }
+
     fn add(&self, bytes: usize) {
         if self.bytes.fetch_add(bytes, Ordering::Relaxed) + bytes > self.max_bytes {
             self.exceeded.notify_one();

@@ -32,6 +32,8 @@ pub(super) struct FeedSpec {
     pub(super) kinds: EventKinds,
     /// The initial credits of each part.
     pub(super) credits: u32,
+    /// Those of them that its snapshot may use.
+    pub(super) snapshot_credits: u32,
 }
 
 /// A command of one subscription to another node.

@@ -149,7 +149,7 @@ impl Session {
 
         let reader = Reader::Remote(self.ready.clone(), remote_id);
         let (id, queue) = grid.inner.shared.subscribers.add(reader);
-        let spec = LocalSpec { id, filter, kinds: spec.kinds, credits: spec.credits };
+        let spec = LocalSpec::new(id, filter, spec);
         slot.insert(RemoteSubscriber { spec, queue });
         Ok(())
     }

@@ -66,6 +66,11 @@ impl Subscribers {
         self.total.bytes()
     }
 
+    /// Whether the queues hold more than half of their limit.
+    pub(super) fn is_half_full(&self) -> bool {
+        self.total.is_half_full()
+    }
+
     /// Moves inputs into the queues of their subscribers.
     pub(in crate::runtime) fn deliver(&self, inputs: &mut Vec<(SubscriberId, Input)>) {
         if inputs.is_empty() {

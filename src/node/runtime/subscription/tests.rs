@@ -25,7 +25,7 @@ const READER: NodeId = NodeId(9);
 
 /// Opens one part in a session. Returns the number of refusals.
 fn open(grid: &Grid, session: u64, map: MapId, partition: PartitionId, start: Start) -> Result<usize> {
-    let spec = FeedSpec { map, condition: None, kinds: EventKinds::ALL, credits: 100 };
+    let spec = FeedSpec { map, condition: None, kinds: EventKinds::ALL, credits: 100, snapshot_credits: 100 };
     let requests = vec![(partition, fan_in::Request::Open { attempt: 1, start })];
     let commands = vec![(SubscriberId(1), Command::Requests { spec: Some(spec.into()), requests })];
     Ok(remote_subscribers::change(grid, READER, Change { session, commands })?.len())
@@ -76,7 +76,7 @@ async fn long_rows_wait_in_the_log_and_not_for_a_subscriber_that_does_not_read()
     const ROWS: i64 = 500;
     const VALUE: usize = 50_000;
     /// The windows of all partitions, plus the loans.
-    const MAX_BYTES: usize = 271 * 64 * 256 + 16_384 * 256 + 2 * VALUE;
+    const MAX_BYTES: usize = 271 * 64 * 256 + 2_048 * 256 + 2 * VALUE;
     let (node, grid, map) = plain_map().await;
     let value = Bytes::from(vec![7; VALUE]);
     for key in 0..ROWS {

@@ -410,7 +410,11 @@ impl Process {
         };
         let filter = RowFilter::compile(&map.map, condition).unwrap();
         self.overruns.begin(partition, id, attempt, start);
-        Ok(feed::Input::Subscribe { id, attempt, filter, kinds: feed::EventKinds::ALL, start, credits })
+
+        // Half of the snapshots have a narrow window, as on a node whose queues are full.
+        let snapshot_credits = if id.0.is_multiple_of(2) { credits } else { 1 };
+        let kinds = feed::EventKinds::ALL;
+        Ok(feed::Input::Subscribe { id, attempt, filter, kinds, start, credits, snapshot_credits })
     }
 
     /// Puts the rows at their memory limit, or lifts it.

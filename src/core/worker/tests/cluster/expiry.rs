@@ -78,6 +78,7 @@ fn a_snapshot_waits_until_the_overdue_rows_are_gone() {
         kinds: feed::EventKinds::ALL,
         start: Start::Snapshot,
         credits: 10_000,
+        snapshot_credits: 10_000,
     };
     cluster.input(2, Input::Feed(PARTITION, subscribe));
     run_ticks(&mut cluster);
@@ -133,6 +134,7 @@ fn snapshots_that_wait_for_overdue_rows_share_the_budget_of_the_feed() {
             kinds: feed::EventKinds::ALL,
             start: Start::Snapshot,
             credits: 10_000,
+            snapshot_credits: 10_000,
         };
         feed.handle(subscribe, &source, &mut effects);
     }

@@ -19,6 +19,7 @@ fn subscribed() -> Cluster {
         kinds: feed::EventKinds::ALL,
         start: Start::Now,
         credits: 1,
+        snapshot_credits: 1,
     };
     cluster.input(1, Input::Feed(PARTITION, subscribe));
     cluster.request(1, put(1, "a", "x"));
