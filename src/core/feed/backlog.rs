@@ -1,26 +1,32 @@
-//! Entries that the log in memory no longer has, on their way from disk to one subscriber (protocol rule 43).
+//! Reads the entries that the log in memory no longer has from disk, a page at a time (protocol rule 43).
+//!
+//! After an outage of an application, all its subscribers resume from about the same position. If each read the log for itself,
+//! a thousand of them would be slower than the writes, and never catch up. So a feed has one read at a time, and every subscriber
+//! that waits for an entry of that page gets it. The oldest position is read first, so that subscribers which are further
+//! behind reach the others, and share their pages from then on.
 
-use std::sync::Arc;
+use std::{collections::BTreeMap, sync::Arc};
 
-use embergrid_base::types::Position;
+use embergrid_base::types::{Position, Seq};
 
+use super::SubscriberId;
 use crate::partition::{Entry, Log, LogRange};
 
-/// The least bytes of entries that are read at a time. Those that a subscriber has no credits for are read again.
+/// The least bytes of entries that are read for one subscriber. Those that it has no credits for are read again.
 const PAGE_BYTES: usize = 4 << 10;
+/// A page grows with the subscribers that wait, up to so many of them.
+const MAX_PAGE_FACTOR: usize = 16;
 
-/// One subscriber's reads from disk.
-#[derive(Debug, Default)]
+/// One subscriber's access to the entries on disk.
+#[derive(Clone, Debug, Default)]
 pub(super) enum Backlog {
-    /// Nothing is being read.
+    /// It needs none.
     #[default]
     Idle,
-    /// These entries have to be read.
+    /// It waits for these entries.
     Wanted(LogRange),
-    /// The entries after this position are being read.
-    Reading(Position),
     /// They have come.
-    Page(Box<Log>),
+    Page(Arc<Log>),
     /// The disk does not have them.
     Gone,
 }
@@ -31,35 +37,77 @@ impl Backlog {
     pub(super) fn log<'a>(&'a mut self, read: Position, memory: &'a Log) -> Option<&'a Log> {
         match (memory.missing_after(read, PAGE_BYTES), &*self) {
             (None, _) | (_, Backlog::Gone) => *self = Backlog::Idle,
-            (_, Backlog::Reading(_)) => {}
             (_, Backlog::Page(page)) if page.last().seq > read.seq => {}
             (Some(range), _) => *self = Backlog::Wanted(range),
         }
         match self {
             Backlog::Page(page) => Some(page),
             Backlog::Idle | Backlog::Gone => Some(memory),
-            Backlog::Wanted(_) | Backlog::Reading(_) => None,
+            Backlog::Wanted(_) => None,
         }
     }
 
-    /// Frees the page, if there is one.
+    /// Lets go of the page, if there is one.
     pub(super) fn drop_page(&mut self) {
         if matches!(self, Backlog::Page(_)) {
             *self = Backlog::Idle;
         }
     }
+}
 
-    /// The read that is to begin now.
-    pub(super) fn take_wanted(&mut self) -> Option<LogRange> {
-        let Backlog::Wanted(range) = *self else { return None };
-        *self = Backlog::Reading(range.after);
-        Some(range)
+/// The reads from disk of one feed.
+#[derive(Debug, Default)]
+pub(super) struct DiskReads {
+    /// The entries that subscribers wait for, oldest first.
+    wanted: BTreeMap<(Seq, SubscriberId), LogRange>,
+    /// The position after which entries are being read.
+    reading: Option<Position>,
+}
+
+impl DiskReads {
+    /// Queues a subscriber for entries. Repeating this changes nothing.
+    pub(super) fn request(&mut self, id: SubscriberId, range: LogRange) {
+        self.wanted.insert((range.after.seq, id), range);
     }
 
-    /// Takes the result of a read, unless it is that of an earlier one.
-    pub(super) fn fill(&mut self, after: Position, entries: Vec<Arc<Entry>>) {
-        if matches!(self, Backlog::Reading(awaited) if *awaited == after) {
-            *self = Log::page(after, &entries).map_or(Backlog::Gone, |page| Backlog::Page(Box::new(page)));
+    pub(super) fn cancel(&mut self, id: SubscriberId, range: LogRange) {
+        self.wanted.remove(&(range.after.seq, id));
+    }
+
+    /// The read that is to begin now, if there is one.
+    pub(super) fn begin(&mut self) -> Option<LogRange> {
+        if self.reading.is_some() {
+            return None;
         }
+        let oldest = *self.wanted.values().next()?;
+        self.reading = Some(oldest.after);
+
+        let max_bytes = oldest.max_bytes * self.wanted.len().min(MAX_PAGE_FACTOR);
+        Some(LogRange { max_bytes, ..oldest })
+    }
+
+    /// Takes the result of a read. Returns the subscribers whose wait it ends, each with its new backlog.
+    pub(super) fn finish(&mut self, after: Position, entries: &[Arc<Entry>]) -> Vec<(SubscriberId, Backlog)> {
+        // The read may be that of an earlier feed of the partition.
+        if self.reading != Some(after) {
+            return Vec::new();
+        }
+        self.reading = None;
+
+        let (backlog, last) = match Log::page(after, entries) {
+            Some(page) => {
+                let last = page.last().seq;
+                (Backlog::Page(Arc::new(page)), last)
+            }
+            None => (Backlog::Gone, after.seq),
+        };
+
+        // Nothing confirms the position before the page, so it only serves those who have asked for exactly that one.
+        let is_answered = |range: &LogRange| {
+            range.after == after || (after.seq < range.after.seq && range.after.seq < last)
+        };
+        let candidates = (after.seq, SubscriberId(0))..=(last, SubscriberId(u64::MAX));
+        let answered = self.wanted.extract_if(candidates, |_, range| is_answered(range));
+        answered.map(|((_, id), _)| (id, backlog.clone())).collect()
     }
 }

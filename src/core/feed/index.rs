@@ -30,6 +30,8 @@ const UNPACK_STEPS: u64 = 100;
 const HASH_STEPS: u64 = 50;
 /// The steps to test a signature.
 const SIGNATURE_STEPS: u64 = 4;
+/// The signatures span at most so many entries, which is twice the default log in memory.
+const MAX_SIGNATURES: u64 = 8_192;
 
 /// The groups of one partition's subscribers.
 #[derive(Debug, Default)]
@@ -99,15 +101,14 @@ impl Index {
         }
     }
 
-    /// The entries as a subscriber with this filter reads them. `floor` is that of the log in memory.
+    /// The entries as a subscriber with this filter reads them.
     pub(super) fn entries<'a>(
         &'a mut self,
         filter: &RowFilter,
-        floor: Seq,
         unpacked: &'a mut Unpacked,
     ) -> Entries<'a> {
         let masks = filter.equalities().hashes.iter().map(|hash| mask(*hash)).collect();
-        Entries { group: self.group(filter), masks, floor, unpacked }
+        Entries { group: self.group(filter), masks, unpacked }
     }
 
     /// Forgets the signatures.
@@ -181,8 +182,14 @@ struct Signatures {
 }
 
 impl Signatures {
-    /// The place of an entry's signature. The range grows to include it.
+    /// The place of an entry's signature. The range grows to include it, or starts over if it would be too long.
     fn slot(&mut self, seq: Seq) -> &mut Option<u64> {
+        // An entry from disk may be millions away from the latest ones.
+        let end = self.first.0 + self.known.len() as u64;
+        if end.max(seq.0 + 1) - self.first.0.min(seq.0) > MAX_SIGNATURES {
+            self.known.clear();
+        }
+
         if self.known.is_empty() {
             self.first = seq;
         }
@@ -207,18 +214,12 @@ pub(super) type Unpacked = BTreeMap<Seq, Arc<Entry>>;
 pub(super) struct Entries<'a> {
     group: &'a mut Group,
     masks: SmallVec<[u64; 1]>,
-    floor: Seq,
     unpacked: &'a mut Unpacked,
 }
 
 impl Entries<'_> {
     /// Whether the entry at `seq` certainly has nothing for the subscriber.
     pub(super) fn can_skip(&mut self, source: &Source<'_>, seq: Seq) -> bool {
-        // Signatures of entries from disk would not be bounded by the log in memory.
-        if seq <= self.floor {
-            return false;
-        }
-
         source.steps.spend(SIGNATURE_STEPS);
         let known = match *self.group.signatures.slot(seq) {
             Some(known) => known,

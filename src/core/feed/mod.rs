@@ -52,7 +52,7 @@ use crate::{
 use embergrid_base::types::{Error, Position, Timestamp};
 
 use self::{
-    backlog::Backlog,
+    backlog::{Backlog, DiskReads},
     index::{Index, Unpacked},
     subscriber::{State, Subscriber},
 };
@@ -104,10 +104,8 @@ pub enum Input {
         /// The additional credits.
         credits: u32,
     },
-    /// The result of a read from [`Feed::take_reads`].
+    /// The result of a read from [`Feed::take_read`].
     LogRead {
-        /// The subscriber.
-        id: SubscriberId,
         /// The position before the entries.
         after: Position,
         /// As many of them as the disk has.
@@ -178,8 +176,7 @@ pub struct Feed {
     bookmarks: u64,
     /// There has been a turn since that bookmark.
     has_advanced: bool,
-    /// The reads from disk that have yet to begin.
-    reads: Vec<(SubscriberId, LogRange)>,
+    reads: DiskReads,
     /// Older entries may be on disk.
     is_durable: bool,
 }
@@ -190,9 +187,10 @@ impl Feed {
         Feed { is_durable, ..Feed::default() }
     }
 
-    /// The entries that have to be read from disk for subscribers that are behind.
-    pub fn take_reads(&mut self) -> impl Iterator<Item = (SubscriberId, LogRange)> {
-        self.reads.drain(..)
+    /// The entries that have to be read from disk for subscribers that are behind. There is no further read until
+    /// [`Input::LogRead`] has answered this one.
+    pub fn take_read(&mut self) -> Option<LogRange> {
+        self.reads.begin()
     }
 
     /// Takes one input. The work that follows from it is left to [`Feed::advance`].
@@ -235,12 +233,12 @@ impl Feed {
                     self.resume(id);
                 }
             }
-            Input::LogRead { id, after, entries } => {
-                if let Some(subscriber) = self.subscribers.get_mut(&id)
-                    && let Some(backlog) = &mut subscriber.backlog
-                {
-                    backlog.fill(after, entries);
-                    self.resume(id);
+            Input::LogRead { after, entries } => {
+                for (id, backlog) in self.reads.finish(after, &entries) {
+                    if let Some(subscriber) = self.subscribers.get_mut(&id) {
+                        subscriber.backlog = Some(backlog);
+                        self.resume(id);
+                    }
                 }
             }
         }
@@ -253,6 +251,9 @@ impl Feed {
             // An idle feed gets no turns and no heartbeats that would free its index.
             *self = Feed::new(self.is_durable);
             return;
+        }
+        if let Some(Backlog::Wanted(range)) = subscriber.backlog {
+            self.reads.cancel(id, range);
         }
         match subscriber.state {
             State::Ready => {}
@@ -395,7 +396,7 @@ impl Feed {
             return;
         }
 
-        let mut entries = self.index.entries(&subscriber.filter, source.log.floor().seq, unpacked);
+        let mut entries = self.index.entries(&subscriber.filter, unpacked);
         let served = subscriber.serve(source, &mut entries);
         source.steps.spend(SERVE_STEPS);
         effects.extend(served.messages.into_iter().map(|message| Effect::Deliver { to: id, message }));
@@ -410,8 +411,9 @@ impl Feed {
             subscriber.state = State::Waiting { bookmarks: self.bookmarks };
             self.index.insert(id, &subscriber.filter);
         } else {
-            let wanted = subscriber.backlog.as_mut().and_then(Backlog::take_wanted);
-            self.reads.extend(wanted.map(|range| (id, range)));
+            if let Some(Backlog::Wanted(range)) = subscriber.backlog {
+                self.reads.request(id, range);
+            }
             subscriber.state = State::Paused;
             self.paused.insert(id);
         }

@@ -7,7 +7,7 @@ use embergrid_base::types::{CatalogVersion, JoinId, NodeId, Now, PartitionId, Po
 use super::{Effect, Proposed, Setup, Worker};
 use crate::{
     catalog::{Configuration, Divergence, Offer},
-    feed::{self, SubscriberId},
+    feed,
     partition::{
         self, Body, Core, DiskWrite, Dormant, Entry, Frame, LogRange, Proposal, Receipt, RoleKind, Snapshot,
         Standing,
@@ -27,7 +27,7 @@ pub struct LogRead {
 #[derive(Clone, Copy, Debug)]
 pub(super) enum LogReader {
     Learner(JoinId),
-    Subscriber(SubscriberId),
+    Feed,
 }
 
 impl Worker {
@@ -100,8 +100,8 @@ impl Worker {
             LogReader::Learner(learner) => {
                 self.tell(now, partition, partition::Input::LogRead { learner, entries }, effects)
             }
-            LogReader::Subscriber(id) => {
-                let input = feed::Input::LogRead { id, after, entries };
+            LogReader::Feed => {
+                let input = feed::Input::LogRead { after, entries };
                 self.take_feed_input(now, super::feeds::FeedInput::Feed(partition, input), effects)
             }
         }

@@ -202,8 +202,8 @@ impl Worker {
         }
 
         let Some(replica) = replica else { return };
-        for (id, range) in replica.feed.take_reads() {
-            effects.push(Effect::ReadLog(LogRead { partition, range, reader: LogReader::Subscriber(id) }));
+        if let Some(range) = replica.feed.take_read() {
+            effects.push(Effect::ReadLog(LogRead { partition, range, reader: LogReader::Feed }));
         }
         if replica.publish() {
             self.feeds.published.push_back(unit);

@@ -13,6 +13,10 @@ struct Orders {
 
 impl Orders {
     fn new() -> Self {
+        Orders::on(Stream::new())
+    }
+
+    fn on(mut stream: Stream) -> Self {
         let columns = vec![
             Column::new("shop", Kind::I32).nullable(),
             Column::new("state", Kind::Str),
@@ -22,7 +26,6 @@ impl Orders {
         let key_kind = Some(embergrid_base::types::KeyKind::Str);
         let file = MapFile { schema, key_name: Some("id".into()), key_kind, ..MapFile::plain("orders") };
 
-        let mut stream = Stream::new();
         stream.bench.apply(Command::apply_map(&file));
         stream.bench.cut_over();
         let map = stream.bench.catalog.map("orders").unwrap().clone();
@@ -123,6 +126,40 @@ fn subscribers_that_catch_up_together_do_not_each_evaluate_every_row() {
     let indexed = steps_to_catch_up(|shop| format!("shop = {shop}"));
     let scanned = steps_to_catch_up(|shop| format!("shop + 0 = {shop}"));
     assert!(indexed * 10 < scanned, "{indexed} against {scanned}");
+}
+
+#[test]
+fn subscribers_that_catch_up_from_disk_share_its_pages() {
+    let mut orders = Orders::on(Stream::of(Limits { log_entries: 1, ..Limits::default() }));
+    orders.stream.feed = Feed::new(true);
+    let mut positions = vec![orders.head()];
+    let mut disk = Vec::new();
+    for key in 0..500 {
+        orders.write(key, Some(key as i32 % 100), "open");
+        positions.push(orders.head());
+        disk.push(orders.stream.bench.core.log().get(orders.head().seq).unwrap());
+    }
+
+    // Each resumes just before the first order of its shop.
+    for shop in 0..100 {
+        orders.subscribe(shop, &format!("shop = {shop}"), Start::After(positions[shop as usize]));
+    }
+    orders.advance();
+
+    let mut reads = 0;
+    let mut steps = 0;
+    while let Some(LogRange { after, upto, .. }) = orders.stream.feed.take_read() {
+        let wanted = disk.iter().filter(|entry| (after.seq.0 + 1..=upto.0).contains(&entry.position.seq.0));
+        let read = Input::LogRead { after, entries: wanted.take(50).cloned().collect() };
+        orders.steps_of(|feed, source, effects| feed.handle(read, source, effects));
+        steps += orders.advance();
+        reads += 1;
+    }
+
+    assert!((0..100).all(|shop| orders.events_of(shop).len() == 5));
+    assert_eq!(reads, 10);
+    // Evaluating a row takes more than 20 steps.
+    assert!(steps < 20 * 100 * 500, "{steps}");
 }
 
 #[test]

@@ -721,18 +721,18 @@ fn no_entry_from_disk_is_kept_or_read_for_a_subscriber_without_credits() {
     let entry = stream.bench.core.log().get(at(2).seq).unwrap();
     stream.put("b", "y");
     stream.subscribe("plain", None, Start::After(at(1)), 1);
-    assert_eq!(stream.feed.take_reads().count(), 1);
+    assert!(stream.feed.take_read().is_some());
 
     let holders = Arc::strong_count(&entry);
     assert_eq!(
-        stream.input(Input::LogRead { id: ME, after: at(1), entries: vec![entry.clone()] }),
+        stream.input(Input::LogRead { after: at(1), entries: vec![entry.clone()] }),
         ["lacks 4"]
     );
     assert_eq!(Arc::strong_count(&entry), holders);
     stream.advance();
-    assert_eq!(stream.feed.take_reads().count(), 0);
+    assert_eq!(stream.feed.take_read(), None);
     stream.credit(4);
-    assert_eq!(stream.feed.take_reads().count(), 1);
+    assert!(stream.feed.take_read().is_some());
 }
 
 #[test]
