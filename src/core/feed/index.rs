@@ -102,11 +102,7 @@ impl Index {
     }
 
     /// The entries as a subscriber with this filter reads them.
-    pub(super) fn entries<'a>(
-        &'a mut self,
-        filter: &RowFilter,
-        unpacked: &'a mut Unpacked,
-    ) -> Entries<'a> {
+    pub(super) fn entries<'a>(&'a mut self, filter: &RowFilter, unpacked: &'a mut Unpacked) -> Entries<'a> {
         let masks = filter.equalities().hashes.iter().map(|hash| mask(*hash)).collect();
         Entries { group: self.group(filter), masks, unpacked }
     }

@@ -724,10 +724,7 @@ fn no_entry_from_disk_is_kept_or_read_for_a_subscriber_without_credits() {
     assert!(stream.feed.take_read().is_some());
 
     let holders = Arc::strong_count(&entry);
-    assert_eq!(
-        stream.input(Input::LogRead { after: at(1), entries: vec![entry.clone()] }),
-        ["lacks 4"]
-    );
+    assert_eq!(stream.input(Input::LogRead { after: at(1), entries: vec![entry.clone()] }), ["lacks 4"]);
     assert_eq!(Arc::strong_count(&entry), holders);
     stream.advance();
     assert_eq!(stream.feed.take_read(), None);

@@ -128,3 +128,18 @@ fn a_paused_job_keeps_its_position_and_an_ended_one_takes_no_batch() {
     assert_eq!((bench.core.reader().len(MapId::JOB_POSITIONS), &*bench.row(PLAIN, "b")), (Ok(0), "b=old@4"));
     assert!(bench.update()[0].starts_with("reply 0 unavailable"));
 }
+
+#[test]
+fn a_row_does_not_become_overdue_while_a_processor_has_it() {
+    let mut bench = Bench::with_processor();
+    bench.request(put_ttl(1, "a", "old", 10));
+    assert_eq!(bench.request(invoke(2, "a")), ["invoke 1 a"]);
+
+    // The lease lapses, and comes back after the row's time.
+    bench.input(Input::Lease { until_us: 0 });
+    bench.now_us += 20_000;
+    bench.input(Input::Lease { until_us: u64::MAX });
+
+    // The version 4 follows the put directly, so no expiry has come between the read and the write.
+    assert_eq!(bench.output(1, Ok("new")), ["reply 2 applied v4"]);
+}

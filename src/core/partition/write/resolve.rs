@@ -64,7 +64,10 @@ impl WritePath<'_> {
         let row = op.latest_row(&self.log)?;
         let is_due =
             self.log.state.store.is_overdue(map, &row) && row.expires_before(self.log.partition_time());
-        if !is_due || !self.view.maps.contains_key(&map) {
+
+        // A lease may lapse and return while a processor runs. Its output then still belongs to the row that it has read.
+        let is_in_use = op.output.is_some();
+        if !is_due || is_in_use || !self.view.maps.contains_key(&map) {
             return Some(row);
         }
         self.append_expiry(map, row, effects);
