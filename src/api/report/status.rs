@@ -58,7 +58,7 @@ pub struct Backlog {
     pub age_ms: u64,
 }
 
-/// A network link that is down in one or both directions, or was so within the last ten seconds.
+/// A network link that is down in one or both directions, or was so recently.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct BadLink {
     /// The names of the two nodes at its ends.

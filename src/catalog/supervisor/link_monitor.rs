@@ -6,7 +6,8 @@
 //!
 //! The nodes notice a crash or a start at slightly different times, so links are often down for a moment. A link
 //! is therefore *bad* only after it has been down for some time in all, and it stays bad until it has been up for a
-//! longer time without interruption. This hysteresis also makes a flapping link bad, and keeps it so.
+//! longer time without interruption. This hysteresis also makes a flapping link bad, and keeps it so. Every return
+//! of a node moves data, so that longer time doubles whenever the link turns bad again, as in BGP's route flap damping (RFC 2439).
 //!
 //! Every node runs a monitor, so that a new control leader knows the history of each link.
 
@@ -15,6 +16,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::{Reach, Settings, failure_detector::FailureDetector};
 use crate::Catalog;
 use embergrid_base::types::NodeId;
+
+/// The recovery time of a link doubles at most so many times.
+const MAX_DOUBLINGS: u32 = 3;
+/// A link's faults are forgotten after so many plain recovery times without an outage: ten minutes by default.
+const MEMORY_FACTOR: u64 = 60;
 
 /// The network link between two nodes, in both directions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -50,12 +56,15 @@ pub(super) struct LinkMonitor {
     updated_us: u64,
 }
 
-/// The outages of one link since it has last been up for the whole recovery time.
+/// The recent outages of one link.
 #[derive(Clone, Copy, Debug, Default)]
 struct Outages {
+    /// Their duration since the link has last been up for the whole recovery time.
     total_us: u64,
     last_down_us: u64,
     is_bad: bool,
+    /// The number of times that the link has been bad, and has recovered.
+    recoveries: u32,
 }
 
 impl LinkMonitor {
@@ -102,10 +111,22 @@ impl LinkMonitor {
             outages.is_bad = outages.total_us >= limit_us;
         }
 
+        for outages in self.outages.values_mut() {
+            let recovery_us = settings.link_recovery_us << outages.recoveries.min(MAX_DOUBLINGS);
+            if now_us >= outages.last_down_us.saturating_add(recovery_us) {
+                if outages.is_bad {
+                    outages.recoveries += 1;
+                }
+                outages.total_us = 0;
+                outages.is_bad = false;
+            }
+        }
+
         // The others miss a stalled node, and find it again, at slightly different times. These moments must not add up to a
         // bad link, so they are forgotten whenever nobody reaches the node.
         self.outages.retain(|link, outages| {
-            let is_recent = now_us < outages.last_down_us.saturating_add(settings.link_recovery_us);
+            let is_recent =
+                now_us < outages.last_down_us.saturating_add(settings.link_recovery_us * MEMORY_FACTOR);
             is_recent && (outages.is_bad || link.ends().iter().all(|node| self.alive.contains(node)))
         });
     }

@@ -23,7 +23,7 @@ pub struct Settings {
     /// A network link that has been down for so long in all is bad. It is also the least time between two drains
     /// for bad links.
     pub link_fault_us: u64,
-    /// The outages of a link are forgotten when it has been up for so long.
+    /// A bad link has recovered when it has been up for so long, or for longer if it has been bad before.
     pub link_recovery_us: u64,
     /// The transfer budget of a node: replicas that it sends at one time, and replicas that it receives.
     /// Hand-overs count too.

@@ -210,6 +210,21 @@ fn a_flapping_link_drains_a_node_once() {
 }
 
 #[test]
+fn a_link_that_fails_again_and_again_must_work_for_longer_each_time() {
+    let mut network = Network::new(durable_cluster(3, 1, 1));
+    for _ in 0..4 {
+        network.down.insert(link(2, 3));
+        network.run(3_000);
+        network.down.clear();
+        network.run(15_000);
+    }
+    assert_eq!(network.changes_ms.len(), 3, "the node returns once, and then stays drained");
+
+    network.run(6_000);
+    assert_eq!(network.drained(), [0; 0]);
+}
+
+#[test]
 fn a_dead_node_is_not_a_bad_link() {
     let mut network = Network::new(durable_cluster(3, 1, 1));
     network.dead.insert(NodeId(3));
