@@ -1,6 +1,6 @@
 //! The health of partitions.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::{Catalog, Configuration, Member};
 use embergrid_base::{
@@ -95,6 +95,21 @@ impl Catalog {
     pub(super) fn is_cut(&self, one: NodeId, other: NodeId) -> bool {
         let names = |node, peer| self.member(node).is_some_and(|member| member.cut_from.contains(&peer));
         (names(one, other) || names(other, one)) && !Mutant::FillsAcrossBadLink.is_on()
+    }
+
+    /// The peers of a node behind bad links, each with a live node that reaches both and so can relay their calls (protocol rule
+    /// 106). The calls matter for as long as a drained node leads partitions, which it does until their rows are copied.
+    pub fn relays(&self, node: NodeId) -> BTreeMap<NodeId, NodeId> {
+        let mut relays = BTreeMap::new();
+        for peer in self.members.keys().copied().filter(|peer| self.is_cut(node, *peer)) {
+            let reaches_both = |third: &NodeId| {
+                ![node, peer].contains(third) && !self.is_cut(*third, node) && !self.is_cut(*third, peer)
+            };
+            if let Some(relay) = self.up().into_iter().find(reaches_both) {
+                relays.insert(peer, relay);
+            }
+        }
+        relays
     }
 
     /// Whether a bad link keeps the primary of a partition from replicating to a node.

@@ -1,4 +1,7 @@
 //! Calls: requests with a response and a deadline.
+//!
+//! If the link between two nodes is bad, a third one can *relay* their calls. It passes the request and the response on as bytes,
+//! and tells the callee who has called.
 
 use std::time::Duration;
 
@@ -7,6 +10,7 @@ use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
 use super::{
     framing,
+    hello::Peer,
     lane::Lane,
     refusal::Refusal,
     stream::{Messages, write},
@@ -40,6 +44,18 @@ pub(super) struct Head {
     pub(super) name: String,
     /// The timeout of the caller, in microseconds. The handler is dropped after it.
     pub(super) within_us: u64,
+    pub(super) route: Route,
+}
+
+/// The way that a request takes.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub(super) enum Route {
+    /// The sender calls the receiver.
+    Direct,
+    /// The receiver is to relay it to this node.
+    To(NodeId),
+    /// The sender relays it for this caller.
+    From(Peer),
 }
 
 /// The error of a call that has timed out. Both sides enforce the deadline.
@@ -82,30 +98,69 @@ pub(super) fn frame_answer<A: Serialize>(answer: &Result<A>, lane: Lane) -> Vec<
 pub(super) async fn call<C: Call>(
     connection: &quinn::Connection,
     to: NodeId,
+    route: Route,
     request: &C,
     within: Duration,
     metrics: &LaneMetrics,
 ) -> Result<C::Answer> {
-    let framed = frame_request(request, within)?;
+    let within_us = u64::try_from(within.as_micros()).unwrap_or(u64::MAX);
+    let mut framed = frame_head(&Head { name: C::NAME.to_owned(), within_us, route })?;
+    framing::append(&mut framed, C::LANE.max_bytes(), |out| {
+        codec::encode_into(request, out).map_err(Error::from)
+    })?;
+
     // Without a response it is unknown whether the request took effect.
     match tokio::time::timeout(within, exchange(connection, framed, C::LANE, metrics)).await {
         Ok(Ok(answer)) => codec::decode::<Result<C::Answer>>(&answer).map_err(Error::from).flatten(),
-        Ok(Err(refusal)) => {
-            Err(Error::unavailable(format!("node {to} did not answer `{}`: {refusal}", C::NAME)))
-        }
+        Ok(Err(refusal)) => Err(unanswered(to, C::NAME, &refusal)),
         Err(_) => Err(timed_out(to, C::NAME, within)),
     }
 }
 
-fn frame_request<C: Call>(request: &C, within: Duration) -> Result<Vec<u8>> {
-    let head =
-        Head { name: C::NAME.to_owned(), within_us: u64::try_from(within.as_micros()).unwrap_or(u64::MAX) };
+/// Passes the request of `caller` on to the node `to`, and returns its framed response.
+pub(super) async fn relay(
+    connection: &quinn::Connection,
+    caller: Peer,
+    to: NodeId,
+    request: Request,
+    lane: Lane,
+    metrics: &LaneMetrics,
+) -> Result<Vec<u8>> {
+    let Request { head, body } = request;
+    let head = Head { route: Route::From(caller), ..head };
+    let mut framed = frame_head(&head)?;
+    append_bytes(&mut framed, &body, lane)?;
+    drop(body);
+
+    let answer = exchange(connection, framed, lane, metrics).await;
+    let answer = answer.map_err(|refusal| unanswered(to, &head.name, &refusal))?;
+
     let mut framed = Vec::new();
-    framing::append(&mut framed, MAX_HEAD_BYTES, |out| codec::encode_into(&head, out).map_err(Error::from))?;
-    framing::append(&mut framed, C::LANE.max_bytes(), |out| {
-        codec::encode_into(request, out).map_err(Error::from)
-    })?;
+    append_bytes(&mut framed, &answer, lane)?;
     Ok(framed)
+}
+
+fn frame_head(head: &Head) -> Result<Vec<u8>> {
+    let mut framed = Vec::new();
+    framing::append(&mut framed, MAX_HEAD_BYTES, |out| codec::encode_into(head, out).map_err(Error::from))?;
+    Ok(framed)
+}
+
+/// Appends a message that is encoded already.
+fn append_bytes(framed: &mut Vec<u8>, message: &[u8], lane: Lane) -> Result<()> {
+    framing::append(framed, lane.max_bytes(), |out| {
+        out.extend_from_slice(message);
+        Ok(())
+    })
+}
+
+fn unanswered(to: NodeId, name: &str, refusal: &Refusal) -> Error {
+    Error::unavailable(format!("node {to} did not answer `{}`: {refusal}", name.escape_debug()))
+}
+
+/// The error of a call that was not sent.
+pub(super) fn not_connected(to: NodeId) -> Error {
+    Error::unavailable(format!("node {to} is not connected")).hint("this node keeps trying to connect")
 }
 
 impl From<framing::Oversized> for Error {

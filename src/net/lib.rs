@@ -15,7 +15,8 @@
 //! reason, at most once a minute.
 //!
 //! # Messages
-//! * *Calls* ([`Call`]): request and response, with a deadline, each on a stream of its own.
+//! * *Calls* ([`Call`]): request and response, with a deadline, each on a stream of its own. A third node may relay them
+//!   ([`Net::set_relays`]).
 //! * *One-way messages* ([`Net::send`]): beacons on the control lane, frames of the partition replicas on the
 //!   data lane, copies of partitions on the bulk lane. The sender writes them to their stream itself. While
 //!   flow control blocks that, they wait in an outbox of bounded size. Messages

@@ -2,12 +2,13 @@
 
 use std::{sync::Arc, time::Duration};
 
+use bytes::Bytes;
 use parking_lot::Mutex;
 use quinn::{Connection, RecvStream, SendStream};
 use tokio::{io::AsyncRead, task::JoinSet, time::timeout};
 
 use super::{
-    call::{Request, frame_answer, timed_out},
+    call::{self, Request, Route, frame_answer, not_connected, timed_out},
     hello::Peer,
     lane::Lane,
     refusal::{Reason, Refusal},
@@ -98,24 +99,39 @@ impl Receiver {
         let request = Request::read(&mut Messages::new(receive, self.lane.max_bytes())).await?;
         metrics.messages_received.add(1);
         metrics.bytes_received.add(request.body.len() as u64);
-        let from = *self.peer.lock();
-        let answer = match self.shared.handlers.find(&request.head.name, self.lane) {
-            Some(answer) => {
-                let within = Duration::from_micros(request.head.within_us);
-                let answered = timeout(within, answer(from, request.body)).await;
-                answered.unwrap_or_else(|_| {
-                    let late = timed_out(self.shared.me(), &request.head.name, within);
-                    frame_answer::<()>(&Err(late), self.lane).into()
-                })
-            }
-            None => frame_answer::<()>(&Err(no_handler(&request.head.name)), self.lane).into(),
+
+        let name = request.head.name.clone();
+        let within = Duration::from_micros(request.head.within_us);
+        let answer = match timeout(within, self.respond(request)).await {
+            Ok(answer) => answer,
+            Err(_) => Err(timed_out(self.shared.me(), &name, within)),
         };
+        let answer = answer.unwrap_or_else(|error| frame_answer::<()>(&Err(error), self.lane).into());
+
         metrics.messages_sent.add(1);
         metrics.bytes_sent.add(answer.len() as u64);
         write(&mut send, answer).await?;
         // Fails if the caller has given up.
         let _ = send.finish();
         Ok(())
+    }
+
+    /// The framed response of this node's handler, or of the node to which the request is relayed.
+    async fn respond(&self, request: Request) -> Result<Bytes, Error> {
+        let sender = *self.peer.lock();
+        let caller = match request.head.route {
+            Route::Direct => sender,
+            Route::From(caller) => caller,
+            Route::To(to) => {
+                let connection = self.shared.connection(to, self.lane).ok_or_else(|| not_connected(to))?;
+                let metrics = self.shared.lane(self.lane);
+                return Ok(call::relay(&connection, sender, to, request, self.lane, metrics).await?.into());
+            }
+        };
+
+        let name = &request.head.name;
+        let handler = self.shared.handlers.find(name, self.lane).ok_or_else(|| no_handler(name))?;
+        Ok(handler(caller, request.body).await)
     }
 }
 

@@ -2,8 +2,8 @@
 
 use std::{collections::BTreeMap, fmt, future::Future, net::SocketAddr, sync::Arc};
 
-use parking_lot::Mutex;
-use quinn::{ClientConfig, Endpoint};
+use parking_lot::{Mutex, RwLock};
+use quinn::{ClientConfig, Connection, Endpoint};
 use tokio::{
     sync::watch,
     task::{AbortHandle, JoinSet},
@@ -52,6 +52,8 @@ pub(super) struct Shared {
     pub(super) failed_seeds: Mutex<BTreeMap<String, Refusal>>,
     pub(super) handlers: Handlers,
     pub(super) remotes: Remotes,
+    /// The peers behind a bad link, each with the node that relays the calls to it.
+    pub(super) relays: RwLock<BTreeMap<NodeId, NodeId>>,
     pub(super) lanes: [LaneMetrics; Lane::ALL.len()],
     pub(super) tcp: LaneMetrics,
     pub(super) metrics: Arc<Metrics>,
@@ -90,6 +92,7 @@ impl Shared {
             failed_seeds: Mutex::default(),
             handlers: Handlers::default(),
             remotes: Remotes::default(),
+            relays: RwLock::default(),
             metrics: parts.metrics,
             log_throttle: Mutex::new(LogThrottle::new()),
             tasks: Mutex::new(Some(JoinSet::new())),
@@ -105,6 +108,11 @@ impl Shared {
     pub(super) fn hello(&self, purpose: Purpose) -> Hello {
         let (peer, address, process) = (*self.own.borrow(), self.address.clone(), self.process);
         Hello { peer, address, purpose, process }
+    }
+
+    /// The connection to a peer on a lane, if there is one.
+    pub(super) fn connection(&self, to: NodeId, lane: Lane) -> Option<Connection> {
+        self.remotes.find(to)?.connection(lane)
     }
 
     /// The counters of one lane.

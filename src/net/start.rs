@@ -2,14 +2,14 @@
 
 use std::{cell::RefCell, collections::BTreeMap, future::Future, net::SocketAddr, sync::Arc, time::Duration};
 
-use quinn::VarInt;
+use quinn::{Connection, VarInt};
 use ring::rand::{SecureRandom, SystemRandom};
 use serde::{Serialize, de::DeserializeOwned};
 use tokio::sync::watch;
 
 use super::{
     accept,
-    call::{self, Call},
+    call::{self, Call, Route, not_connected},
     framing,
     hello::Peer,
     identity::Identity,
@@ -128,9 +128,25 @@ impl Net {
         self.0.handlers.receive(lane, handler);
     }
 
-    /// Whether a peer is connected on a lane.
+    /// Sets the peers behind a bad link, each with the node that relays the calls to it. One-way messages are never relayed, so
+    /// heartbeats still show the state of the link.
+    pub fn set_relays(&self, relays: BTreeMap<NodeId, NodeId>) {
+        *self.0.relays.write() = relays;
+    }
+
+    /// Whether a call to a peer can be sent on a lane.
     pub fn reaches(&self, to: NodeId, lane: Lane) -> bool {
-        self.0.remotes.find(to).and_then(|remote| remote.connection(lane)).is_some()
+        self.route(to, lane).is_some()
+    }
+
+    /// The connection for a call to a peer: that of its relay, or else its own.
+    fn route(&self, to: NodeId, lane: Lane) -> Option<(Connection, Route)> {
+        // If the relay has crashed, the two ends may be the only majority, and must use their link as soon as it works.
+        let relay = self.0.relays.read().get(&to).copied();
+        if let Some(connection) = relay.and_then(|relay| self.0.connection(relay, lane)) {
+            return Some((connection, Route::To(to)));
+        }
+        Some((self.0.connection(to, lane)?, Route::Direct))
     }
 
     /// Calls another node.
@@ -138,12 +154,8 @@ impl Net {
     /// Without a connection it fails at once with `unavailable`. A later `unavailable` or `deadline` means that the request may
     /// have taken effect.
     pub async fn call<C: Call>(&self, to: NodeId, request: &C, within: Duration) -> Result<C::Answer> {
-        let connection = self.0.remotes.find(to).and_then(|remote| remote.connection(C::LANE));
-        let connection = connection.ok_or_else(|| {
-            Error::unavailable(format!("node {to} is not connected"))
-                .hint("this node keeps trying to connect")
-        })?;
-        call::call(&connection, to, request, within, self.0.lane(C::LANE)).await
+        let (connection, route) = self.route(to, C::LANE).ok_or_else(|| not_connected(to))?;
+        call::call(&connection, to, route, request, within, self.0.lane(C::LANE)).await
     }
 
     /// Sends a one-way message, from any thread and without waiting. Messages with the same key arrive in

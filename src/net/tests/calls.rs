@@ -39,6 +39,34 @@ fn request(text: &str, times: usize) -> Repeat {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_call_gets_around_a_missing_link_through_a_relay() {
+    // The two ends do not know each other's addresses.
+    let [one, relay, three] = [1, 2, 3].map(|id| Node::start(options(id, &[])));
+    relay.net.introduce(Incarnation(1), CLUSTER);
+    relay.net.list(&[&one, &relay, &three].map(|node| (node.id, node.address())).into());
+    for end in [&one, &three] {
+        end.list(&relay);
+        end.sees(relay.id).await;
+        relay.sees(end.id).await;
+    }
+    three.net.answer(repeat);
+    assert!(!one.net.reaches(three.id, Lane::Control));
+
+    one.net.set_relays([(three.id, relay.id)].into());
+    assert!(one.net.reaches(three.id, Lane::Control));
+    assert_eq!(one.net.call(three.id, &request("ab", 1 << 20), HANGS).await, Ok("ab".repeat(1 << 20)));
+
+    // The handler sees the caller, and not the relay.
+    let refused = one.net.call(three.id, &request("ab", 0), HANGS).await.unwrap_err();
+    assert_eq!(refused.message, "nothing to repeat for node 0000000000000001");
+
+    three.net.shutdown().await;
+    relay.misses(three.id).await;
+    let lost = one.net.call(three.id, &request("ab", 1), HANGS).await.unwrap_err();
+    assert_eq!(lost.message, "node 0000000000000003 is not connected");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_call_comes_back_with_its_answer() {
     let (one, two) = pair().await;
     two.net.answer(repeat);

@@ -29,7 +29,8 @@ impl Grid {
 
     /// Calls another node. The call fails as soon as the cluster marks the node as down, because the
     /// connection to a paused or partitioned node times out much later. It is then unknown whether the node
-    /// has executed the call. A node that is drained because of its bad link to this one counts as down here.
+    /// has executed the call. The same holds if the node is drained meanwhile because of its bad link to this one. Later calls
+    /// are relayed.
     pub async fn call_node<C: Call>(&self, node: NodeId, call: &C, within: Duration) -> Result<C::Answer> {
         let net = self.net().ok_or_else(|| Error::unavailable("this node has no network"))?;
         tokio::select! {
@@ -100,11 +101,12 @@ async fn down(mut catalog: watch::Receiver<Arc<Catalog>>, node: NodeId) {
     }
 }
 
-/// Waits until a node is drained because it cannot reach the node `me`.
+/// Waits for the next time that a node is drained because it cannot reach the node `me`.
 async fn cut_off(mut catalog: watch::Receiver<Arc<Catalog>>, node: NodeId, me: NodeId) {
     let is_cut =
         |catalog: &Arc<Catalog>| catalog.member(node).is_some_and(|member| member.cut_from.contains(&me));
-    if catalog.wait_for(is_cut).await.is_err() {
+    if catalog.wait_for(|catalog| !is_cut(catalog)).await.is_err() || catalog.wait_for(is_cut).await.is_err()
+    {
         // The control group has shut down, so no change will come.
         std::future::pending().await
     }

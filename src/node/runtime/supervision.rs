@@ -132,6 +132,9 @@ impl Supervision {
                     if latest.member(self.shared.me).is_some_and(|me| me.incarnation > self.control.started().incarnation) {
                         return;
                     }
+                    if let Some(net) = &self.shared.net {
+                        net.set_relays(latest.relays(self.shared.me));
+                    }
                     self.log_changes(&latest);
                     let leader = leadership.borrow().leader;
                     self.log_leader(leader);

@@ -197,6 +197,17 @@ fn a_drain_takes_no_replica_out_of_sync() {
 }
 
 #[test]
+fn calls_across_a_bad_link_are_relayed_by_a_node_that_reaches_both_ends() {
+    let mut catalog = durable_cluster(4, 1, 1);
+    let cut_from = [NodeId(1), NodeId(3)].into();
+    catalog.apply(&Command::SetLinkFault { node: NodeId(2), incarnation: Incarnation(1), cut_from }).unwrap();
+
+    assert_eq!(catalog.relays(NodeId(2)), [(NodeId(1), NodeId(4)), (NodeId(3), NodeId(4))].into());
+    assert_eq!(catalog.relays(NodeId(3)), [(NodeId(2), NodeId(4))].into());
+    assert_eq!(catalog.relays(NodeId(4)), [].into());
+}
+
+#[test]
 fn a_flapping_link_drains_a_node_once() {
     let mut network = Network::new(durable_cluster(3, 1, 1));
     for _ in 0..10 {

@@ -49,7 +49,8 @@ impl Grid {
 fn find(grid: &Grid) -> Option<String> {
     let catalog = grid.catalog();
     let observed = grid.inner.shared.observed.load();
-    for node in observed.silent.iter().filter(|node| catalog.is_up(**node)) {
+    let relays = catalog.relays(grid.me());
+    for node in observed.silent.iter().filter(|node| catalog.is_up(**node) && !relays.contains_key(node)) {
         if catalog.configurations().iter().any(|held| held.primary_node() == Some(*node)) {
             let name = &catalog.member(*node)?.node.name;
             return Some(format!("it does not reach the node `{name}`, which leads partitions"));
