@@ -9,9 +9,9 @@
 //! that stays silent is reported to the subscriber.
 //!
 //! A subscription without snapshot rows must not miss a write that its subscriber makes after subscribing. Each part begins where
-//! the log ends when the primary opens it, so the subscriber is answered only once [`FanIn::has_begun`]. A part that cannot be
-//! waited for begins at the time of the subscription instead. That is the second choice, because times are less exact than
-//! positions: it may include a change from just before the subscription.
+//! the log ends when the primary opens it, so the subscriber is answered only once [`FanIn::has_begun`]. A part without a
+//! primary, or whose first attempt fails, begins at the time of the subscription instead. That is the second choice, because it is
+//! only as exact as the clocks of the nodes.
 //!
 //! The caller carries requests and deliveries. It must keep their order for each node, and after losing one it must lose all
 //! later ones that belong to the same attempts.
@@ -110,7 +110,8 @@ pub enum Notice {
 
 /// The state of one subscription in all partitions: see the [module](self).
 ///
-/// Take all notices before the next input. The positions then describe exactly the notices that have been taken.
+/// The positions include the notices that have yet to be taken. Once the subscription [has begun](FanIn::has_begun), take all
+/// notices before the next input.
 #[derive(Debug)]
 pub struct FanIn {
     /// By partition.
@@ -203,13 +204,6 @@ impl FanIn {
             Input::Check => self.check(),
         }
 
-        // A notice cannot wait for the other parts, because on a busy map notices would pile up without a limit.
-        if !self.notices.is_empty() && !self.has_begun() {
-            for partition in self.unanchored.clone().iter() {
-                self.close(partition);
-            }
-        }
-
         // The loans of closed parts, and repaid ones, are free for the parts that wait for one.
         while let Some((partition, credits)) = self.loans.grant() {
             self.request(partition, Request::Credit(credits));
@@ -217,8 +211,7 @@ impl FanIn {
         Ok(())
     }
 
-    /// Whether the subscription is certain to cover every write from now on. It is at the latest when there is a notice, or when
-    /// the silent parts have been opened again.
+    /// Whether the subscription covers every write from now on. A silent part delays that only until it is opened again.
     pub fn has_begun(&self) -> bool {
         self.unanchored.is_empty()
     }
@@ -256,7 +249,12 @@ impl FanIn {
 
     /// Takes the requests that are to be sent, each with the node and the partition that it is for.
     pub fn take_requests(&mut self) -> Vec<(NodeId, PartitionId, Request)> {
-        mem::take(&mut self.requests)
+        if self.has_begun() {
+            return mem::take(&mut self.requests);
+        }
+
+        // The subscriber does not read yet. Without further credits, its notices cannot pile up beyond the windows.
+        self.requests.extract_if(.., |(_, _, request)| matches!(request, Request::Open { .. })).collect()
     }
 
     /// The position of a partition after the last notice; `None` while its snapshot is unfinished.
@@ -277,6 +275,11 @@ impl FanIn {
     /// Whether every partition has a position.
     pub fn is_complete(&self) -> bool {
         self.incomplete == 0
+    }
+
+    /// Whether the positions make a token: each partition has one, and the subscriber has taken all events up to there.
+    pub fn has_token(&self) -> bool {
+        self.is_complete() && !self.notices.iter().any(|notice| matches!(notice, Notice::Events { .. }))
     }
 
     /// Records that the subscriber has got the present positions, so that no bookmark repeats them.
@@ -313,6 +316,7 @@ impl FanIn {
         }
         self.closed.insert(partition);
         self.loans.cancel(partition);
+        self.requests.retain(|(_, wanted, _)| *wanted != partition);
 
         // A snapshot cannot be resumed, so the subscriber has to discard the rows that it has got.
         if part.progress == Progress::InSnapshot {

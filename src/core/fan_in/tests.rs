@@ -164,15 +164,26 @@ fn a_subscription_without_a_snapshot_gets_a_token_as_soon_as_it_has_begun_everyw
 }
 
 #[test]
-fn a_part_that_has_not_begun_by_the_first_event_begins_at_the_time_of_the_subscription() {
+fn events_before_the_subscription_has_begun_earn_no_credits_and_have_no_token() {
     let mut bench = Bench::open(Start::Now);
-    bench.message(A, FIRST, Message::Changes { after: at(5), upto: at(6), events: row() });
-    assert!(bench.fan_in.has_begun());
-    assert_eq!(bench.requests(), [(B, SECOND, Request::Open { attempt: 2, start: Start::Since(NOW) })]);
+    let mut deliver = |node, partition, message| {
+        bench.fan_in.handle(Input::Delivery(node, Delivery::Message(partition, message))).unwrap();
+        bench.fan_in.take_requests()
+    };
+    for seq in [6, 7] {
+        deliver(A, FIRST, Message::Changes { after: at(seq - 1), upto: at(seq), events: row() });
+    }
+    assert_eq!(deliver(A, FIRST, Message::CreditsWanted), []);
 
-    // The first attempt may have begun after a write of the subscriber.
-    bench.message(B, SECOND, Message::Changes { after: at(9), upto: at(9), events: Vec::new() });
-    assert_eq!(bench.fan_in.position(SECOND), None);
+    let begin = Message::Changes { after: at(9), upto: at(9), events: Vec::new() };
+    assert_eq!(deliver(B, SECOND, begin), [(A, FIRST, Request::Credit(2))]);
+
+    // A token with the first event would skip the second.
+    assert!(matches!(bench.fan_in.next_notice(), Some(Notice::Events { .. })));
+    assert!(!bench.fan_in.has_token());
+    assert!(matches!(bench.fan_in.next_notice(), Some(Notice::Events { .. })));
+    assert!(bench.fan_in.has_token());
+    assert_eq!(bench.fan_in.next_notice(), Some(Notice::Bookmark));
 }
 
 #[test]

@@ -176,7 +176,7 @@ impl Subscription {
     /// The token that resumes after the last notice; `None` until the snapshot is complete. It encodes and signs the positions of
     /// all partitions, so call this only when the token is needed. No bookmark repeats a token that this has returned.
     pub fn token(&mut self) -> Option<String> {
-        if !self.fan_in.is_complete() {
+        if !self.fan_in.has_token() {
             return None;
         }
         self.fan_in.note_token();
