@@ -2,8 +2,9 @@
 //!
 //! After an outage of an application, all its subscribers resume from about the same position. If each read the log for itself,
 //! a thousand of them would be slower than the writes, and never catch up. So a feed has one read at a time, and every subscriber
-//! that waits for an entry of that page gets it. The oldest position is read first, so that subscribers which are further
-//! behind reach the others, and share their pages from then on.
+//! that waits for an entry of that page gets it. Every second read is for the oldest position, so that subscribers which are
+//! further behind reach the others, and share their pages from then on. The reads in between go round all positions, so that
+//! nobody has to wait for that.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -62,6 +63,10 @@ pub(super) struct DiskReads {
     wanted: BTreeMap<(Seq, SubscriberId), LogRange>,
     /// The position after which entries are being read.
     reading: Option<Position>,
+    /// Whether the last read was for the oldest position.
+    was_oldest: bool,
+    /// The position of the last of the other reads.
+    cursor: Seq,
 }
 
 impl DiskReads {
@@ -79,11 +84,21 @@ impl DiskReads {
         if self.reading.is_some() {
             return None;
         }
-        let oldest = *self.wanted.values().next()?;
-        self.reading = Some(oldest.after);
 
-        let max_bytes = oldest.max_bytes * self.wanted.len().min(MAX_PAGE_FACTOR);
-        Some(LogRange { max_bytes, ..oldest })
+        let range = if self.was_oldest {
+            // The cursor goes backwards. Going forwards, it would follow the subscriber that it has just served.
+            let before = self.wanted.range(..(self.cursor, SubscriberId(0))).next_back();
+            let (_, range) = before.or(self.wanted.last_key_value())?;
+            self.cursor = range.after.seq;
+            *range
+        } else {
+            *self.wanted.values().next()?
+        };
+        self.was_oldest = !self.was_oldest;
+        self.reading = Some(range.after);
+
+        let max_bytes = range.max_bytes * self.wanted.len().min(MAX_PAGE_FACTOR);
+        Some(LogRange { max_bytes, ..range })
     }
 
     /// Takes the result of a read. Returns the subscribers whose wait it ends, each with its new backlog.
@@ -109,5 +124,33 @@ impl DiskReads {
         let candidates = (after.seq, SubscriberId(0))..=(last, SubscriberId(u64::MAX));
         let answered = self.wanted.extract_if(candidates, |_, range| is_answered(range));
         answered.map(|((_, id), _)| (id, backlog.clone())).collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn subscribers_that_are_far_behind_do_not_starve_the_others() {
+        let range = |seq| {
+            let after = Position { seq: Seq(seq), ..Position::default() };
+            LogRange { after, upto: Seq(9_000), max_bytes: PAGE_BYTES, may_skip: false }
+        };
+        let mut reads = DiskReads::default();
+        for id in 1..=4 {
+            reads.request(SubscriberId(id), range(1_000 * id));
+        }
+
+        // Each subscriber asks for its next page as soon as it has got one.
+        let mut served = Vec::new();
+        for _ in 0..6 {
+            let after = reads.begin().unwrap().after;
+            for (id, _) in reads.finish(after, &[]) {
+                reads.request(id, range(after.seq.0 + 10));
+                served.push(id.0);
+            }
+        }
+        assert_eq!(served, [1, 4, 1, 3, 1, 2]);
     }
 }

@@ -157,7 +157,7 @@ fn subscribers_that_catch_up_from_disk_share_its_pages() {
     }
 
     assert!((0..100).all(|shop| orders.events_of(shop).len() == 5));
-    assert_eq!(reads, 10);
+    assert!(reads <= 20, "{reads}");
     // Evaluating a row takes more than 20 steps.
     assert!(steps < 20 * 100 * 500, "{steps}");
 }
