@@ -94,7 +94,7 @@ pub enum Input {
         start: Start,
         /// The initial credits, see [`Event::cost`].
         credits: u32,
-        /// The part of these credits that a snapshot at the start may use. The rest follows when the snapshot is complete.
+        /// The part of these credits that a snapshot may use. The rest follows when the snapshot is complete.
         snapshot_credits: u32,
     },
     /// A subscriber grants more credits.
@@ -205,9 +205,7 @@ impl Feed {
 
                 effects.push(Effect::Deliver { to: id, message: Message::Opened { attempt } });
                 let mut subscriber = Subscriber::new(filter, kinds, start, credits, self.is_durable, source);
-                if start == Start::Snapshot {
-                    subscriber.withhold(credits.saturating_sub(snapshot_credits));
-                }
+                subscriber.snapshot_window = snapshot_credits;
                 if matches!(start, Start::Now | Start::Since(_))
                     && let Some(first) = subscriber.position()
                 {

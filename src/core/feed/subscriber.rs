@@ -32,6 +32,8 @@ pub(super) struct Subscriber {
     credits: u32,
     /// The credits that it has once it has returned those of all messages.
     window: u32,
+    /// Its window during a snapshot.
+    pub(super) snapshot_window: u32,
     /// The credits by which its window grows at the end of its snapshot.
     withheld: u32,
     /// Whether the subscriber has been asked to return credits, and has given none since.
@@ -111,6 +113,7 @@ impl Subscriber {
             state: State::Ready,
             credits,
             window: credits,
+            snapshot_window: credits,
             withheld: 0,
             is_asked: false,
             is_blocked: false,
@@ -119,13 +122,6 @@ impl Subscriber {
             partial: Partial::default(),
             backlog: is_durable.then(Backlog::default),
         }
-    }
-
-    /// Narrows the window of a new subscriber until its snapshot is complete.
-    pub(super) fn withhold(&mut self, credits: u32) {
-        self.withheld = credits;
-        self.window -= credits;
-        self.credits -= credits;
     }
 
     pub(super) fn credit(&mut self, credits: u32) {
@@ -226,7 +222,7 @@ impl Subscriber {
                 self.filter.catch_up(source)?;
                 let at = source.log.last();
                 if self.kinds.contains(EventKind::Snapshot) {
-                    self.phase = Phase::Scanning(Scan::new(at));
+                    self.begin_snapshot(at);
                 } else {
                     self.end_snapshot(at, messages);
                 }
@@ -312,6 +308,16 @@ impl Subscriber {
         let at = scan.read;
         self.end_snapshot(at, messages);
         Ok(true)
+    }
+
+    fn begin_snapshot(&mut self, at: Position) {
+        self.phase = Phase::Scanning(Scan::new(at));
+
+        // Credits that are on their way cannot be withheld.
+        let withheld = self.window.saturating_sub(self.snapshot_window).min(self.credits);
+        self.withheld += withheld;
+        self.window -= withheld;
+        self.credits -= withheld;
     }
 
     fn end_snapshot(&mut self, at: Position, messages: &mut Vec<Message>) {

@@ -11,7 +11,7 @@ use embergrid_core::{
     filter::RowFilter,
 };
 
-/// The window of a snapshot that begins while the queues of the subscribers are more than half full.
+/// The window for the snapshots of a subscription that is opened while the queues of the subscribers are more than half full.
 const CROWDED_SNAPSHOT_CREDITS: u32 = 2;
 
 impl Grid {
