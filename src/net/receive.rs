@@ -102,9 +102,13 @@ impl Receiver {
 
         let name = request.head.name.clone();
         let within = Duration::from_micros(request.head.within_us);
-        let answer = match timeout(within, self.respond(request)).await {
-            Ok(answer) => answer,
-            Err(_) => Err(timed_out(self.shared.me(), &name, within)),
+        let is_relayed_here = matches!(request.head.route, Route::To(_));
+        let answer = tokio::select! {
+            answer = timeout(within, self.respond(request)) => {
+                answer.unwrap_or_else(|_| Err(timed_out(self.shared.me(), &name, within)))
+            }
+            // Abandoned calls to a node that has crashed would otherwise use up the caller's streams to this one.
+            _ = send.stopped(), if is_relayed_here => return Ok(()),
         };
         let answer = answer.unwrap_or_else(|error| frame_answer::<()>(&Err(error), self.lane).into());
 

@@ -80,8 +80,8 @@ impl Reader {
         }
     }
 
-    /// Checks that a map has no overdue rows (protocol rule 108). Call it before a scan or a count for a client, while the
-    /// lease is valid: when a lapsed lease comes back, more rows may be overdue.
+    /// Checks that a map has no overdue rows (protocol rule 108). Call it before a scan or a count for a client. Rows that
+    /// expire while the lease has lapsed count only once it is back.
     pub fn check_not_overdue(&self, map: MapId) -> Result<(), NotServing> {
         let table = self.shared.tables.read().get(&map).cloned().ok_or(NotServing::NoMap)?;
         if map < MapId::HIDDEN && table.has_expiry_before(self.lease.serving_since()) {
