@@ -89,7 +89,7 @@ impl Member {
         self.state == MemberState::Up
     }
 
-    /// Whether it is up, and not drained because of a bad link to `node`. That node treats it as down otherwise.
+    /// Whether it is up, and not drained because of a bad link to `node`. Otherwise that node does not wait for it in a change of the catalog.
     pub fn is_up_for(&self, node: NodeId) -> bool {
         self.is_up() && !self.cut_from.contains(&node)
     }

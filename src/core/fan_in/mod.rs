@@ -277,9 +277,10 @@ impl FanIn {
         self.incomplete == 0
     }
 
-    /// Whether the positions make a token: each partition has one, and the subscriber has taken all events up to there.
+    /// Whether the positions make a token: each partition has one, and the subscriber has taken all events and overruns up to there.
     pub fn has_token(&self) -> bool {
-        self.is_complete() && !self.notices.iter().any(|notice| matches!(notice, Notice::Events { .. }))
+        let is_change = |notice: &Notice| matches!(notice, Notice::Events { .. } | Notice::Overrun { .. });
+        self.is_complete() && !self.notices.iter().any(is_change)
     }
 
     /// Records that the subscriber has got the present positions, so that no bookmark repeats them.
