@@ -59,7 +59,7 @@ pub(super) struct LinkMonitor {
 /// The recent outages of one link.
 #[derive(Clone, Copy, Debug, Default)]
 struct Outages {
-    /// Their duration since the link has last been up for the whole recovery time.
+    /// The time for which the link has been down since it was last up for the whole recovery time.
     total_us: u64,
     last_down_us: u64,
     is_bad: bool,

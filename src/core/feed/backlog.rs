@@ -21,14 +21,14 @@ const MAX_PAGE_FACTOR: usize = 16;
 /// One subscriber's access to the entries on disk.
 #[derive(Clone, Debug, Default)]
 pub(super) enum Backlog {
-    /// It needs none.
+    /// The subscriber needs no entry from disk.
     #[default]
     Idle,
-    /// It waits for these entries.
+    /// The subscriber waits for these entries.
     Wanted(LogRange),
-    /// They have come.
+    /// A page with the entries that the subscriber reads next.
     Page(Arc<Log>),
-    /// The disk does not have them.
+    /// The disk does not have the entries.
     Gone,
 }
 

@@ -32,7 +32,7 @@ pub(super) struct Subscriber {
     credits: u32,
     /// The credits that it has once it has returned those of all messages.
     window: u32,
-    /// Its window during a snapshot.
+    /// The subscriber's window during a snapshot.
     pub(super) snapshot_window: u32,
     /// The credits by which its window grows at the end of its snapshot.
     withheld: u32,

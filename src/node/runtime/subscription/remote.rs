@@ -32,7 +32,7 @@ pub(super) struct FeedSpec {
     pub(super) kinds: EventKinds,
     /// The initial credits of each part.
     pub(super) credits: u32,
-    /// Those of them that its snapshot may use.
+    /// The credits of each part during a snapshot.
     pub(super) snapshot_credits: u32,
 }
 
