@@ -6,12 +6,12 @@ use embergrid_base::types::Class;
 use embergrid_client::{Client, Options, report::status::ClusterStatus};
 use embergrid_core::catalog::{Health, NodeState, Replica};
 use embergrid_node::runtime::{self, Grid};
-use futures_util::future::join_all;
+use futures_util::future::{join, join_all};
 use serde_json::{Value, json};
 
 use crate::{
     node::PAYMENTS,
-    nodes::{Cluster, options},
+    nodes::{Cluster, options, soon},
     requests::{json_of, request},
 };
 
@@ -132,4 +132,23 @@ async fn a_node_learns_what_another_cannot_serve() {
         served.eq(is_whole(grid))
     };
     cluster.wait_until("each knows what the other serves", is_told).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn writes_that_wait_for_a_backup_are_answered_when_the_majority_is_lost() {
+    let mut cluster = cluster().await;
+    let last = cluster.nodes[0].address.clone();
+    cluster.kill(1);
+    cluster.kill(2);
+
+    // The node still has its leases, so it appends the writes to its own partitions, and can never commit them.
+    let rows: Vec<Value> = (0..ROWS).map(|id| json!({"id": id, "amount": 2.0, "country": "DE"})).collect();
+    let batch = Value::from(rows).to_string();
+    let paths: Vec<String> = (0..20).map(|id| format!("/v1/maps/payments/rows/{id}")).collect();
+    let singles = paths.iter().map(|path| json_of(&last, "PUT", path, r#"{"amount": 2.0, "country": "DE"}"#));
+    let writes = join(json_of(&last, "POST", "/v1/maps/payments/rows", &batch), join_all(singles));
+
+    let ((_, report), singles) = soon(writes).await;
+    assert!(report["failed"].as_u64().is_some_and(|failed| failed > 0), "{report}");
+    assert!(singles.iter().any(|(code, _)| *code == 503), "{singles:?}");
 }

@@ -2,7 +2,6 @@
 
 use std::{
     collections::{HashMap, HashSet},
-    future::poll_fn,
     sync::Arc,
 };
 
@@ -10,7 +9,7 @@ use tokio::{task::yield_now, time::sleep};
 
 use super::{
     Answer, AnswerSink, Operation, Pipeline,
-    single::{Done, Failure, RETRY_FOR, SingleAnswer, unexpected, unknown_outcome},
+    single::{Done, Failure, RETRY_FOR, SingleAnswer, await_some_answers, unexpected, unknown_outcome},
     turns::with_turn,
     window_keys,
 };
@@ -22,7 +21,7 @@ use crate::{
 };
 use embergrid_base::{
     load::{Attempt, Load, assign_turns},
-    types::{Class, Error, Key, PartitionId, Result, SessionId, Turn},
+    types::{CallError, Class, Error, Key, PartitionId, Result, SessionId, Turn},
 };
 use embergrid_client::wire::v1::op::Verb;
 use embergrid_core::partition::MapView;
@@ -237,7 +236,11 @@ async fn attempt(
 fn submit(pipeline: &mut Pipeline<Vec<SingleAnswer<'_>>>, map: &MapView, window: &[BulkOperation]) {
     let mut batch = pipeline.begin();
     for (tag, BulkOperation { key, verb, keyed }) in (0..).zip(window) {
-        if matches!(batch.pipeline.answers[tag as usize].result, None | Some(Err(Failure::Transient(_)))) {
+        let result = &mut batch.pipeline.answers[tag as usize].result;
+        if matches!(result, None | Some(Err(Failure::Transient(_)))) {
+            // The earlier failure says that a retry is safe, which is no longer true if this attempt stays unanswered.
+            *result = None;
+
             let operation = Operation {
                 tag,
                 number: 0,
@@ -258,8 +261,14 @@ fn submit(pipeline: &mut Pipeline<Vec<SingleAnswer<'_>>>, map: &MapView, window:
 /// Waits for all submitted operations. Returns the error of one that may be retried.
 async fn await_answers(pipeline: &mut Pipeline<Vec<SingleAnswer<'_>>>) -> Option<Error> {
     while pipeline.under_way() > 0 {
-        poll_fn(|cx| pipeline.poll_answers(cx)).await;
+        if let Err(error) = await_some_answers(pipeline).await {
+            for answer in pipeline.answers.iter_mut().filter(|answer| answer.result.is_none()) {
+                answer.push(0, Answer::Unanswered(CallError::Unknown(error.clone())));
+            }
+            break;
+        }
     }
+
     pipeline.answers.iter().find_map(|answer| match &answer.result {
         Some(Err(Failure::Transient(error))) => Some(error.clone()),
         _ => None,

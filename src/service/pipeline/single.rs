@@ -1,6 +1,8 @@
 //! Single operations from unary calls and HTTP. Each gets its own pipeline, and is retried when that is safe.
 
-use std::{future::poll_fn, task::Poll, time::Duration};
+use std::{future::poll_fn, time::Duration};
+
+use tokio::time::timeout;
 
 use super::{Answer, AnswerSink, Operation, Pipeline, encoding};
 use crate::{Limits, access::Caller, idempotency::IdempotencyKey, peers::CALL_TIMEOUT};
@@ -14,6 +16,8 @@ use embergrid_node::runtime::{Grid, RetryBudget};
 
 /// Time limit for the retries of an operation without a deadline.
 pub(super) const RETRY_FOR: Duration = Duration::from_secs(5);
+/// The interval at which a waiting operation checks whether its node still has the majority.
+const CHECK_MAJORITY_AFTER: Duration = Duration::from_secs(1);
 
 /// The options of a write to one row.
 #[derive(Clone, Copy, Debug, Default)]
@@ -139,17 +143,32 @@ async fn attempt(
     let mut batch = pipeline.begin();
     batch.push_repacked(operation, opened);
     batch.submit_grouped().await;
-    poll_fn(|cx| {
-        loop {
-            if let Some(result) = pipeline.answers().result.take() {
-                return Poll::Ready(result);
-            }
-            if pipeline.poll_answers(cx).is_pending() {
-                return Poll::Pending;
-            }
+
+    loop {
+        if let Some(result) = pipeline.answers().result.take() {
+            return result;
         }
-    })
-    .await
+        if let Err(error) = await_some_answers(pipeline).await {
+            pipeline.answers().push(0, Answer::Unanswered(CallError::Unknown(error)));
+        }
+    }
+}
+
+/// Waits until the pipeline has passed on further answers.
+///
+/// # Errors
+/// Fails if there is none for a while, and this node has lost the majority. A primary that is cut off can neither commit the
+/// writes that it has begun nor step down, so they would wait for as long as the fault lasts. A fixed timeout would not do,
+/// because a write may wait a minute for its score.
+pub(super) async fn await_some_answers<S: AnswerSink>(pipeline: &mut Pipeline<S>) -> Result<()> {
+    while timeout(CHECK_MAJORITY_AFTER, poll_fn(|cx| pipeline.poll_answers(cx))).await.is_err() {
+        if pipeline.grid.lost_majority().is_some() {
+            return Err(Error::unavailable(
+                "this node has lost the majority before the operation was answered",
+            ));
+        }
+    }
+    Ok(())
 }
 
 /// Whether an operation can be repeated if its outcome is unknown.
