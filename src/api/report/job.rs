@@ -81,7 +81,8 @@ pub struct Job {
     pub uncounted_rows: Option<u64>,
     /// Running time, excluding pauses.
     pub seconds: f64,
-    /// The reason for the state `failed`, the error that has paused or stalls it, or why the counts of a cancelled update are incomplete.
+    /// The reason for the state `failed`, the error that has paused or stalls it, the source that a backfill waits for, or why the
+    /// counts of a cancelled update are incomplete.
     pub reason: Option<String>,
     /// The error of the first refused row.
     pub refusal: Option<String>,

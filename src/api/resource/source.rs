@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{Spec, connector::ConnectorStatus};
 use embergrid_base::{
-    row::{duration, enrichment::is_future},
+    row::{duration, enrichment::is_future, rolling_file::MAX_DAYS},
     types::{Error, Result, Timestamp, shown_name},
 };
 
@@ -83,9 +83,15 @@ pub struct SourceSpec {
     /// The most records a second, in the whole cluster. It protects online writes from a backlog.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub max_rate: Option<u32>,
-    /// Allows a start in the past in a map with `[context]`. A backlog is then scored with the present windows of other entities.
+    /// Writes old records as live events, which are scored and decided with the present lookups and windows of other entities.
+    /// Without it, the rows that a PostgreSQL table has already are loaded into an event map as history, and any other start in
+    /// the past is refused in a map with `[context]`.
     #[serde(default)]
     pub live: bool,
+    /// PostgreSQL and Debezium: dates the true labels that a snapshot finds without a time. Each gets its row's event time plus this
+    /// delay, such as `7d`, but no later than the present. By default such a label is stored, and no window counts it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub label_delay: Option<String>,
 }
 
 impl Spec for SourceSpec {
@@ -105,6 +111,14 @@ impl SourceSpec {
     /// `invalid` unless it is a length of time of at most a day.
     pub fn idle_wait_ms(&self) -> Result<u64> {
         duration::parse(self.idle_wait.as_deref().unwrap_or("100ms"), 1).map(i64::unsigned_abs)
+    }
+
+    /// The label delay in milliseconds.
+    ///
+    /// # Errors
+    /// `invalid` unless it is a length of time, and at most as long as the longest window.
+    pub fn label_delay_ms(&self) -> Result<Option<i64>> {
+        self.label_delay.as_deref().map(|text| duration::parse(text, MAX_DAYS)).transpose()
     }
 
     /// The topic, table or path, whichever it has.

@@ -43,6 +43,8 @@ pub enum WarningKind {
     RecreatedRows,
     /// Rows were skipped, because they cannot be told from expired ones.
     SkippedRows,
+    /// A snapshot has true labels without a time, which no window counts.
+    UndatedLabels,
     /// Most records become dead letters.
     DeadLetters,
 

@@ -2,13 +2,13 @@
 
 use std::{collections::BTreeSet, sync::Arc};
 
-use super::Change;
+use super::{Change, job_start};
 use crate::{
-    Catalog, Connector, ConnectorCommand, MAX_FINISHED_FILES, MAX_SPLITS, Response, RunState, Seek, Sink,
-    SinkStart, Source, SplitChange, TaskId, UserId, connector::NEEDS_RESET,
+    Catalog, Connector, ConnectorCommand, JobTask, MAX_FINISHED_FILES, MAX_SPLITS, NewJob, Response,
+    RunState, Seek, Sink, SinkStart, Source, SplitChange, TaskId, UserId, connector::NEEDS_RESET,
 };
 use embergrid_api::resource::source::Start;
-use embergrid_base::types::{ConnectorId, ConnectorsVersion, Error, NodeId, Result, SplitId};
+use embergrid_base::types::{ConnectorId, ConnectorsVersion, Error, NodeId, Result, SplitId, Timestamp};
 
 /// A copy of a connector, which is stored once a command has passed all checks.
 enum Entry {
@@ -78,6 +78,11 @@ pub(super) fn apply(catalog: &mut Catalog, command: &ConnectorCommand) -> Change
             Entry::of_task(catalog, *task)?.enter(RunState::Failed(error.clone()), catalog)
         }
         ConnectorCommand::Splits(task, change) => change_splits(catalog, *task, change),
+        ConnectorCommand::LoadsHistory(task, at) => begin_history(catalog, *task, *at),
+        ConnectorCommand::Filled(task, columns) => {
+            let source = source_of_task(catalog, *task)?;
+            set_filled_columns(catalog, source, *columns)
+        }
         ConnectorCommand::SinkStarted(task, token) => report(catalog, *task, |sink| {
             if sink.start == SinkStart::Latest {
                 sink.start = SinkStart::After(token.clone());
@@ -159,11 +164,38 @@ fn reset(catalog: &mut Catalog, id: ConnectorId, to: Start, force: bool) -> Chan
     entry.enter(RunState::Running, catalog)
 }
 
-fn change_splits(catalog: &mut Catalog, task: TaskId, change: &SplitChange) -> Change {
-    let Entry::Source(before) = Entry::of_task(catalog, task)? else {
-        return Err(Error::invalid("a sink has no splits"));
+/// A copy of the source whose home task sends a command.
+fn source_of_task(catalog: &Catalog, task: TaskId) -> Result<Source> {
+    let Entry::Source(source) = Entry::of_task(catalog, task)? else {
+        return Err(Error::invalid("a sink has no splits and no snapshots"));
     };
-    check_node(task, catalog.source_node(&before))?;
+    check_node(task, catalog.source_node(&source))?;
+    Ok(source)
+}
+
+/// Starts the replay of the history that a source is about to load, or joins the backfill that is under way. The job exists before
+/// the first row does, so no failure can leave rows without one. It waits until the source has read its table.
+fn begin_history(catalog: &mut Catalog, task: TaskId, at: Timestamp) -> Change {
+    let source = source_of_task(catalog, task)?;
+
+    // Without context, a row of history is complete when it is written.
+    if !catalog.map(&source.spec.map)?.enrichment.sections.is_empty() {
+        let replay = JobTask::Backfill { features: Vec::new(), recompute: false };
+        job_start::start(catalog, NewJob::new(&source.spec.map, replay, at))
+            .map_err(|error| error.within("cannot start the replay of the table's rows"))?;
+    }
+    set_filled_columns(catalog, source, 0)
+}
+
+/// Watchers see the change, but no partition cuts over.
+fn set_filled_columns(catalog: &mut Catalog, source: Source, filled_columns: usize) -> Change {
+    Entry::Source(Source { filled_columns, ..source }).store(catalog);
+    catalog.connectors_version = ConnectorsVersion(catalog.connectors_version.0 + 1);
+    Ok((Response::Done, false))
+}
+
+fn change_splits(catalog: &mut Catalog, task: TaskId, change: &SplitChange) -> Change {
+    let before = source_of_task(catalog, task)?;
     let (mut source, mut last_id) = (before.clone(), catalog.stored.connectors.last_id);
     open_and_close(&mut source, change, &mut last_id)?;
     remember_files(&mut source, &change.forget, &change.finish)?;

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use super::{Checkpoint, Connector, Split};
 use crate::UserId;
 use embergrid_api::resource::source::Start;
-use embergrid_base::types::{ConnectorId, Error, NodeId, Offset, SplitId};
+use embergrid_base::types::{ConnectorId, Error, NodeId, Offset, SplitId, Timestamp};
 
 /// A change of one connector's state, by a user or by its task.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -39,6 +39,10 @@ pub enum ConnectorCommand {
     Fail(TaskId, Error),
     /// The home task of a source opens and closes splits.
     Splits(TaskId, SplitChange),
+    /// The task of a table's source is about to load rows as history, at this time. It starts the backfill that replays them.
+    LoadsHistory(TaskId, Timestamp),
+    /// The task of a table's source has no snapshot left to read, for a map with so many [written columns](super::Source::filled_columns).
+    Filled(TaskId, usize),
     /// The task of a sink that starts at the latest change has found that position.
     SinkStarted(TaskId, String),
     /// The task of a sink reports a checkpoint. One with a lower sequence number than the last is ignored.

@@ -4,6 +4,7 @@ mod command;
 mod pattern;
 mod placement;
 mod reread;
+mod snapshots;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -148,6 +149,9 @@ pub struct Source {
     pub seek: Option<Seek>,
     /// Whether the source's snapshots skip the absent rows that may have expired, as after a reset without `--force` (protocol rule 97).
     pub skips_expired_rows: bool,
+    /// For a table: how many of the map's written columns the stored rows have from it. It is 0 while all rows are being read, and
+    /// falls behind when the map gains a column. Backfills [wait](Catalog::awaited_source) until it has caught up.
+    pub filled_columns: usize,
     /// The open splits, in the order of their opening.
     pub splits: BTreeMap<SplitId, Split>,
     /// The files that were read to their end, each with its identity and position. Only the source's own code reads them.

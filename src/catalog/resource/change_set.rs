@@ -6,7 +6,9 @@ use serde::{Deserialize, Serialize};
 
 use super::{Need, ResourceKind, kind::Kind, kind_named, kinds, neighbours};
 use crate::{Catalog, Command, User, UserId, change::models};
-use embergrid_api::resource::{Applied, Json, Outcome, Source, Syntax, Target, declarations};
+use embergrid_api::resource::{
+    Applied, Json, Outcome, Source, Spec, Syntax, Target, declarations, map::MapSpec,
+};
 use embergrid_base::types::{
     CatalogVersion, Digest, Document, Error, MAX_DOCUMENT_BYTES, Result, Timestamp, check_name,
     cold_sort_by_key,
@@ -186,7 +188,17 @@ impl ChangeSet {
 
     /// Describes the effect on each resource, given the catalog before and after the set. The tokens are left to the caller.
     pub fn report(&self, before: &Catalog, after: &Catalog, now: Timestamp) -> Result<Vec<Applied>> {
-        self.entries()?.into_iter().map(|(kind, one)| kind.report(before, after, &one.name, now)).collect()
+        let mut report = Vec::new();
+        for (kind, Definition { name, .. }) in self.entries()? {
+            let mut applied = kind.report(before, after, name, now)?;
+            if kind.name() == MapSpec::KIND
+                && let Ok(old) = before.map(name)
+            {
+                applied.changes.extend(after.filled_column_warnings(old, after.map(name)?));
+            }
+            report.push(applied);
+        }
+        Ok(report)
     }
 }
 

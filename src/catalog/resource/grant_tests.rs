@@ -37,7 +37,7 @@ const PLAIN: &[(&str, &str)] = &[
     ("connection.sasl", "mechanism user password.secret token_url scope"),
     ("connection.schema_registry", "url user password.secret"),
     ("source", "encoding pattern header descriptor message write set start where columns"),
-    ("source", "key_encoding envelope tombstones order idle_wait max_rate live publication"),
+    ("source", "key_encoding envelope tombstones order idle_wait max_rate live label_delay publication"),
     ("sink", "key snapshot updates removals delivery on_overrun max_age"),
     ("backup", "path every at keep paused"),
     ("provider", "issuer client_id audiences scopes name_claim groups_claim ca"),

@@ -33,6 +33,8 @@ mod resource_versions;
 #[cfg(test)]
 mod scope_tests;
 mod sink;
+#[cfg(test)]
+mod snapshot_tests;
 mod source;
 #[cfg(test)]
 mod tests;

@@ -110,12 +110,21 @@ impl Kind for SourceSpec {
             Some(before) if before.spec == spec => return Ok(()),
             Some(before) => {
                 check_change(name, &before.spec, &spec, catalog.map(&before.spec.map)?)?;
-                Source { connector: connector::changed(&before.connector), spec, ..Source::clone(&before) }
+                // With other expressions or another delay, a resync may fill in further values.
+                let maps_alike =
+                    before.spec.columns == spec.columns && before.spec.label_delay == spec.label_delay;
+                Source {
+                    connector: connector::changed(&before.connector),
+                    filled_columns: if maps_alike { before.filled_columns } else { 0 },
+                    spec,
+                    ..Source::clone(&before)
+                }
             }
             None => Source {
                 connector: connector::create(catalog, name, &spec.connection, &spec.map)?,
                 seek: Some(Seek::To(spec.start)),
                 skips_expired_rows: false,
+                filled_columns: 0,
                 spec,
                 splits: BTreeMap::new(),
                 finished: Arc::default(),
@@ -221,6 +230,13 @@ pub(super) fn check(catalog: &Catalog, spec: &SourceSpec) -> Result<()> {
         return Err(Error::invalid(format!("the map `{}` is plain, and has no columns to update", spec.map))
             .hint("leave out `write`"));
     }
+    if spec.label_delay.is_some() && rules.map.rolling.is_none() {
+        return Err(Error::invalid(format!(
+            "`label_delay` needs event times, and the map `{}` has no [rolling]",
+            spec.map
+        ))
+        .hint("leave it out"));
+    }
     rules.check_redelivery()?;
     conflicts::check_source(catalog, spec)
 }
@@ -260,8 +276,8 @@ fn origin(spec: &SourceSpec, column: &str) -> Option<RecordExpr> {
 
 /// Whether two specs differ only in settings that cannot bring more of a record into the map.
 fn reads_same_fields(old: &SourceSpec, new: &SourceSpec) -> bool {
-    let SourceSpec { start, order, idle_wait, max_rate, live, tombstones, .. } = old.clone();
-    *old == SourceSpec { start, order, idle_wait, max_rate, live, tombstones, ..new.clone() }
+    let SourceSpec { start, order, idle_wait, max_rate, live, label_delay, tombstones, .. } = old.clone();
+    *old == SourceSpec { start, order, idle_wait, max_rate, live, label_delay, tombstones, ..new.clone() }
 }
 
 /// Watermarks hold only while each offset means the same record, and each record goes to the same partition (protocol rule 70).

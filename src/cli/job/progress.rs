@@ -79,7 +79,7 @@ pub(crate) async fn follow(
     while was_running && is_active(&job) {
         let processed = job.done.unwrap_or(0) + job.refused.unwrap_or(0);
         if let Some(reason) = job.reason.as_ref().filter(|_| job.reason != reported) {
-            progress.suspend(|| env.output.note(format_args!("the job keeps retrying: {reason}")));
+            progress.suspend(|| env.output.note(format_args!("the job is held up: {reason}")));
             reported = Some(reason.clone());
         }
         progress.set_length(job.total.unwrap_or(0));

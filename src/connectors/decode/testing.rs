@@ -42,6 +42,7 @@ impl SourceDefinition {
             spec,
             seek: None,
             skips_expired_rows: false,
+            filled_columns: 0,
             splits: Default::default(),
             finished: Arc::default(),
             generations: Vec::new(),

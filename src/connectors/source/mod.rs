@@ -128,6 +128,17 @@ impl SourceTask {
         Ok(self.source())
     }
 
+    /// Reports that no snapshot is due for the map as this attempt knows it, so that its backfills go on.
+    #[cfg(feature = "postgres")]
+    pub(crate) async fn report_filled(&self) -> Result<()> {
+        let columns = self.definition.map.map.written_columns();
+        if self.source().filled_columns == columns {
+            return Ok(());
+        }
+        let task = self.definition.entry.connector.task_on(self.grid.me());
+        self.grid.propose(Command::Connector(ConnectorCommand::Filled(task, columns))).await.map(drop)
+    }
+
     /// For [`Seek::Skip`]: the watermarks of a split, without opening it.
     pub(crate) async fn positions(&self, id: SplitId, split: &Split) -> Result<Positions> {
         let (known, present) = (&self.definition.entry.generations, self.grid.catalog().generations());

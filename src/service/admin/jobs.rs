@@ -11,13 +11,16 @@ use embergrid_api::{
         CancelJob, GetJob, ListJobs, MapIdentity, PauseJob, ResumeJob, StartBackfill, StartScoring,
         StartUpdate,
     },
-    report::job::{Job, JobKind, JobList},
+    report::job::{Job, JobKind, JobList, JobState},
     resource::processor::check_argument,
 };
 use embergrid_base::types::{Error, JobId, MapId, Result, Timestamp, shown_name};
 use embergrid_client::wire::v1;
 use embergrid_core::{
-    catalog::{self, Action, Command, Invocation, JobChange, JobTask, Need, NewJob, Response, RowUpdate},
+    catalog::{
+        self, Action, Command, Connector, Invocation, JobChange, JobTask, Need, NewJob, Response, RowUpdate,
+        RunState,
+    },
     filter::RowFilter,
     partition::UpdatePlan,
 };
@@ -172,7 +175,11 @@ impl Service {
         {
             (job.tally.done, job.rows) = (removed, removed);
         }
-        let erasure = super::erasure::report(&self.grid.catalog(), caller, &job);
+        let catalog = self.grid.catalog();
+        if let Some(source) = catalog.awaited_source(&job).filter(|_| job.state == JobState::Running) {
+            job.reason = Some(waiting_reason(&source.connector));
+        }
+        let erasure = super::erasure::report(&catalog, caller, &job);
         Job {
             user,
             erasure,
@@ -193,6 +200,16 @@ fn row_update(caller: &Caller, request: &StartUpdate) -> Result<RowUpdate> {
             Ok(RowUpdate::Invoke(Invocation { processor, argument, user: caller.id() }.into()))
         }
         _ => Err(Error::invalid("an update job takes either a SQL update, or a processor with its argument")),
+    }
+}
+
+/// Tells why a backfill makes no progress while a source has yet to read its table.
+fn waiting_reason(Connector { name, state, .. }: &Connector) -> String {
+    match state {
+        RunState::Running => format!("it waits until the source `{name}` has read its table"),
+        RunState::Paused | RunState::Failed(_) => format!(
+            "it waits until the source `{name}` has read its table, but that source has stopped: see `embergrid connector show {name}`"
+        ),
     }
 }
 

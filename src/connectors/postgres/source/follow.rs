@@ -57,6 +57,9 @@ impl Follower<'_> {
             self.task.status.update(|observed| observed.behind_since_us = None);
             let is_due =
                 awaits_stream || baseline.is_stale || baseline.fingerprint != Fingerprint::of(&reading);
+            if !is_due {
+                self.task.report_filled().await?;
+            }
             let until = if is_due { Until::CaughtUp } else { Until::Changed };
             let has_caught_up = Stream::run(self, &reading, &mut cursor, described_lsn, until).await?;
             drop(snapshot);

@@ -46,6 +46,10 @@ pub(in crate::runtime) async fn run(grid: Grid) {
         let catalog = catalogs.borrow_and_update().clone();
         sums.drop_ended(&catalog);
         for job in catalog.jobs().filter(|job| job.state == JobState::Running) {
+            if catalog.awaited_source(job).is_some() {
+                continue;
+            }
+
             // The workers may lag behind the catalog: a pass that starts too early is interrupted.
             let leads =
                 |at| catalog.configuration(at).and_then(|held| held.primary_node()) == Some(grid.me());

@@ -1,0 +1,72 @@
+//! The snapshots of tables, as far as the rest of the catalog depends on them (protocol rule 98).
+//!
+//! A backfill reads the stored rows once. If it ran while a source is still loading them, or filling in a new column, the windows
+//! would lack those values for good. So the catalog knows how far each source has come, and backfills wait for it.
+
+use std::sync::Arc;
+
+use super::Source;
+use crate::{Catalog, Job, Map, change::listing};
+use embergrid_api::resource::source::WriteMode;
+use embergrid_base::types::MapId;
+
+impl Map {
+    /// The number of columns that clients and sources write. It never falls.
+    pub fn written_columns(&self) -> usize {
+        self.schema().map_or(0, |schema| schema.data_columns())
+    }
+}
+
+impl Source {
+    /// Whether it reads a table, and may set this column of its map.
+    fn fills(&self, column: &str) -> bool {
+        let is_left_out = match (self.spec.write, &self.spec.set) {
+            (WriteMode::Update, Some(set)) => set.iter().all(|name| name != column),
+            _ => false,
+        };
+        self.spec.table.is_some() && !is_left_out
+    }
+}
+
+impl Catalog {
+    /// The source that a backfill waits for, because it has yet to read its table into the job's map.
+    pub fn awaited_source(&self, job: &Job) -> Option<&Source> {
+        if !job.is_backfill() || job.state.is_over() {
+            return None;
+        }
+        let columns = self.map_by_id(job.map)?.written_columns();
+        self.sources_of(job.map).find(|source| source.spec.table.is_some() && source.filled_columns < columns)
+    }
+
+    /// The warnings of an apply that adds columns to an event map, which sources then fill from the present state of their tables.
+    pub(crate) fn filled_column_warnings(&self, before: &Map, after: &Map) -> Vec<String> {
+        let (Some(old), Some(new)) = (before.schema(), after.schema()) else { return Vec::new() };
+        if before.id != after.id || after.rolling.is_none() {
+            return Vec::new();
+        }
+
+        // A label is meant to follow its table.
+        let added: Vec<&str> = new.columns()[..new.data_columns()]
+            .iter()
+            .map(|column| column.name.as_str())
+            .filter(|name| old.column(name).is_none() && after.enrichment.label_of(new, name).is_none())
+            .collect();
+
+        let mut warnings = Vec::new();
+        for source in self.sources_of(after.id) {
+            let filled = listing(added.iter().copied().filter(|name| source.fills(name)));
+            if !filled.is_empty() {
+                warnings.push(format!(
+                    "the source `{}` fills in {filled} from its table, and backfills wait for that. Stored rows get today's \
+                     values, not those at the time of their events: declare a column that changes in the table as a label",
+                    source.connector.name
+                ));
+            }
+        }
+        warnings
+    }
+
+    fn sources_of(&self, map: MapId) -> impl Iterator<Item = &Source> {
+        self.sources().values().map(Arc::as_ref).filter(move |source| source.connector.map == map)
+    }
+}
