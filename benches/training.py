@@ -65,7 +65,7 @@ def train(binary, nodes, durability, parts):
         write_over_http(cluster, last)
         for query in QUERIES:
             cluster.run("sql", query)
-        cluster.run("job", "score", "payments", "--binding", "fraud", "--include-decided")
+        cluster.run("job", "score", "payments", "--binding", "fraud")
         # A process writes its profile when it exits.
         cluster.stop()
 

@@ -246,7 +246,6 @@ tests:
       - { series: 'embergrid_context_late_deliveries_total{job="grid", instance="a", map="payments"}', values: 0x4 1+1x40 }
       - { series: 'embergrid_context_oldest_undelivered_seconds{job="grid", instance="a"}', values: 0x4 15+15x40 }
       - { series: 'embergrid_computed_errors_total{job="grid", instance="a", map="payments", column="ratio"}', values: 0x4 1x40 }
-      - { series: 'embergrid_undeclared_labels_total{job="grid", instance="a", map="payments", column="is_fraud"}', values: 0x4 500x40 }
     alert_rule_test:
       - { eval_time: 4m, alertname: EmbergridContextMissed, exp_alerts: [] }
       - eval_time: 8m
@@ -280,14 +279,6 @@ tests:
             exp_annotations:
               summary: the computed column ratio of payments fails
               description: It is null in those rows. Guard its expression, for example a divisor with `nullif`.
-      - { eval_time: 1m, alertname: EmbergridUndeclaredLabel, exp_alerts: [] }
-      - eval_time: 2m
-        alertname: EmbergridUndeclaredLabel
-        exp_alerts:
-          - exp_labels: { job: grid, map: payments, column: is_fraud, severity: warning }
-            exp_annotations:
-              summary: the column is_fraud of payments may be a label
-              description: A window reads it, but it changes after its row was scored, so training data may leak the future. Declare it with `label = true`.
 
   - name: a failover misses reads and delays deliveries for a moment
     interval: 15s

@@ -176,13 +176,6 @@ groups:
           summary: "the computed column {{ $labels.column }} of {{ $labels.map }} fails"
           description: It is null in those rows. Guard its expression, for example a divisor with `nullif`.
 
-      - alert: EmbergridUndeclaredLabel
-        expr: sum by (job, map, column) (increase(embergrid_undeclared_labels_total[1h])) > 0
-        labels: { severity: warning }
-        annotations:
-          summary: "the column {{ $labels.column }} of {{ $labels.map }} may be a label"
-          description: A window reads it, but it changes after its row was scored, so training data may leak the future. Declare it with `label = true`.
-
       - alert: EmbergridRolloutRolledBack
         expr: time() - max by (job, binding) (embergrid_rollout_rollback_timestamp_seconds) < 3600
         labels: { severity: warning }

@@ -200,7 +200,7 @@ impl Map {
 
     /// The condition shares the parameters of the update.
     fn execute_where(&self, condition: Option<String>, update: &Sql, decide_again: bool) -> Call {
-        let (map, options) = (self.map.clone(), UpdateJobOptions { decide_again });
+        let (map, options) = (self.map.clone(), UpdateJobOptions { decide_again, correct: false });
         let (condition, update) = (condition.map(embergrid_client::Sql::new), update.to_sdk());
         Call::new(async move { map.execute_where_with(condition, update, options).await.map(job_json) })
     }
@@ -222,7 +222,7 @@ impl Map {
         argument: String,
         decide_again: bool,
     ) -> Call {
-        let (condition, options) = (condition.map(Sql::to_sdk), UpdateJobOptions { decide_again });
+        let (condition, options) = (condition.map(Sql::to_sdk), UpdateJobOptions { decide_again, correct: false });
         let (map, call) = (self.map.clone(), Invocation::from_json(processor, argument));
         Call::new(async move { map.invoke_where_with(condition, &call?, options).await.map(job_json) })
     }

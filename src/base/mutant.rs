@@ -262,6 +262,8 @@ mutants! {
     // Rolling features.
     /// Rule 28: an overwrite is another event.
     CountsOverwrites,
+    /// Rule 28: a write over a stored event changes its fixed columns.
+    RewritesEvents,
     /// Rule 29: an event counts only those that are committed.
     CountsCommittedEvents,
     /// Rule 29: an admitted event is refused when its score is late.
@@ -376,8 +378,6 @@ mutants! {
     CountsLabelsTwice,
     /// Rule 66: a write that takes a label back sends no reversal.
     KeepsReversedLabels,
-    /// Rule 94: a row does not remember the values that its label was counted with.
-    ForgetsCountedValues,
     /// Rule 67: the seed does not mark a row, so a repeated step sends its events again.
     SeedsTwice,
     /// Rule 67: a replay orders a label among the rows of its time, by its key.
@@ -448,8 +448,6 @@ mutants! {
     LateScoreDecides,
     /// Rule 68: a computed column that reads a missing value is not missing.
     ComputedHidesMissing,
-    /// Rule 59: a write that is decided again keeps the context of the row that it replaces.
-    DecidesOnOldContext,
     /// Rule 78: every update job decides its rows again.
     JobDecidesAgain,
 

@@ -165,9 +165,21 @@ pub enum JobTask {
     Update {
         /// The update.
         update: RowUpdate,
-        /// Whether a row whose inputs change is decided again.
-        decides_again: bool,
+        /// What it may change beside the values that any write can.
+        mode: UpdateMode,
     },
+}
+
+/// The powers of an update job.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum UpdateMode {
+    /// Rows keep their decisions, with the scores and the context behind them.
+    Plain,
+    /// A row of a state map is decided again if its inputs change.
+    DecideAgain,
+    /// It may change the fixed columns of events.
+    Correct,
 }
 
 /// The entities of an erasure, and its progress.
@@ -267,7 +279,7 @@ pub struct JobTally {
     pub kept: u64,
     /// Rows that erased entities have written during their erasure.
     pub later: u64,
-    /// Updated rows in which a column has changed after a window read it. They are also `done`.
+    /// Corrected rows in which windows have counted an old value. They are also `done`.
     pub uncounted: u64,
 }
 

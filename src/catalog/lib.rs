@@ -72,7 +72,9 @@ pub use embergrid_base::types::{MAX_NAME_CHARS, check_name};
 pub use format::Format;
 pub use founding::{DEFAULT_BACKUP_COUNT, DEFAULT_MIN_IN_SYNC, Founding};
 pub use health::Health;
-pub use job::{Erasure, Job, JobChange, JobPart, JobStage, JobState, JobTally, JobTask, NewJob, RowUpdate};
+pub use job::{
+    Erasure, Job, JobChange, JobPart, JobStage, JobState, JobTally, JobTask, NewJob, RowUpdate, UpdateMode,
+};
 pub use key::{ClusterKey, SealKey};
 pub use manifest::{GoldenFile, InputFile, Manifest, OutputFile};
 pub use map::{Map, MapKind};

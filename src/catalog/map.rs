@@ -40,12 +40,12 @@ pub struct Map {
     /// The limit of its rows and window states in the whole cluster, in bytes.
     #[serde(default)]
     pub max_memory: Option<u64>,
+    /// Whether its spec says `events = true`. See [`is_event_map`](Self::is_event_map).
+    pub events: bool,
     /// Its rolling features.
     pub rolling: Option<Rolling>,
     /// Its labels, context and computed columns.
     pub enrichment: Enrichment,
-    /// Whether a rebuild may have moved the events of rows to the entities that they had by then.
-    pub was_rebuilt: bool,
     /// When its rows expire.
     pub expiry: Expiry,
     /// Whether an earlier definition had a `ttl` or a `max_idle`.
@@ -71,6 +71,12 @@ pub enum MapKind {
 }
 
 impl Map {
+    /// Whether its rows are events, which their first write fixes. Otherwise it is a state map, whose rows every write replaces.
+    #[inline]
+    pub fn is_event_map(&self) -> bool {
+        self.events || self.rolling.is_some()
+    }
+
     /// The features that are not retired: those of its own entity, then those of its sections.
     pub fn features(&self) -> impl Iterator<Item = &Feature> {
         let others = self.enrichment.windows().flat_map(Windows::active);

@@ -38,9 +38,6 @@ pub struct Description {
     pub has_context: bool,
     /// Whether a backfill was replaying its rows when it was described.
     pub(super) is_replaying: bool,
-    /// The columns that windows read and updates can change, by their index in the schema.
-    /// Empty without the grant `read`.
-    pub window_inputs: Vec<usize>,
     /// The labels and their times, by their index in the schema.
     pub(super) label_columns: Vec<usize>,
     /// The derived columns that a row of history may bring.
@@ -81,7 +78,6 @@ impl Description {
             labels: wire.labels,
             has_context: wire.has_context,
             is_replaying: wire.is_replaying,
-            window_inputs: indices(&wire.window_inputs),
             history_columns: indices(&wire.history_columns),
             window_times: indices(&wire.window_times),
             window_columns: wire.window_columns,

@@ -45,8 +45,11 @@ impl Invocation {
 #[derive(Clone, Copy, Debug, Default)]
 pub struct UpdateJobOptions {
     /// Decides a row again if the update changes one of its inputs. Otherwise it keeps its decision, with the scores and the
-    /// context behind it.
+    /// context behind it. Only for state maps.
     pub decide_again: bool,
+    /// Corrects events: the update may change their fixed columns. They keep their features, scores and decisions. If the job
+    /// reports `uncounted_rows`, start a rebuild afterwards. Only for event maps.
+    pub correct: bool,
 }
 
 /// The result of a processor.
@@ -171,7 +174,7 @@ impl Map {
         &self,
         condition: Option<Sql>,
         update: StartUpdate,
-        UpdateJobOptions { decide_again }: UpdateJobOptions,
+        UpdateJobOptions { decide_again, correct }: UpdateJobOptions,
     ) -> Result<Job> {
         self.check_no_idempotency_key()?;
         let (condition, parameters) = Sql::split(condition);
@@ -181,6 +184,7 @@ impl Map {
             condition,
             parameters: merged(parameters, &update.parameters)?,
             decide_again,
+            correct,
             request_id: Some(unique_id()),
             expected: self.expected().map(|map| (map.cluster, map.id)),
             ..update

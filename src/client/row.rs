@@ -21,8 +21,6 @@ pub struct Row {
     pub lineage: Vec<Lineage>,
     /// The reason for each null score.
     pub unscored: Vec<Unscored>,
-    /// Of a row that an update returns: as [`Put::uncounted`](crate::Put::uncounted).
-    pub uncounted: Vec<String>,
     /// Of a row that an update returns: as [`Put::ignored`](crate::Put::ignored).
     pub ignored: Vec<String>,
     value: Bytes,
@@ -62,16 +60,16 @@ impl Row {
         unscored: Vec<Unscored>,
         schema: Option<Arc<Schema>>,
     ) -> Self {
-        Row { version, lineage, unscored, uncounted: Vec::new(), ignored: Vec::new(), value, schema }
+        Row { version, lineage, unscored, ignored: Vec::new(), value, schema }
     }
 
     pub(super) fn with_warnings(self, written: v1::Written) -> Self {
-        Row { uncounted: written.uncounted, ignored: written.ignored, ..self }
+        Row { ignored: written.ignored, ..self }
     }
 
-    /// A message for each column in [`uncounted`](Self::uncounted) and [`ignored`](Self::ignored), with its cause and remedy.
+    /// A message for each column in [`ignored`](Self::ignored), with its cause and remedy.
     pub fn warnings(&self) -> impl Iterator<Item = String> + '_ {
-        row::write_warnings(&self.uncounted, &self.ignored)
+        self.ignored.iter().map(|column| row::ignored_warning(column))
     }
 
     /// The packed row, or a plain map's bytes.

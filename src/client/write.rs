@@ -51,11 +51,11 @@ pub struct Put {
     /// Whether the row came too late to get rolling features: it is stored with nulls for them. An overwrite reports it again if
     /// the map has a `count` or a `sum`.
     pub too_late: bool,
-    /// Whether the put replaced a row of a map with rolling features: it does not count as an event, and the row keeps the features of its first write.
+    /// Whether the event was stored already. It keeps its features, scores and decisions, and is not counted again.
     pub overwrote: bool,
     /// Whether the row stopped waiting for an earlier one of its batch, as in a failover: its windows of other entities may lack that row.
     pub unordered: bool,
-    /// The columns that the write has changed after a window read them, which has not counted their new values.
+    /// The columns that a correction has changed after a window counted them. Live windows keep the old values until a rebuild.
     /// Empty without the grant `read`.
     pub uncounted: Vec<String>,
     /// The columns that keep their stored values, because the row's labels outdate or contradict the write.

@@ -178,9 +178,11 @@ impl Fingerprinter {
                 let options = [put.mode as u64, put.expected_version, put.want_old.into(), put.ttl_ms];
                 self.bytes("put").numbers(options).row(map, &put.value)
             }
-            Verb::Patch(v1::PatchOp { assigned, values }) => {
+            Verb::Patch(v1::PatchOp { assigned, values, corrects }) => {
                 let used = assigned.iter().rposition(|byte| *byte != 0).map_or(0, |last| last + 1);
-                self.bytes("patch").bytes(&assigned[..used]).row(map, values)
+                self.bytes(if *corrects { "correction" } else { "patch" })
+                    .bytes(&assigned[..used])
+                    .row(map, values)
             }
             Verb::Remove(v1::RemoveOp { expected_version: version, want_old, .. }) => self
                 .bytes("remove")

@@ -79,9 +79,6 @@ pub struct Stored<'a> {
     lineage: Vec<Lineage<'a>>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     unscored: Vec<Unscored<'a>>,
-    /// The columns that the write has changed after a window read them, which lacks their new values. It needs the grant `read`.
-    #[serde(skip_serializing_if = "<[_]>::is_empty")]
-    uncounted: &'a [String],
     /// The columns that keep their stored values, because the row's labels outdate or contradict the write. It needs the grant `read`.
     #[serde(skip_serializing_if = "<[_]>::is_empty")]
     ignored: &'a [String],
@@ -111,7 +108,6 @@ impl<'a> Stored<'a> {
             row,
             lineage: lineage.collect(),
             unscored: Unscored::of_record(map, record),
-            uncounted: &[],
             ignored: &[],
         })
     }
@@ -119,11 +115,7 @@ impl<'a> Stored<'a> {
     /// The row that an update has stored. Fails as [`Self::of_record`] does.
     pub fn of_update(map: &'a MapView, outcome: &'a Outcome) -> Result<Self> {
         let record = outcome.record.as_ref().ok_or_else(|| Error::internal("the update returned no row"))?;
-        Ok(Stored {
-            uncounted: outcome.uncounted(),
-            ignored: outcome.ignored(),
-            ..Stored::of_record(map, record)?
-        })
+        Ok(Stored { ignored: outcome.ignored(), ..Stored::of_record(map, record)? })
     }
 
     /// Fails if the row is malformed.
@@ -146,7 +138,6 @@ impl<'a> Stored<'a> {
             row,
             lineage: lineage.collect(),
             unscored,
-            uncounted: &stored.uncounted,
             ignored: &stored.ignored,
         })
     }
@@ -191,10 +182,10 @@ pub struct Written<'a> {
     /// Present if the row came too late to get rolling features, now or at its first write.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     too_late: bool,
-    /// Present if the put replaced a row that keeps the rolling features of its first write.
+    /// Present if the event was stored already. It keeps its features, scores and decisions.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     overwrote: bool,
-    /// The columns that the write has changed after a window read them, which lacks their new values. It needs the grant `read`.
+    /// The columns that a row of history has corrected after a window counted them. It needs the grant `read`.
     #[serde(skip_serializing_if = "<[_]>::is_empty")]
     uncounted: &'a [String],
     /// The columns that keep their stored values, because the row's labels outdate or contradict the write. It needs the grant `read`.

@@ -138,13 +138,12 @@ def test_the_changes_of_a_key_keep_their_order_when_a_file_is_sorted(node):
 
 
 @pytest.mark.long
-def test_a_correction_that_the_merge_puts_first_is_reported(node):
+def test_a_later_file_with_an_earlier_time_makes_the_event_and_is_reported(node):
     for value, ms in (1, 50_000), (2, 0):
         time = f"epoch_ms({reading(0)['time'] + ms})"
-        last = write(node, f"corrected{value}", f"select 1 as id, 's' as sensor, {time} as time, {value} as value, '' as note")
+        write(node, f"corrected{value}", f"select 1 as id, 's' as sensor, {time} as time, {value} as value, '' as note")
     node.apply(readings("corrected") + source("corrected"))
-    eventually(lambda: "load it again" in str(node.status("corrected")["warnings"]))
-    node.run("map", "load", "corrected", last)
+    eventually(lambda: "the earliest time is the event" in str(node.status("corrected")["warnings"]))
     assert values(node, "corrected", "value", "n") == [(1, 2, 0)]
 
 

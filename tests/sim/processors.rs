@@ -53,7 +53,18 @@ pub(crate) fn start_job(map: &str, step: i64, is_sql: bool) -> Command {
     let condition = Some(format!("amount < {SELECTED_BELOW}"));
     Command::StartJob(NewJob {
         condition,
-        ..NewJob::new(map, JobTask::Update { update, decides_again: decides_again(step) }, Default::default())
+        ..NewJob::new(
+            map,
+            JobTask::Update {
+                update,
+                mode: if decides_again(step) {
+                    embergrid_core::catalog::UpdateMode::DecideAgain
+                } else {
+                    embergrid_core::catalog::UpdateMode::Plain
+                },
+            },
+            Default::default(),
+        )
     })
 }
 

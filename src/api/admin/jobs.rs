@@ -87,9 +87,13 @@ pub struct StartUpdate {
     #[serde(default)]
     pub all: bool,
     /// Decides a row again if the update changes one of its inputs. Otherwise it keeps its decision, with the scores and the
-    /// context behind it.
+    /// context behind it. Only for state maps.
     #[serde(default)]
     pub decide_again: bool,
+    /// Corrects events: the update may change their fixed columns, and marks them in `__corrected`. They keep their features, scores
+    /// and decisions. If the job reports `uncounted_rows`, start a rebuild afterwards. Only for event maps.
+    #[serde(default)]
+    pub correct: bool,
     /// A random number that makes the call idempotent: a repeat returns the first job, while the cluster remembers that.
     #[schemars(skip)]
     pub request_id: Option<u64>,

@@ -57,6 +57,9 @@ pub struct Job {
     /// Whether an update decides the rows again whose inputs it changes; absent if not.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub decide_again: bool,
+    /// Whether an update corrects events; absent if not.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub correct: bool,
     /// The report of an erasure; absent for other jobs.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub erasure: Option<Erasure>,
@@ -75,8 +78,8 @@ pub struct Job {
     /// without the grant `read`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub kept_for_decisions: Option<u64>,
-    /// Rows in which an update has changed a column after a window read it. Live windows do not count such a change. Absent if there
-    /// are none, and without the grant `read`.
+    /// Rows in which a correction has changed a value that windows have counted. Live windows keep the old value until a rebuild.
+    /// Absent if there are none, and without the grant `read`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub uncounted_rows: Option<u64>,
     /// Running time, excluding pauses.

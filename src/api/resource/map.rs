@@ -36,6 +36,10 @@ pub struct MapSpec {
     /// The key. A plain map may omit it, and then takes keys of any type.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub key: Option<KeySpec>,
+    /// Whether the rows are events, which are written once: later writes change only their labels. A map with `rolling` always
+    /// holds events. By default any other map holds state, which every write replaces. Converting a map that has rows needs `force`.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub events: bool,
     /// The columns that clients write. A map without any is a set of keys, such as a block list.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub columns: Vec<ColumnSpec>,
@@ -191,6 +195,7 @@ impl MapSpec {
         let time = |ms: u64| duration::format(ms.cast_signed());
         MapSpec {
             kind: if file.schema.is_some() { ValueKind::Feature } else { ValueKind::Plain },
+            events: file.events,
             columns: columns().filter(is_declared).map(data).collect(),
             computed: ComputedSpec::all(&file.enrichment),
             context: ContextSpec::of(&file.enrichment),
@@ -224,6 +229,10 @@ impl MapSpec {
             let error = Error::invalid("a feature map does not evict rows");
             return Err(error.hint("leave out `when_full`, or write `kind = \"plain\"`").into());
         }
+        if schema.is_none() && self.events {
+            let error = Error::invalid("a plain map cannot hold events");
+            return Err(error.hint("leave out `events`, or write `kind = \"feature\"`").into());
+        }
         if let Some(column) = self.key.as_ref().and_then(|key| key.affinity.as_ref()) {
             schema = Some(mark_affinity(schema, column).map_err(SpecError::at("key.affinity"))?);
         }
@@ -245,6 +254,7 @@ impl MapSpec {
             has_affinity_index: self.key.as_ref().is_some_and(|key| key.index),
             schema,
             when_full: self.when_full,
+            events: self.events,
             rolling,
             enrichment,
             expiry: self.expiry()?,

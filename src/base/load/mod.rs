@@ -123,7 +123,7 @@ pub struct Receipt<'a> {
     pub unscored: Option<&'a str>,
     /// Whether it was too late to get rolling features.
     pub too_late: bool,
-    /// Whether it replaced a row of a map with rolling features.
+    /// Whether it was a put of an event that was stored already.
     pub overwrote: bool,
     /// Whether it stopped waiting for its turn.
     pub unordered: bool,
@@ -131,7 +131,7 @@ pub struct Receipt<'a> {
     pub missed: bool,
     /// Whether a decision is the fallback.
     pub has_fallback: bool,
-    /// The columns that it changed after a window read them.
+    /// The columns that it has corrected after a window counted them.
     pub uncounted: &'a [String],
     /// The columns that keep their stored values, because the row's labels outdate or contradict the write.
     pub ignored: &'a [String],
@@ -289,7 +289,7 @@ impl<T> Load<T> {
         self.has_gaps |= outcome.as_ref().is_err_and(|error| !error.is_transient());
         match outcome {
             Ok(RowOutcome::Applied(receipt)) => self.acknowledge(&receipt),
-            Ok(RowOutcome::Absent) if self.plan.mode() == LoadMode::Update => self.counts.absent += 1,
+            Ok(RowOutcome::Absent) if self.plan.mode().takes_patches() => self.counts.absent += 1,
             Ok(RowOutcome::Ambiguous) => self.counts.ambiguous += 1,
             Err(error) if !self.plan.skips(error) => self.counts.failed += 1,
             Ok(RowOutcome::Absent) | Err(_) => self.counts.skipped += 1,
@@ -313,6 +313,7 @@ impl<T> Load<T> {
                 reason.clone_into(text);
             }
         }
+        counts.needs_rebuild |= !receipt.uncounted.is_empty();
         self.uncounted.extend(receipt.uncounted.iter().cloned());
         self.ignored.extend(receipt.ignored.iter().cloned());
         self.plan.past.record(key, row, !receipt.overwrote);

@@ -4,7 +4,7 @@ use std::{sync::Arc, time::Duration};
 
 use super::past_events::PastEvents;
 use crate::row::{
-    AsLabelled, EventOrder, RowRef, Scalar, Schema, duration,
+    EventOrder, RowRef, Scalar, Schema, duration,
     label::{BoolLabel, check_stated},
     rolling_file::MAX_DAYS,
     with_scores,
@@ -24,6 +24,16 @@ pub enum LoadMode {
     History,
     /// Each row sets some columns of an existing row. No row is created.
     Update,
+    /// Like `Update`, but it may also change the fixed columns of events. It requires the grant `admin`, and is audited. If the
+    /// report says `needs_rebuild`, the live windows count the old values until they are rebuilt.
+    Correction,
+}
+
+impl LoadMode {
+    /// Whether its rows have only some columns, and create no rows.
+    pub fn takes_patches(self) -> bool {
+        matches!(self, LoadMode::Update | LoadMode::Correction)
+    }
 }
 
 /// The options of a load.
@@ -95,7 +105,7 @@ impl LoadPlan {
     pub fn new(target: LoadTarget<'_>, options: LoadOptions, now: Timestamp) -> Result<Self> {
         let LoadOptions { mode, label_delay, skip_errors } = options;
         let is_history = mode == LoadMode::History;
-        let is_put = mode != LoadMode::Update;
+        let is_put = !mode.takes_patches();
         if !is_put && label_delay.is_some() {
             return Err(
                 Error::invalid("updates take no label delay").hint("give each true label its time instead")
@@ -160,7 +170,7 @@ impl LoadPlan {
     /// # Errors
     /// `invalid` if the row is so old that the load must say whether it is history, or if the time of a label is not after the
     /// row's own, is in the future, or belongs to a label of history that was never true; and if the changes of a label
-    /// or its former values are malformed.
+    /// are malformed.
     pub(super) fn check_times(&self, row: &[u8]) -> Result<()> {
         self.check_age(row)?;
         let Some(schema) = self.schema.as_ref().filter(|_| !self.labels.is_empty()) else { return Ok(()) };
@@ -180,7 +190,7 @@ impl LoadPlan {
             stated.map_or(Ok(()), |at| check(label.time, at))?;
             listed.iter().flat_map(|listed| &listed.0).try_for_each(|at| check(label.changes, *at))?;
         }
-        AsLabelled::of(row).map(drop)
+        Ok(())
     }
 
     /// Checks only the age, for the first row of a stream, whose labels may be later than the start of the load.

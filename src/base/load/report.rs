@@ -8,8 +8,8 @@ use crate::{row::enrichment::LABEL_WITHOUT_ROW, types::counted};
 
 const MISSED: &str = "missed a read of their context: `__context` names the sections that are null";
 const FALLBACKS: &str = "got the fallback decision: a rule failed, or read a missing value";
-const EXISTED: &str = "existed: such a row keeps the features of its first write, or nulls if it was too late, and the \
-                       times of its labels; after a correction, run `job rebuild` and `job backfill --recompute`";
+const EXISTED: &str =
+    "existed: a stored event keeps its features, scores and decisions, and is not counted again";
 const LEFT_OUT: &str = "rows that were stored after one that was left out lack it in their rolling features, also once \
                         it is loaded; for exact features, load it and run `job backfill --recompute`";
 
@@ -38,7 +38,7 @@ pub struct LoadReport {
     pub unscored_reason: Option<String>,
     /// The acknowledged rows that were too late to get rolling features.
     pub late: u64,
-    /// The acknowledged rows that a map with rolling features had already.
+    /// The acknowledged rows that an event map had already.
     pub existed: u64,
     /// The acknowledged rows for which a section of the context could not be read.
     pub missed: u64,
@@ -46,6 +46,8 @@ pub struct LoadReport {
     pub fallbacks: u64,
     /// Whether the rows were stored as history of a map with context: a backfill gives new ones their context and scores.
     pub needs_replay: bool,
+    /// Whether the load has corrected values that windows have counted. Live windows keep the old values until a rebuild.
+    pub needs_rebuild: bool,
     /// What the counts mean for the stored rows.
     pub notes: Vec<String>,
     /// Warnings about values and past events that windows have not counted.

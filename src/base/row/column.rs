@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::{BACKFILL, COUNTED, Kind, LABELS_SENT, ORIGIN_PREFIX};
+use super::{BACKFILL, Kind, LABELS_SENT, ORIGIN_PREFIX};
 use crate::types::SchemaId;
 
 /// A named, typed column.
@@ -64,10 +64,7 @@ impl Column {
     #[inline]
     pub fn is_internal(&self) -> bool {
         self.is_derived
-            && (self.name == BACKFILL
-                || self.name == COUNTED
-                || self.name == LABELS_SENT
-                || self.name.starts_with(ORIGIN_PREFIX))
+            && (self.name == BACKFILL || self.name == LABELS_SENT || self.name.starts_with(ORIGIN_PREFIX))
     }
 
     /// Lets it be null.

@@ -5,7 +5,7 @@ use std::fmt;
 use serde::{Deserialize, Serialize};
 
 use super::{
-    AS_LABELLED, Kind, LABELS_SENT, Schema,
+    Kind, LABELS_SENT, Schema,
     label::time_columns,
     rolling_file::{Feature, Rolling},
 };
@@ -173,7 +173,7 @@ impl Enrichment {
     pub fn check_not_label(&self, schema: &Schema, at: usize) -> Result<()> {
         let name = &schema.columns()[at].name;
         let what = match self.label_of(schema, name) {
-            None if name == AS_LABELLED || name == LABELS_SENT => "a record of the row's labels".to_owned(),
+            None if name == LABELS_SENT => "a record of the row's labels".to_owned(),
             None => return Ok(()),
             Some(label) if label == name => "a label".to_owned(),
             Some(label) => format!("the time of the label `{label}`"),

@@ -6,7 +6,6 @@
 
 mod admission;
 mod affinity;
-mod as_labelled;
 mod builder;
 mod bulk;
 mod cells;
@@ -48,7 +47,6 @@ pub mod tuple;
 
 pub use admission::{Writer, added_since, check, check_history, check_put, outdated_row};
 pub use affinity::{check_affinity, require_affinity, with_affinity};
-pub use as_labelled::AsLabelled;
 pub use builder::Builder;
 pub use bulk::{EmptyKeys, require_inputs};
 pub use cells::Cells;
@@ -82,11 +80,9 @@ pub const CREATED: &str = "__created";
 pub const CONTEXT: &str = "__context";
 /// The column of a map with context that tells a backfill which sections a row has been counted in, and which it has read.
 pub const BACKFILL: &str = "__backfill";
-/// The column of a map with context windows that remembers the entities which have counted a row, once it has others.
-pub const COUNTED: &str = "__counted";
-/// The column of a map with windows over labels that holds the [former values](AsLabelled) which those have counted.
-pub const AS_LABELLED: &str = "__as_labelled";
-/// The column of such a map that tells a reversal whether a window state is old enough to have its label.
+/// The column of an event map that holds the time of a row's latest correction. It is null in a row that was never corrected.
+pub const CORRECTED: &str = "__corrected";
+/// The column of a map with windows over labels that tells a reversal whether a window state is old enough to have its label.
 pub const LABELS_SENT: &str = "__labels_sent";
 /// The prefix of the column that says whose row the value of a `first`, `last` or `sequence` came from. The feature's name follows.
 pub const ORIGIN_PREFIX: &str = "__from_";

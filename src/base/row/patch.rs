@@ -18,6 +18,8 @@ pub struct Patch {
     pub assigned: Vec<u8>,
     /// A packed row with their values. Its other columns are ignored.
     pub values: Vec<u8>,
+    /// Whether it is a correction, which may change the fixed columns of an event.
+    pub corrects: bool,
 }
 
 impl Patch {
@@ -94,18 +96,16 @@ pub fn write_warnings<'a>(
 pub fn ignored_warning(column: &str) -> String {
     format!(
         "the stored value of `{column}` was kept where a write was dated before a label's latest change, contradicted a label's \
-         times, or was a put of false without a time; to change it, state a later time for the label, or send an update without one"
+         times, was a put of false without a time, or changed a label that windows have counted; to change a `bool` label, \
+         state a later time for it, or send an update without one"
     )
 }
 
-/// The warning for a write that changes a column after a window has read it.
+/// The warning for a correction of a column that windows have counted.
 pub fn uncounted_warning(column: &str) -> String {
     format!(
-        "windows read the column `{column}`, and do not count a change after their event, but a backfill or a load of an export may, \
-         and then knows the future, except for a window with `on`, where a label keeps counting the former value; \
-         keep what becomes known later in a column of its own with `label = true`, and write it no later \
-         than the label in a window's `on`; if the change corrects a mistake, run `embergrid job rebuild`, \
-         and before that load a labelled row again with `embergrid map load --history`"
+        "windows have counted the old values of `{column}`: a rebuild repairs the live windows, and a recompute the features \
+         of later rows"
     )
 }
 
@@ -141,7 +141,7 @@ impl Patcher {
         let key = if affinity.is_some_and(|at| !row.is_null(at)) { with_affinity(key, row)? } else { key };
         let slots = columns.iter().filter(|at| Some(**at) != affinity).filter_map(|at| schema.slot(*at));
         let assigned = SlotSet::of(schema.columns().len(), slots.map(|slot| slot.rank())).into_bitmap();
-        let patch = Patch { assigned, values };
+        let patch = Patch { assigned, values, corrects: false };
         patch.check(schema)?;
         Ok((key, patch))
     }

@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 
 use super::{
-    AS_LABELLED, BACKFILL, CONTEXT, COUNTED, CREATED, Column, Kind, LABELS_SENT, MAX_COLUMNS, MAX_NAME_BYTES,
+    BACKFILL, CONTEXT, CORRECTED, CREATED, Column, Kind, LABELS_SENT, MAX_COLUMNS, MAX_NAME_BYTES,
     MAX_ROW_BYTES, ORIGIN_PREFIX,
     layout::{Layout, Slot, SlotSet},
 };
@@ -310,8 +310,7 @@ fn validate(column: &Column) -> Result<()> {
         )));
     }
     let is_reserved = (name.starts_with("__") || name == "this")
-        && !(column.is_derived
-            && [CREATED, CONTEXT, BACKFILL, COUNTED, AS_LABELLED, LABELS_SENT].contains(&name));
+        && !(column.is_derived && [CREATED, CONTEXT, BACKFILL, CORRECTED, LABELS_SENT].contains(&name));
     // Schema files refuse more characters. What was stored before they did is read all the same.
     if name.trim() != name || name.contains(char::is_control) || is_reserved {
         return Err(Error::invalid(format!("`{}` cannot name a column", shown_name(name))).hint(

@@ -23,6 +23,9 @@ pub struct MapFile {
     /// The policy for writes at the memory limit.
     #[serde(default)]
     pub when_full: WhenFull,
+    /// Whether the map holds events even without rolling features.
+    #[serde(default)]
+    pub events: bool,
     /// The rolling features. The catalog adds their columns to the schema.
     #[serde(default)]
     pub rolling: Option<Rolling>,
@@ -58,11 +61,17 @@ impl MapFile {
             has_affinity_index: false,
             schema: None,
             when_full: WhenFull::default(),
+            events: false,
             rolling: None,
             enrichment: Enrichment::default(),
             expiry: Expiry::default(),
             max_memory: None,
         }
+    }
+
+    /// Whether the first write of a key fixes its row.
+    pub fn is_event_map(&self) -> bool {
+        self.events || self.rolling.is_some()
     }
 
     /// Its `[rolling.latest]`.

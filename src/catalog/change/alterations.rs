@@ -14,7 +14,7 @@ use crate::{Map, WhenFull};
 pub(crate) fn describe(before: &Map, after: &Map) -> Vec<String> {
     let mut changes =
         vec![columns(before, after), ttl(before.expiry, after.expiry), max_idle(before.expiry, after.expiry)];
-    changes.push(max_memory(before, after));
+    changes.extend([max_memory(before, after), conversion(before, after)]);
     if let (Some(old), Some(new)) = (&before.rolling, &after.rolling) {
         let has_quantile = before.features().any(|feature| feature.aggregate == Aggregate::Quantile);
         changes.extend([lateness(old, new), keep(old, new, has_quantile), future(old, new)]);
@@ -31,6 +31,19 @@ fn columns(before: &Map, after: &Map) -> Option<String> {
     let is_added = |column: &&Column| !column.is_derived && old.column(&column.name).is_none();
     let names = names(new.columns().iter().filter(is_added).map(|column| &column.name))?;
     Some(format!("added {names}: stored rows have null there"))
+}
+
+fn conversion(before: &Map, after: &Map) -> Option<String> {
+    let change = match (before.is_event_map(), after.is_event_map()) {
+        (false, true) => {
+            "it is an event map now: a later write of a stored key changes only labels, and a source removes no rows"
+        }
+        (true, false) => {
+            "it is a state map now: a write replaces the stored row, and may score and decide it again"
+        }
+        _ => return None,
+    };
+    Some(change.to_owned())
 }
 
 fn ttl(old: Expiry, new: Expiry) -> Option<String> {

@@ -24,7 +24,11 @@ pub(crate) fn start(catalog: &mut Catalog, mut new: NewJob) -> Change {
     let condition = new.condition.as_deref().unwrap_or("TRUE");
     check_length("condition", condition)?;
     match &mut new.task {
-        JobTask::Score { binding, .. } => {
+        JobTask::Score { binding, includes_decided } => {
+            if *includes_decided && map.is_event_map() {
+                return Err(Error::invalid(format!("the events of `{}` keep the scores that they were decided on", map.name))
+                    .hint("leave out `--include-decided`; to score them with another model, give that a binding and a column of its own, or run a backtest"));
+            }
             let binding = check_scoring(catalog, &map, binding)?;
             add(catalog, new, &[JobStage::Score], Some(binding))
         }
@@ -161,7 +165,7 @@ fn check_update(catalog: &Catalog, map: &Map, update: &mut RowUpdate, condition:
     Err(conflict(twin, format!("makes this update of `{}` already: it is {}", map.name, twin.state)))
 }
 
-/// Compares two updates, apart from their users, `decides_again`, the versions of their processor and the spelling of their SQL.
+/// Compares two updates, apart from their users, their mode, the versions of their processor and the spelling of their SQL.
 fn makes_update(job: &Job, update: &RowUpdate, condition: &str) -> bool {
     let JobTask::Update { update: other, .. } = &job.task else { return false };
     let is_same = match (update, other) {
@@ -238,12 +242,7 @@ fn start_rebuild(catalog: &mut Catalog, map: &Map, ids: &[MapId], new: NewJob) -
     let context = ids.iter().any(|id| *id != map.id).then_some(JobStage::RebuildContext);
     let stages =
         Vec::from_iter(context.into_iter().chain(ids.contains(&map.id).then_some(JobStage::RebuildRolling)));
-    let (response, _) = add(catalog, new, &stages, None)?;
-    let is_first = context.is_some() && !map.was_rebuilt;
-    if is_first {
-        catalog.stored.maps.insert(map.id, Arc::new(Map { was_rebuilt: true, ..map.clone() }));
-    }
-    Ok((response, is_first))
+    add(catalog, new, &stages, None)
 }
 
 fn check_recompute(map: &Map) -> Result<()> {

@@ -9,7 +9,7 @@ use embergrid_base::{
     types::{Error, KeyKind, MapId, Result, SchemaId},
 };
 use embergrid_definitions::{
-    enrich::{Enricher, with_columns},
+    enrich::{Enricher, with_columns, with_event_columns},
     rolling::with_features,
 };
 
@@ -20,6 +20,11 @@ pub(super) const KEEP_HINT: &str =
 pub(crate) fn apply(catalog: &mut Catalog, mut file: MapFile) -> Result<()> {
     if let (Some(schema), Some(rolling)) = (&mut file.schema, &file.rolling) {
         *schema = with_features(schema, file.key_kind, rolling)?;
+    }
+    if file.is_event_map()
+        && let Some(schema) = &mut file.schema
+    {
+        *schema = with_event_columns(schema)?;
     }
     if let Some(schema) = file.schema.as_mut().filter(|_| !file.enrichment.is_empty()) {
         *schema = with_columns(schema, file.key_kind, file.rolling.as_ref(), &file.enrichment, &|name| {
@@ -72,10 +77,10 @@ pub(super) fn add(catalog: &mut Catalog, file: &MapFile, latest_of: Option<MapId
         kind,
         when_full: file.when_full,
         max_memory: file.max_memory,
+        events: file.events,
         rolling: file.rolling.clone(),
         enrichment: file.enrichment.clone(),
         expiry: file.expiry,
-        was_rebuilt: false,
         had_expiry: false,
         erasures: 0,
         latest_of,
@@ -107,7 +112,8 @@ pub(super) fn evolve(catalog: &mut Catalog, map: &Map, file: &MapFile) -> Result
     if map.when_full != file.when_full {
         return Err(Error::conflict(format!("{place} has another `when_full`")).hint(KEEP_HINT));
     }
-    let altered = Map { expiry: file.expiry, max_memory: file.max_memory, ..map.clone() };
+    let altered =
+        Map { events: file.events, expiry: file.expiry, max_memory: file.max_memory, ..map.clone() };
     let (schemas, asked) = match (&map.kind, &file.schema) {
         (MapKind::Plain, None) => {
             replace(catalog, map, altered);

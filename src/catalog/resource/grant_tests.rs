@@ -15,7 +15,7 @@ use embergrid_base::types::Timestamp;
 
 /// The fields that hold no expression and refer to nothing that has grants of its own, by the path of their table.
 const PLAIN: &[(&str, &str)] = &[
-    ("map", "kind when_full ttl max_idle max_memory"),
+    ("map", "kind events when_full ttl max_idle max_memory"),
     ("map.key", "name type affinity index"),
     ("map.columns", "name type nullable label min max"),
     ("map.scores", "name type"),

@@ -95,7 +95,8 @@ fn wrong_definitions_are_refused() {
         let refusal = apply(&mut defined(), &text).unwrap_err();
         assert!(refusal.message.contains(expected), "{refusal} lacks {expected:?}");
     }
-    let task = JobTask::Update { update: RowUpdate::Set("SET temp = 1".into()), decides_again: false };
+    let task =
+        JobTask::Update { update: RowUpdate::Set("SET temp = 1".into()), mode: crate::UpdateMode::Plain };
     let refusal = defined().apply(&Command::StartJob(NewJob::new("devices", task, Timestamp(0))));
     assert!(refusal.unwrap_err().message.contains("is read-only"));
 }

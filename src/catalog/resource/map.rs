@@ -47,6 +47,7 @@ impl Kind for MapSpec {
             has_affinity_index: map.has_affinity_index,
             schema: map.schema().map(|schema| schema.as_ref().clone()),
             when_full: map.when_full,
+            events: map.events,
             rolling: map.rolling.clone(),
             enrichment: map.enrichment.clone(),
             expiry: map.expiry,

@@ -26,7 +26,7 @@ fn start(number: u32, by: Option<UserId>) -> Command {
     Command::StartJob(NewJob {
         rows: 9,
         by,
-        ..NewJob::new("m", JobTask::Update { update, decides_again: false }, Timestamp(0))
+        ..NewJob::new("m", JobTask::Update { update, mode: crate::UpdateMode::Plain }, Timestamp(0))
     })
 }
 

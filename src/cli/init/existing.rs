@@ -12,7 +12,7 @@ use crate::command_env::{CommandEnv, read_text};
 use embergrid_api::resource::{binding::BindingSpec, map::MapSpec, model::OutputStatus};
 use embergrid_base::{
     row::{
-        AS_LABELLED, BACKFILL, CONTEXT, COUNTED, CREATED, Column, Kind, Schema, enrichment::Section,
+        BACKFILL, CONTEXT, CORRECTED, CREATED, Column, Kind, Schema, enrichment::Section,
         label::time_columns, schema_file::MapFile,
     },
     types::{Error, Result, SchemaId, is_same_class},
@@ -191,6 +191,7 @@ impl Existing {
         map.schema.as_ref().is_some_and(|schema| schema.column(name).is_some())
             || features.any(|feature| feature.name == name)
             || (map.rolling.is_some() && name == CREATED)
+            || (map.is_event_map() && name == CORRECTED)
             || map.enrichment.sections.iter().any(|section| adds_column(section, name))
             || map.enrichment.computed.iter().any(|computed| computed.name == name)
             || self.labels().iter().any(|label| label == name)
@@ -199,7 +200,7 @@ impl Existing {
 
 /// Whether a section of a context adds this column to its map.
 fn adds_column(section: &Section, name: &str) -> bool {
-    [CONTEXT, BACKFILL, COUNTED, AS_LABELLED].contains(&name)
+    [CONTEXT, BACKFILL].contains(&name)
         || match section {
             Section::Windows(windows) => windows.features.iter().any(|feature| feature.name == name),
             Section::Lookup(lookup) => {

@@ -89,7 +89,8 @@ pub(super) fn text(job: &report::Job) -> String {
             let texts = job.update.iter().chain(&job.processor);
             let with: String = texts.map(|text| format!(" with {text}")).collect();
             let again = if job.decide_again { ", and decides again where an input changes" } else { "" };
-            (format!("updates {}{with}{condition}{again}", job.map), "done")
+            let verb = if job.correct { "corrects" } else { "updates" };
+            (format!("{verb} {}{with}{condition}{again}", job.map), "done")
         }
         JobKind::Rebuild => {
             let values =
@@ -120,7 +121,7 @@ pub(super) fn text(job: &report::Job) -> String {
     };
     let uncounted = match job.uncounted_rows {
         None => String::new(),
-        Some(rows) => format!(", {} with a change that rolling features ignore", count(rows)),
+        Some(rows) => format!(", {} with a value that windows have counted", count(rows)),
     };
     let mut user = job.started_by.as_ref().map(|user| format!(" of {user}")).unwrap_or_default();
     let successor = job.user.as_ref().filter(|_| job.user != job.started_by);

@@ -8,8 +8,8 @@ use crate::{command_env::CommandEnv, failure::Result, interrupt::Interrupt};
 
 /// Rebuild the live windows of a map from its stored rows, without blocking writes.
 ///
-/// Use it after correcting or removing rows, `map forget` or `cluster reset-lost`. New rows then count exactly the stored ones.
-/// A label keeps counting the values that it had, unless the correction was loaded with `map load --history`.
+/// Use it after removing rows, `map forget` or `cluster reset-lost`; `map correct` runs it itself. New rows then count exactly the
+/// stored ones.
 /// Stored rows keep their features: `job backfill --recompute` replaces those.
 #[derive(Debug, Args)]
 #[command(after_help = "Example:\n  embergrid job rebuild payments --entity merchant m-17")]

@@ -11,7 +11,8 @@ use embergrid_client::{LoadMode, LoadOptions, Map, report::job::Job};
 #[derive(Debug, Args)]
 pub(super) struct HistoryArgs {
     /// Load old events: in a map with context, store them without reads and scores, then replay and score them in the order
-    /// of their times. The file may have the columns of lookups that are not static. Requires the grant `admin`.
+    /// of their times. The file may have the columns of lookups that are not static. A row that differs from a stored event
+    /// corrects it, as `map correct` does. Requires the grant `admin`.
     #[arg(long)]
     history: bool,
     /// Do not start the replay, because more history follows. `job backfill` starts it.

@@ -9,7 +9,7 @@ use embergrid_base::{
     row::{Patcher, Writer},
     types::{Error, Result},
 };
-use embergrid_client::{Description, LoadMode, LoadPlan};
+use embergrid_client::{Description, LoadPlan};
 
 /// An input file and its parsing options.
 #[derive(Debug, Args)]
@@ -34,7 +34,7 @@ impl Input {
     /// Reads the file from its start: as whole rows, or as the updates that the plan is for.
     pub(super) fn open(&self, map: &Description, plan: &LoadPlan) -> Result<Lines> {
         let (file, shape, format) = (&self.file, self.shape(map, plan)?, self.format()?);
-        if plan.mode() != LoadMode::Update {
+        if !plan.mode().takes_patches() {
             return match rows::is_stdin(file) {
                 true => rows::read(Box::new(io::stdin()), format, &shape),
                 false => rows::read_path(file, format, &shape),

@@ -4,6 +4,7 @@ use clap::Args;
 use serde_json::json;
 
 use super::{
+    correct,
     history::{self, HistoryArgs},
     input::Input,
     send::{Sending, summary},
@@ -78,27 +79,44 @@ impl Load {
                 self.map
             ));
         }
-        print(env, &loaded, seconds, replay)?;
+        let rebuilt =
+            if loaded.needs_rebuild { correct::rebuild(env, &map).await.map(Some) } else { Ok(None) };
+        print(env, &loaded, seconds, replay, rebuilt.as_ref().ok().and_then(Option::as_ref))?;
         if replay.is_some_and(|job| job.state == embergrid_client::report::job::JobState::Done) {
             history::note_unscored(env, &map).await;
         }
         replayed?.as_ref().map_or(Ok(()), job::check_outcome)?;
+        correct::check_rebuild(rebuilt)?;
         let late = sending.first_late_line.filter(|_| !self.allow_late);
         late.map_or(Ok(()), |line| Err(too_late(loaded.late, line).into()))
     }
 }
 
-/// Prints the report of a load, with the job that has replayed it.
-fn print(env: &CommandEnv, loaded: &LoadReport, seconds: f64, replay: Option<&Job>) -> Result {
+/// Prints the report of a load, with the jobs that have replayed it, and rebuilt the windows that it has corrected.
+fn print(
+    env: &CommandEnv,
+    loaded: &LoadReport,
+    seconds: f64,
+    replay: Option<&Job>,
+    rebuild: Option<&Job>,
+) -> Result {
     let counts =
         [(loaded.acknowledged, "acknowledged"), (loaded.scored, "scored"), (loaded.skipped, "skipped")];
-    let (mut object, text) =
-        (json!(loaded), summary(loaded, &counts, &format!(", in {}", duration(seconds))));
+    let mut text = summary(loaded, &counts, &format!(", in {}", duration(seconds)));
+    let mut object = json!(loaded);
     object["seconds"] = json!(seconds);
-    let Some(replay) = replay else { return Ok(env.output.answer(&object, text)?) };
-    object["replay"] = json!(replay);
-    env.output.answer(&object, format_args!("{text}\n{}", job::text(replay)))?;
-    job::note_refusal(env, replay);
+
+    for (name, job) in [("replay", replay), ("rebuild", rebuild)] {
+        if let Some(job) = job {
+            object[name] = json!(job);
+            text = format!("{text}\n{}", job::text(job));
+        }
+    }
+
+    env.output.answer(&object, text)?;
+    if let Some(replay) = replay {
+        job::note_refusal(env, replay);
+    }
     Ok(())
 }
 

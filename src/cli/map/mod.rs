@@ -6,6 +6,7 @@ use super::{command_env::CommandEnv, failure::Result};
 use embergrid_api::resource::{Typed, map::MapSpec};
 use embergrid_base::row::Kind;
 
+mod correct;
 mod create;
 mod drop;
 mod erase;
@@ -49,6 +50,7 @@ enum Command {
     Erase(erase::Erase),
     Load(load::Load),
     Update(update::Update),
+    Correct(correct::Correct),
     Label(label::Label),
     Export(export::Export),
     Query(query::Query),
@@ -70,6 +72,7 @@ impl Map {
             Command::Erase(command) => command.run(env).await,
             Command::Load(command) => command.run(env).await,
             Command::Update(command) => command.run(env).await,
+            Command::Correct(command) => command.run(env).await,
             Command::Label(command) => command.run(env).await,
             Command::Export(command) => command.run(env).await,
             Command::Query(command) => command.run(env).await,

@@ -95,7 +95,7 @@ impl Sending {
         let pushed = line.and_then(|Line { number, key, row, assigned, is_export }| {
             self.is_export |= is_export;
             let value = match assigned {
-                Some(assigned) => LoadValue::Patch(Patch { assigned, values: row }),
+                Some(assigned) => LoadValue::Patch(Patch { assigned, values: row, corrects: false }),
                 None => LoadValue::Row(row.into()),
             };
             self.loader.push(number, key, value).map_err(|fault| fault.at_line(number))

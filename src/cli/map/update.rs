@@ -16,7 +16,7 @@ use embergrid_client::{LoadMode, LoadOptions};
 /// columns, rolling features and the row's expiry do not change. If a key occurs more than once, the last
 /// line wins. Keys that match no row are reported, but do not fail the command. A file is validated in full
 /// before its first row is sent; an update from stdin stops at the first invalid line. A refused update stops
-/// the command after its batch. Changing a column that windows read gives a warning: it may be a label.
+/// the command after its batch. In an event map, only labels can change: see `map correct`.
 ///
 /// The file may omit the map's affinity column. Its lines are then held in memory while the map's keys are
 /// scanned, once per GiB of lines. A key that matches several rows is reported, and none of them changes. If

@@ -32,7 +32,7 @@ const YIELD_ROWS: usize = 128;
 pub enum LoadValue {
     /// A packed row, or a plain map's bytes.
     Row(Bytes),
-    /// Some columns, for [`LoadMode::Update`].
+    /// Some columns, for [`LoadMode::Update`] and [`LoadMode::Correction`].
     Patch(Patch),
 }
 
@@ -170,17 +170,18 @@ impl Loader {
     /// Checks and queues a row. Pass a fault on to [`reject`](Self::reject).
     pub fn push(&mut self, position: u64, key: Key, value: LoadValue) -> std::result::Result<(), Fault> {
         let mode = self.load.plan().mode();
-        if (mode == LoadMode::Update) != matches!(value, LoadValue::Patch(_)) {
+        if mode.takes_patches() != matches!(value, LoadValue::Patch(_)) {
             return Err(Fault::Input(Error::invalid(
-                "`LoadMode::Update` takes patches, the other modes whole rows",
+                "`LoadMode::Update` and `LoadMode::Correction` take patches, the other modes whole rows",
             )));
         }
+        let corrects = mode == LoadMode::Correction;
         let mode = if mode == LoadMode::History { PutMode::History } else { PutMode::Always }.into();
         let verb = match (self.load.admit(&key, value.packed())?, value) {
             (dated, LoadValue::Row(row)) => {
                 Verb::Put(v1::PutOp { value: dated.map_or(row, Bytes::from), mode, ..Default::default() })
             }
-            (_, LoadValue::Patch(patch)) => patch.into(),
+            (_, LoadValue::Patch(patch)) => Patch { corrects, ..patch }.into(),
         };
         let occurrence = self.count_occurrence(&key, &verb);
         self.queue.pushed.push_back(Entry { position, key, verb, occurrence });

@@ -213,7 +213,7 @@ impl Rows {
         entries: impl Iterator<Item = (Result<Key>, T)>,
     ) -> Result<Self> {
         let (schema, plan, mut omitted) = (map.require_schema()?, map.plan_load(options)?, BTreeSet::new());
-        let patcher = (plan.mode() == LoadMode::Update).then(|| Patcher::new(schema.clone())).transpose()?;
+        let patcher = plan.mode().takes_patches().then(|| Patcher::new(schema.clone())).transpose()?;
         let packed = Vec::from_iter(entries.map(|(key, value)| match &patcher {
             Some(patcher) => pack_patch(patcher, key?, &value),
             None => Ok((key?, LoadValue::Row(pack_whole(map, &plan, &value, &mut omitted)?))),

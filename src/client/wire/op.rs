@@ -215,14 +215,14 @@ impl From<WindowKey> for v1::WindowKey {
 }
 
 impl From<Patch> for Verb {
-    fn from(Patch { assigned, values }: Patch) -> Self {
-        Verb::Patch(v1::PatchOp { assigned: assigned.into(), values: values.into() })
+    fn from(Patch { assigned, values, corrects }: Patch) -> Self {
+        Verb::Patch(v1::PatchOp { assigned: assigned.into(), values: values.into(), corrects })
     }
 }
 
 impl From<v1::PatchOp> for Patch {
-    fn from(v1::PatchOp { assigned, values }: v1::PatchOp) -> Self {
-        Patch { assigned: assigned.into(), values: values.into() }
+    fn from(v1::PatchOp { assigned, values, corrects }: v1::PatchOp) -> Self {
+        Patch { assigned: assigned.into(), values: values.into(), corrects }
     }
 }
 
@@ -329,8 +329,11 @@ mod tests {
                 update: format!("SET at = at + :{name}"),
                 parameters: vec![v1::Parameter { name, kind: Some(v1::parameter::Kind::IntervalMs(ms)) }],
             }))),
-            (value(), value())
-                .prop_map(|(assigned, values)| Some(Verb::Patch(v1::PatchOp { assigned, values }))),
+            (value(), value()).prop_map(|(assigned, values)| Some(Verb::Patch(v1::PatchOp {
+                assigned,
+                values,
+                corrects: false
+            }))),
         ]
     }
 

@@ -146,8 +146,8 @@ impl Finding {
                 )
             }
             Self::Reordered => format!(
-                "the files of `{}` have versions of a row with different event times. Between merged files the latest time wins, \
-                 not the latest file: if a file corrects rows to earlier times, load it again with `embergrid map load`",
+                "the files of `{}` have versions of a row with different event times. Between merged files, the version with the \
+                 earliest time is the event, whichever file is newer: if that version is wrong, use `embergrid map correct`",
                 source.spec.location()
             ),
             Self::Overtaken => format!(

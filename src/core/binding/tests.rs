@@ -39,7 +39,7 @@ fn map() -> Map {
         rolling: None,
         enrichment: Default::default(),
         expiry: Default::default(),
-        was_rebuilt: false,
+        events: false,
         had_expiry: false,
         max_memory: None,
         erasures: 0,

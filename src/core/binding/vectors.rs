@@ -54,7 +54,14 @@ impl MixedVectors<'_> {
         let Binding { name, spec, .. } = self.binding;
         let mut remedy =
             format!("score the stored rows again with `embergrid job score {} --binding {name}", spec.map);
-        remedy += if is_decisive { " --include-decided`, which marks their decisions as stale" } else { "`" };
+        let holds_events = self.catalog.map_by_id(self.binding.map).is_some_and(|map| map.is_event_map());
+        remedy += match (is_decisive, holds_events) {
+            (false, _) => "`",
+            (true, false) => " --include-decided`, which marks their decisions as stale",
+            (true, true) => {
+                "`; decided events keep their vectors, so give the new model a column of its own instead"
+            }
+        };
         if !readers.is_empty() {
             remedy += &format!(
                 "; the column is an input of `{}`, which needs a model that was trained on the new vectors",

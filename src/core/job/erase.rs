@@ -5,7 +5,6 @@ use std::{future::ready, sync::Arc, time::Duration};
 
 use embergrid_base::{
     mutant::Mutant,
-    row::AS_LABELLED,
     types::{Backoff, Error, Key, PartitionId, Result, RowVersion, Timestamp},
 };
 
@@ -36,9 +35,6 @@ pub(super) async fn rows(target: &Target<'_>) -> Result<JobPart> {
         target.store(JobWork::Erase(eraser.clone(), EraseStep::Rows(keys))).await?;
     }
     latest_rows(target, &eraser).await?;
-    if target.map.map.schema().is_some_and(|schema| schema.column(AS_LABELLED).is_some()) {
-        former_values(target, &eraser).await?;
-    }
     let has_outbox = target.map.plans().any(|(id, _)| id != id.owner());
     if has_outbox && !Mutant::ErasesBeforeDelivery.is_on() {
         let upto = target.barrier(Barrier::Committed).await?;
@@ -57,9 +53,7 @@ async fn retained_rows(target: &Target<'_>, eraser: &Arc<Eraser>) -> Result<()> 
     let mut marks = target.records(table)?.into_iter();
     let select = |mark: Record, _: &StepBudget| {
         let Some(row) = retained_row(&mark) else { return Ok(None) };
-        let is_affected = map.is_erased(eraser, &row)?
-            || map.without_former_values(eraser, &row, Timestamp(0))?.is_some()
-            || map.without_copies(eraser, &row)?.is_some();
+        let is_affected = map.is_erased(eraser, &row)? || map.without_copies(eraser, &row)?.is_some();
         Ok(is_affected.then_some((row.size(), Key::from_packed(row.key())?)))
     };
     while let Some(keys) = next_batch(&mut marks, target.pass.batch_rows, &select).await? {
@@ -81,21 +75,6 @@ async fn latest_rows(target: &Target<'_>, eraser: &Arc<Eraser>) -> Result<()> {
     };
     while let Some(entities) = next_batch(&mut rows, target.pass.batch_rows, &select).await? {
         target.submit(JobWork::Erase(eraser.clone(), EraseStep::LatestRows(entities))).await?;
-    }
-    Ok(())
-}
-
-/// Amends the rows that have left the entities, and still name them for their labels. A rebuild would read them there.
-async fn former_values(target: &Target<'_>, eraser: &Arc<Eraser>) -> Result<()> {
-    let now = target.pass.time().await?;
-    let mut rows = target.rows()?.into_iter();
-    let select = |row: Record, _: &StepBudget| {
-        // A row that fails here was written after the removals. The stage `copies` reports it.
-        let amendment = target.map.without_former_values(eraser, &row, now).ok().flatten();
-        Ok(amendment.map(|amendment| (amendment.size(), amendment)))
-    };
-    while let Some(batch) = next_batch(&mut rows, target.pass.batch_rows, &select).await? {
-        target.amend(Traces::FormerValues(eraser.clone()), batch).await?;
     }
     Ok(())
 }
@@ -147,24 +126,18 @@ pub(super) async fn copies(target: &Target<'_>) -> Result<JobPart> {
     };
     while let Some(batch) = next_batch(&mut rows, target.pass.batch_rows, &mut select).await? {
         part.tally.done += batch.len() as u64;
-        target.amend(Traces::Copies(eraser.clone()), batch).await?;
+        target.amend(Copies(eraser.clone()), batch).await?;
     }
     Ok(part)
 }
 
-/// The amendments of an erasure.
+/// The amendment that clears a row's copies of erased values.
 #[derive(Debug)]
-enum Traces {
-    FormerValues(Arc<Eraser>),
-    Copies(Arc<Eraser>),
-}
+struct Copies(Arc<Eraser>);
 
-impl Rebase for Traces {
-    fn rebase(&self, _: &Amendment, latest: &Record, map: &MapView, now: Timestamp) -> Option<Amendment> {
-        match self {
-            Traces::FormerValues(eraser) => map.without_former_values(eraser, latest, now).ok()?,
-            Traces::Copies(eraser) => Some(Amendment::new(latest, map.without_copies(eraser, latest).ok()??)),
-        }
+impl Rebase for Copies {
+    fn rebase(&self, _: &Amendment, latest: &Record, map: &MapView, _: Timestamp) -> Option<Amendment> {
+        Some(Amendment::new(latest, map.without_copies(&self.0, latest).ok()??))
     }
 
     fn needs_memory(&self) -> bool {

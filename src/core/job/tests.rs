@@ -61,7 +61,10 @@ impl Recorder {
         Self::with_job(
             bench,
             map,
-            JobTask::Update { update: RowUpdate::Set("SET amount = 1".into()), decides_again: false },
+            JobTask::Update {
+                update: RowUpdate::Set("SET amount = 1".into()),
+                mode: crate::catalog::UpdateMode::Plain,
+            },
         )
     }
 

@@ -227,11 +227,11 @@ pub struct Outcome {
     pub record: Option<Record>,
     /// The row came too late to get rolling features: in this write, or in the first one of a row that it overwrote.
     pub too_late: bool,
-    /// The write was a put that replaced a row of a map with rolling features, and so was no event.
+    /// The write was a put of an event that was stored already.
     pub overwrote: bool,
     /// The write stopped waiting for its turn, and may not have counted an earlier row of its batch (rule 93).
     pub unordered: bool,
-    /// The columns that the write has changed after a window read them, if any. A thin pointer, as `value` is.
+    /// The columns that the write has corrected after a window counted them, if any. A thin pointer, as `value` is.
     pub uncounted: Option<Arc<Vec<String>>>,
     /// The columns whose written values were [ignored](Self::ignored()), if any.
     pub ignored: Option<Arc<Vec<String>>>,

@@ -37,7 +37,7 @@ fn map(key: &str) -> Map {
         rolling: None,
         enrichment: file.enrichment,
         expiry: file.expiry,
-        was_rebuilt: false,
+        events: false,
         had_expiry: false,
         max_memory: None,
         erasures: 0,

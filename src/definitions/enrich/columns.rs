@@ -2,7 +2,7 @@
 
 use embergrid_base::{
     row::{
-        AS_LABELLED, BACKFILL, CONTEXT, COUNTED, Column, Kind, LABELS_SENT, Schema,
+        BACKFILL, CONTEXT, CORRECTED, Column, Kind, LABELS_SENT, Schema,
         enrichment::{Computed, Enrichment, Lookup, Section},
         rolling_file::{Feature, Rolling},
     },
@@ -51,13 +51,20 @@ pub fn with_columns(
     if !columns.is_empty() {
         columns.extend([Column::derived(CONTEXT, Kind::Str), Column::derived(BACKFILL, Kind::I64)]);
     }
-    columns.extend(enrichment.windows().next().map(|_| Column::derived(COUNTED, Kind::Bytes)));
     if enrichment.windows().any(|windows| windows.on.is_some()) {
-        columns.extend([Column::derived(AS_LABELLED, Kind::Str), Column::derived(LABELS_SENT, Kind::Bytes)]);
+        columns.push(Column::derived(LABELS_SENT, Kind::Bytes));
     }
     columns.extend(traced(schema, rolling, enrichment).map(origin_column));
     let (schema, failure) = with_computed(extended(schema, columns)?, key, &computed)?;
     failure.map_or(Ok(schema), Err)
+}
+
+/// The schema of an event map, with the column that marks corrected rows.
+///
+/// # Errors
+/// `invalid` if the schema has no room for another column.
+pub fn with_event_columns(schema: &Schema) -> Result<Schema> {
+    extended(schema, vec![Column::derived(CORRECTED, Kind::Timestamp)])
 }
 
 /// The features whose values keep their [origins](crate::rolling::origin). Without other entities, a row's affinity says it all.

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use embergrid_base::{
     row::{
-        AS_LABELLED, BACKFILL, CONTEXT, Kind, Schema,
+        BACKFILL, CONTEXT, Kind, Schema,
         enrichment::{self as definition, Computed, Enrichment},
         label::BoolLabel,
         rolling_file::{Aggregate, Arguments, Feature, Rolling},
@@ -63,7 +63,6 @@ impl Enricher {
                 .column(CONTEXT)
                 .zip(schema.column(BACKFILL))
                 .map(|(status, progress)| ContextColumns { status, progress }),
-            as_labelled: schema.column(AS_LABELLED),
             deadline_us: u64::from(enrichment.deadline_ms) * 1000,
             progress: Progress { sent: enrichment.level(schema), filled: enrichment.ready },
             partitions,

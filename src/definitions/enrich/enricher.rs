@@ -26,8 +26,6 @@ pub struct Enricher {
     pub computed: ComputedColumns,
     /// The hidden columns; none if the map has never had a section.
     pub context: Option<ContextColumns>,
-    /// The column of the former values that labels have counted; none if no section has ever had `on`.
-    pub as_labelled: Option<usize>,
     /// The longest wait of a write for its reads, and again for the delivery of its events, in microseconds.
     pub deadline_us: u64,
     /// The progress of a row that is written now.
@@ -75,8 +73,6 @@ pub enum Incident {
     WindowError(String),
     /// The expression of this computed column has failed on a row.
     ComputeError(String),
-    /// An overwrite has changed this column after a window read it: it may be a label.
-    UndeclaredLabel(String),
     /// A write was outdated by the stored labels, or contradicted them, so some of its values were ignored.
     IgnoredReport,
 }
@@ -121,6 +117,14 @@ impl Enricher {
         });
         let computed = self.computed.iter().filter(move |(filled, _)| *filled == column);
         context.chain(computed.flat_map(|(_, expression)| expression.columns()))
+    }
+
+    /// The written columns that its sections of windows read: their entities, and the values and conditions of their features.
+    pub fn window_inputs(&self) -> impl Iterator<Item = usize> + '_ {
+        self.windows().flat_map(|(section, windows)| {
+            let values = self.computed.roots(windows.plan.inputs());
+            section.entity_columns().chain([windows.plan.time]).chain(values)
+        })
     }
 
     /// The partition of a window state, or of a row of another map.

@@ -1,7 +1,8 @@
 //! The events of labels: one when a label turns true, and a reversal when it is taken back (protocol rules 66 and 94).
 //!
 //! They are a function of the stored row, and a write sends the difference between the events of its two rows. So the live windows,
-//! a seed and a replay all count the same.
+//! a seed and a replay all count the same. That needs no record of earlier values, because only a correction can change a value
+//! that a label has been counted with.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -10,10 +11,7 @@ use std::{
 
 use embergrid_base::{
     mutant::Mutant,
-    row::{
-        AS_LABELLED, AsLabelled, Editor, Kind, LABELS_SENT, RowRef, Scalar, Schema, label::BoolLabel,
-        with_scores,
-    },
+    row::{Editor, LABELS_SENT, RowRef, Scalar, label::BoolLabel, with_scores},
     types::{Key, Result, SchemaId, Timestamp},
 };
 
@@ -93,10 +91,10 @@ impl Enricher {
     }
 
     /// The events by which a write changes the windows over labels. `value` is its packed row with the labels
-    /// [settled](super::Labels::apply), and gets the hidden columns that a later reversal needs.
+    /// [settled](super::Labels::apply), and gets the hidden column that a later reversal needs.
     ///
     /// # Errors
-    /// `invalid` if an expression fails on the row, or history brings malformed former values.
+    /// `invalid` if an expression fails on the row.
     pub fn relabel(
         &self,
         key: &Key,
@@ -104,20 +102,13 @@ impl Enricher {
         value: &mut Vec<u8>,
         failed: &mut dyn FnMut(usize),
     ) -> Result<Vec<SectionEvent>> {
-        let Some(column) = self.as_labelled else { return Ok(Vec::new()) };
         let row = RowRef::trusted(&self.schema, value)?;
-        if row.is_null(column) && self.labelled(row).next().is_none() {
+        if self.labelled(row).next().is_none()
+            || write.old.is_some_and(|old| self.has_same_intervals(old, row))
+        {
             return Ok(Vec::new());
         }
-        let former = self.former_values(write, row, column)?.into_text();
-        let former = former.as_deref().map_or(Scalar::Null, Scalar::Str);
-        if row.value(column) != former {
-            *value = with_scores(&self.schema, value, &[(column, former)])?;
-        }
-        let row = RowRef::trusted(&self.schema, value)?;
-        if write.old.is_some_and(|old| self.has_same_intervals(old, row)) {
-            return Ok(Vec::new());
-        }
+
         // The time of a new row that is in the future is replaced only when the row is admitted.
         let time = self.time_column().zip(write.time.map(Scalar::Timestamp));
         let replaced = time.filter(|(at, time)| row.value(*at) != *time);
@@ -130,12 +121,23 @@ impl Enricher {
         Ok(events)
     }
 
+    /// The `on` label that has fixed the label in `column`, such as a loss: it has been true in the row, and its windows read that
+    /// column. None if the column may still change, as a `bool` label always may.
+    pub fn label_that_fixes(&self, row: RowRef<'_>, column: usize) -> Option<BoolLabel> {
+        if self.labels.dated(column).is_some() {
+            return None;
+        }
+
+        let mut sections = self.labelled(row);
+        sections.find(|(_, windows, _)| windows.plan.inputs().any(|input| input == column)).map(|(.., on)| on)
+    }
+
     /// Whether an overwrite leaves all columns as they are from which the intervals of its labels follow.
     fn has_same_intervals(&self, old: RowRef<'_>, new: RowRef<'_>) -> bool {
         let labels = self.labels.bools().flat_map(BoolLabel::columns);
         let counted =
             self.labelled(old).flat_map(|(section, windows, _)| self.counted_columns(section, windows, old));
-        let mut inputs = labels.chain(self.as_labelled).chain(self.time_column()).chain(counted);
+        let mut inputs = labels.chain(self.time_column()).chain(counted);
         inputs.all(|at| !old.differs(&new, at) && old.lacks(at) == new.lacks(at))
     }
 
@@ -153,32 +155,6 @@ impl Enricher {
 
     fn time_column(&self) -> Option<usize> {
         self.windows().next().map(|(_, windows)| windows.plan.time)
-    }
-
-    /// The packed row without the former values that may name an erased entity, and the events by which its labels count with the
-    /// present ones instead (protocol rule 95). `is_erased` selects the columns of that entity. Numbers stay, and so do
-    /// other entities that no feature over labels reads.
-    pub fn forget_former_values(
-        &self,
-        (key, old): (&Key, RowRef<'_>),
-        is_erased: impl Fn(usize) -> bool,
-        now: Timestamp,
-    ) -> Result<(Vec<u8>, Vec<SectionEvent>)> {
-        let (schema, mut former) = (&*self.schema, AsLabelled::of(old)?);
-        let plans = self.labelled(old).map(|(_, windows, _)| &windows.plan);
-        let sampled = self.computed.roots(plans.flat_map(|plan| {
-            plan.columns_of(0..plan.series_upto(self.progress.sent)).flat_map(move |at| plan.sources(at))
-        }));
-        let erased = (0..schema.data_columns()).filter(|at| {
-            is_erased(*at) || (self.is_plain_text(*at) && (!self.is_entity(*at) || sampled.contains(at)))
-        });
-        erased.for_each(|at| former.forget(name(schema, at)));
-        let former = former.into_text();
-        let former = (schema.require(AS_LABELLED)?, former.as_deref().map_or(Scalar::Null, Scalar::Str));
-        let value = with_scores(schema, old.bytes(), &[former])?;
-        let row = RowRef::trusted(schema, &value)?;
-        let (events, sent) = self.difference(key, (Some(old), now), row, &mut drop)?;
-        Ok((sent.store(row)?, events))
     }
 
     /// The events that turn the intervals of the replaced row into those of `row`.
@@ -225,55 +201,6 @@ impl Enricher {
         Ok((events, sent))
     }
 
-    /// The former values of `row`, which a write stores in `column`.
-    fn former_values(&self, write: &Rewrite<'_>, row: RowRef<'_>, column: usize) -> Result<AsLabelled> {
-        let Some(old) = write.old.filter(|_| !write.is_history || write.new.is_null(column)) else {
-            let mut brought = AsLabelled::of(write.new)?;
-            let changes = |name: &str| BoolLabel::of(&self.schema, name)?.stored(row).ok();
-            brought.truncate(|name| changes(name).map_or(0, |changes| changes.intervals().len()));
-            // An erasure also restores the values of labels that no section counts.
-            let (schema, mut scratch) = (&*self.schema, Editor::blank(&self.schema));
-            for label in self.labels.bools() {
-                for interval in 0..label.stored(row)?.intervals().len() {
-                    brought.restore(name(schema, label.value), interval, schema, &mut scratch)?;
-                }
-            }
-            return Ok(brought);
-        };
-        let mut former = AsLabelled::of(old)?;
-        let is_changed = |at: &usize| old.differs(&row, *at) && self.labels.dated(*at).is_none();
-        for (section, windows, label) in self.labelled(old).filter(|_| !Mutant::ForgetsCountedValues.is_on())
-        {
-            let intervals = label.stored(old)?.intervals().len();
-            self.counted_columns(section, windows, old)
-                .into_iter()
-                .filter(is_changed)
-                .for_each(|at| former.remember(name(&self.schema, label.value), intervals, old, at));
-        }
-        let relabels = self.labelled(row).any(|(.., label)| old.differs(&row, label.time));
-        for at in (0..self.schema.data_columns()).filter(is_changed) {
-            // Entities and texts may name a person.
-            let may_be_erasure = match self.is_entity(at) || self.is_plain_text(at) {
-                true => write.is_job || row.is_null(at),
-                false => write.is_job && row.is_null(at) && !relabels,
-            };
-            if write.is_history || may_be_erasure {
-                former.forget(name(&self.schema, at));
-            }
-        }
-        Ok(former)
-    }
-
-    /// Whether a column is part of the entity of a section.
-    fn is_entity(&self, column: usize) -> bool {
-        self.sections.iter().flat_map(Section::entity_columns).any(|at| at == column)
-    }
-
-    /// Whether a column is a text other than a label.
-    fn is_plain_text(&self, column: usize) -> bool {
-        matches!(self.schema.columns()[column].kind, Kind::Str | Kind::Bytes) && !self.labels.contains(column)
-    }
-
     /// The sections whose label has ever been true in a row.
     fn labelled(&self, row: RowRef<'_>) -> impl Iterator<Item = (&Section, &Windows, BoolLabel)> {
         self.windows().filter_map(move |(section, windows)| {
@@ -290,17 +217,14 @@ impl Enricher {
         steps: &StepBudget,
         failed: &mut dyn FnMut(BoolLabel, Timestamp, usize),
     ) -> Result<Vec<Interval>> {
-        let (schema, former, mut intervals) = (&*self.schema, AsLabelled::of(row)?, Vec::new());
+        let schema = &*self.schema;
+        let mut intervals = Vec::new();
+
         for (section, windows, label) in self.labelled(row) {
             // A label that is older than `[rolling]` was never checked, and a row must not count its own label.
             let (changes, created) = (label.stored(row)?, windows.plan.stated_time(row));
-            for (index, (from, until)) in
-                changes.intervals().enumerate().filter(|(_, (from, _))| *from > created)
-            {
+            for (from, until) in changes.intervals().filter(|(from, _)| *from > created) {
                 let mut editor = Editor::new(schema, row.bytes())?;
-                // A row that held its former values twice could exceed the size limit.
-                editor.set(schema.require(AS_LABELLED)?, Scalar::Null)?;
-                former.restore(name(schema, label.value), index, schema, &mut editor)?;
                 self.labels.rewind(row, from, &mut editor)?;
                 // A write finds its events before it computes its columns, and counts their errors then.
                 let then = windows.computed.apply(schema, key.payload(), &editor.finish()?, drop)?;
@@ -312,8 +236,4 @@ impl Enricher {
         }
         Ok(intervals)
     }
-}
-
-fn name(schema: &Schema, column: usize) -> &str {
-    &schema.columns()[column].name
 }

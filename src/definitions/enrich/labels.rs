@@ -80,7 +80,10 @@ impl Labels {
             has_changed |= changes != stored;
             editor.set(label.value, source.value(label.value))?;
             set_times(editor, label, &changes)?;
-            if let Some(first) = changes.first().filter(|_| !write.is_blind()) {
+            // History may correct the event time, which must stay before the label. Any other put keeps the stored time.
+            if let Some(first) = changes.first()
+                && (write.is_history || !write.is_blind())
+            {
                 check_after_row(write.name(label.time), first, write.time)?;
             }
         }
@@ -96,16 +99,6 @@ impl Labels {
             ignored.extend(is_outdated.then_some(column));
         }
         Ok(ignored)
-    }
-
-    /// Whether a put over a stored row has an event time that is not before all of that row's labels, as a retry may that reads its
-    /// clock again. The row then keeps its time. The errors are those of [`apply`](Self::apply) for such a put.
-    pub fn is_overtaken(&self, write: &Rewrite<'_>) -> Result<bool> {
-        let Some(old) = write.old.filter(|_| write.is_blind()) else { return Ok(false) };
-        // With the stored time instead, a refusal would depend on the stored labels.
-        self.check_times(write)?;
-        let mut firsts = self.bools().filter_map(|label| label.stored(old).ok()?.first());
-        Ok(firsts.any(|first| Some(first) <= write.time))
     }
 
     fn check_times(&self, write: &Rewrite<'_>) -> Result<()> {

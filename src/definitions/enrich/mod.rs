@@ -19,13 +19,11 @@ mod label_events;
 mod labels;
 mod rewrite;
 mod section;
-mod window_inputs;
 
-pub use columns::with_columns;
+pub use columns::{with_columns, with_event_columns};
 pub use compile::{MapShape, OtherMaps};
 pub use computed::ComputedColumns;
 pub use enricher::{ContextColumns, Enricher, Incident, Progress};
 pub use labels::{Label, Labels};
 pub use rewrite::Rewrite;
 pub use section::{Lookup, Section, SectionEvent, SectionKind, Windows};
-pub use window_inputs::WindowInputs;

@@ -21,8 +21,6 @@ pub struct Rewrite<'a> {
     pub is_history: bool,
     /// Whether the row that it replaces awaits its replay.
     pub is_pending: bool,
-    /// Whether an update job writes the row.
-    pub is_job: bool,
     /// Whether a source writes the row.
     pub is_source: bool,
     /// The event time of the row; none in a map without rolling features.

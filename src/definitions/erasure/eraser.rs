@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use embergrid_base::{
-    row::{AsLabelled, Editor, RowRef, label::BoolLabel},
+    row::RowRef,
     types::{Key, KeyRef, MapId, Result},
 };
 
@@ -24,7 +24,6 @@ pub struct Eraser {
     /// The names for the keys of the window states of the map and of each section.
     window_keys: BTreeMap<MapId, Vec<String>>,
     copies: Vec<CopyColumn>,
-    labels: Vec<String>,
 }
 
 /// The column of a `first`, a `last` or a `sequence`, retired or not.
@@ -57,7 +56,6 @@ impl Eraser {
             selectors: selectors.collect::<Result<_>>()?,
             window_keys,
             copies: copies.collect(),
-            labels: map.enrichment.labels.clone(),
         })
     }
 
@@ -72,29 +70,6 @@ impl Eraser {
             .iter()
             .filter_map(|(kind, selector)| selector.tag(kind, key, row))
             .any(|tag| self.erases(tag))
-    }
-
-    /// Whether one of the erased kinds of entities is computed from a column.
-    pub fn reads(&self, column: usize) -> bool {
-        self.selectors.iter().any(|(_, selector)| matches!(selector, Selector::Value(kind) if kind.columns().any(|at| at == column)))
-    }
-
-    /// Whether a row belonged to an erased entity at a time when one of its labels turned true.
-    /// Former values that cannot be restored name no entity.
-    pub fn owned_row_when_labelled(&self, key: &Key, row: RowRef<'_>) -> bool {
-        let (schema, former) = (row.schema(), AsLabelled::of(row).unwrap_or_default());
-        let owned = |label: &str, interval: usize| -> Result<bool> {
-            // The other columns are left out, because they may fill the row to its size limit.
-            let mut then = Editor::blank(schema);
-            then.copy(row, (0..schema.columns().len()).filter(|at| self.reads(*at)))?;
-            former.restore(label, interval, schema, &mut then)?;
-            Ok(self.owns_row(key, Some(RowRef::trusted(schema, &then.finish()?)?)))
-        };
-        self.labels.iter().any(|name| {
-            let changes = BoolLabel::of(schema, name).and_then(|label| label.stored(row).ok());
-            let intervals = changes.map_or(0, |changes| changes.intervals().len());
-            (0..intervals).any(|interval| owned(name, interval).unwrap_or(false))
-        })
     }
 
     /// Whether the window state under a key belongs to an erased entity. `id` is that of the map or of a section.

@@ -316,7 +316,7 @@ impl Plan {
     }
 
     /// The columns that its features aggregate or select by, with repeats.
-    pub(crate) fn inputs(&self) -> impl Iterator<Item = usize> + '_ {
+    pub fn inputs(&self) -> impl Iterator<Item = usize> + '_ {
         self.series.iter().filter(|series| !series.features.is_empty()).flat_map(SeriesPlan::inputs)
     }
 

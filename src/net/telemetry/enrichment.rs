@@ -22,8 +22,6 @@ pub struct EnrichedMap<'a> {
     pub conditional_features: Vec<&'a str>,
     /// Its computed columns.
     pub computed: Vec<&'a str>,
-    /// The columns that its windows read.
-    pub window_inputs: Vec<&'a str>,
 }
 
 /// The metric families of labels, context and computed columns.
@@ -34,7 +32,6 @@ pub struct EnrichmentMetrics {
     late_deliveries: Family<Counter>,
     unordered_writes: Family<Counter>,
     compute_errors: Family<Counter>,
-    undeclared_labels: Family<Counter>,
     ignored_reports: Family<Counter>,
     undelivered: Family<Gauge>,
     oldest_undelivered: Family<Gauge>,
@@ -71,12 +68,6 @@ impl EnrichmentMetrics {
             compute_errors: Family::new(
                 "embergrid_computed_errors_total",
                 "Evaluations of a computed column that failed and gave null.",
-                &["map", "column"],
-                Counter::default,
-            ),
-            undeclared_labels: Family::new(
-                "embergrid_undeclared_labels_total",
-                "Overwrites that changed a column after a window read it. The column may be a label.",
                 &["map", "column"],
                 Counter::default,
             ),
@@ -126,11 +117,6 @@ impl EnrichmentMetrics {
         self.compute_errors.with(&[map, column])
     }
 
-    /// Overwrites that filled a null in this input of a window.
-    pub fn undeclared_labels(&self, map: &str, column: &str) -> Arc<Counter> {
-        self.undeclared_labels.with(&[map, column])
-    }
-
     /// Writes with an outdated or contradictory report of a label.
     pub fn ignored_reports(&self, map: &str) -> Arc<Counter> {
         self.ignored_reports.with(&[map])
@@ -139,7 +125,7 @@ impl EnrichmentMetrics {
     /// Keeps the counters of these maps and drops all others; call it before rendering. Missing counters start at 0, because
     /// Prometheus does not see the increase with which a series first appears.
     pub fn observe_maps(&self, maps: &[EnrichedMap<'_>]) {
-        let (mut sections, mut delivering, mut computed, mut inputs) = (vec![], vec![], vec![], vec![]);
+        let (mut sections, mut delivering, mut computed) = (vec![], vec![], vec![]);
         let (mut conditional, mut labelled) = (vec![], vec![]);
         for map in maps {
             conditional.extend(map.conditional_features.iter().map(|feature| vec![map.name, *feature]));
@@ -147,14 +133,12 @@ impl EnrichmentMetrics {
             delivering.extend(map.has_deliveries.then(|| vec![map.name]));
             labelled.extend(map.has_labels.then(|| vec![map.name]));
             computed.extend(map.computed.iter().map(|column| vec![map.name, *column]));
-            inputs.extend(map.window_inputs.iter().map(|column| vec![map.name, *column]));
         }
         self.window_errors.set_series(&conditional);
         self.missed_reads.set_series(&sections);
         self.late_deliveries.set_series(&delivering);
         self.unordered_writes.set_series(&delivering);
         self.compute_errors.set_series(&computed);
-        self.undeclared_labels.set_series(&inputs);
         self.ignored_reports.set_series(&labelled);
     }
 
@@ -172,7 +156,6 @@ impl EnrichmentMetrics {
         self.undelivered.write(out)?;
         self.oldest_undelivered.write(out)?;
         self.compute_errors.write(out)?;
-        self.undeclared_labels.write(out)?;
         self.ignored_reports.write(out)
     }
 }
@@ -194,7 +177,6 @@ mod tests {
             has_labels: true,
             conditional_features: vec!["large"],
             computed: vec!["ratio"],
-            window_inputs: vec!["refund"],
         }]);
         metrics.observe_backlog(7, 3_500_000);
         let mut text = String::new();
@@ -210,7 +192,6 @@ mod tests {
                 "embergrid_context_undelivered_events 7",
                 "embergrid_context_oldest_undelivered_seconds 3",
                 r#"embergrid_computed_errors_total{map="payments",column="ratio"} 0"#,
-                r#"embergrid_undeclared_labels_total{map="payments",column="refund"} 0"#,
                 r#"embergrid_ignored_label_reports_total{map="payments"} 0"#,
             ]
         );

@@ -16,7 +16,6 @@ pub(super) fn count(metrics: &EnrichmentMetrics, map: &str, incident: &Incident)
         Incident::LateDelivery => metrics.late_deliveries(map),
         Incident::UnorderedWrite => metrics.unordered_writes(map),
         Incident::ComputeError(column) => metrics.compute_errors(map, column),
-        Incident::UndeclaredLabel(column) => metrics.undeclared_labels(map, column),
         Incident::IgnoredReport => metrics.ignored_reports(map),
     };
     counter.add(1);
@@ -38,11 +37,7 @@ impl Grid {
 /// The incidents that a map can have; none for a plain map.
 fn label_values(view: &MapView) -> Option<EnrichedMap<'_>> {
     let columns = view.map.schema()?.columns();
-    let mut map = EnrichedMap {
-        name: &view.map.name,
-        window_inputs: view.window_inputs.columns().map(|at| columns[at].name.as_str()).collect(),
-        ..EnrichedMap::default()
-    };
+    let mut map = EnrichedMap { name: &view.map.name, ..EnrichedMap::default() };
     let conditional = view.plans().flat_map(|(_, plan)| plan.conditional_columns());
     map.conditional_features = conditional.map(|at| columns[at].name.as_str()).collect();
     if let Some(enricher) = &view.enricher {

@@ -276,9 +276,9 @@ async fn execute(
     let options = WriteOptions { deadline_ms: request.deadline_ms, idempotency_key };
     let update = bind_encoded(&request.update, request.parameters)?;
     let outcome = service.execute(caller, &map, &key, update, options).await?;
-    let (uncounted, ignored) = (outcome.uncounted().to_vec(), outcome.ignored().to_vec());
+    let ignored = outcome.ignored().to_vec();
     let record = outcome.record.ok_or_else(|| Error::internal("the update returned no row"))?;
-    Ok(v1::ExecuteReply { row: Some(rows::view(&service.latest(&map), &record)?), uncounted, ignored })
+    Ok(v1::ExecuteReply { row: Some(rows::view(&service.latest(&map), &record)?), ignored })
 }
 
 async fn features(

@@ -25,7 +25,6 @@ impl Service {
             // An entity that is not a column is named by its expression.
             let is_column = |name: &str| found.schema().is_some_and(|schema| schema.column(name).is_some());
             description.entities.retain(|entity| entity.name.as_deref().is_none_or(is_column));
-            description.window_inputs.clear();
             description.is_replaying = false;
         }
         Ok(description)
@@ -57,7 +56,6 @@ fn map(catalog: &Catalog, view: &View, map: &Arc<Map>) -> Result<v1::MapDescript
         labels: map.enrichment.labels.clone(),
         has_context: compiled.has_context(),
         history_columns: indices(&compiled.history_columns()),
-        window_inputs: indices(&Vec::from_iter(compiled.window_inputs.columns())),
         window_times: indices(&compiled.window_times()),
         window_columns: window_columns(&compiled),
         entities: entities(&compiled),

@@ -19,7 +19,7 @@ use embergrid_client::wire::v1;
 use embergrid_core::{
     catalog::{
         self, Action, Command, Connector, Invocation, JobChange, JobTask, Need, NewJob, Response, RowUpdate,
-        RunState,
+        RunState, UpdateMode,
     },
     filter::RowFilter,
     partition::UpdatePlan,
@@ -59,7 +59,7 @@ impl Handle<StartUpdate> for Service {
         cx.act.set_subject(format!("update of {}", shown_name(&request.map)));
         let update = row_update(&cx.caller, &request)?;
         let condition = bind_field(request.condition.as_deref(), &request.parameters)?;
-        let StartUpdate { map, all, decide_again, request_id, expected, .. } = request;
+        let StartUpdate { map, all, decide_again, correct, request_id, expected, .. } = request;
         if all == condition.is_some() {
             return Err(Error::invalid(
                 r#"an update job takes either `"where": "CONDITION"` or `"all": true`"#,
@@ -68,14 +68,23 @@ impl Handle<StartUpdate> for Service {
         let now = self.grid.time_of_day();
         cx.act.add_details(detail::job_request(&cx.catalog, &map, Some(&update), condition.as_deref(), now));
         cx.act.add_details(decide_again.then(|| "decides again".to_owned()));
+        cx.act.add_details(correct.then(|| "corrects events".to_owned()));
+        let mode = match (decide_again, correct) {
+            (false, false) => UpdateMode::Plain,
+            (true, false) => UpdateMode::DecideAgain,
+            (false, true) => UpdateMode::Correct,
+            (true, true) => {
+                return Err(Error::invalid("a correction keeps decisions, so it cannot have `decide_again`"));
+            }
+        };
         let id = self.expected_map(&map, expected)?;
         let is_repeated = request_id.is_some() && cx.catalog.jobs().any(|job| job.request_id == request_id);
         if let Some(condition) = condition.as_deref().filter(|_| !is_repeated) {
             self.try_condition(&cx.caller, id, condition).await?;
         }
         let at = self.grid.cluster_time().known()?;
-        UpdatePlan::compile(self.grid.catalog().map(&map)?, &update, decide_again, condition.as_deref(), at)?;
-        let task = JobTask::Update { update, decides_again: decide_again };
+        UpdatePlan::compile(self.grid.catalog().map(&map)?, &update, mode, condition.as_deref(), at)?;
+        let task = JobTask::Update { update, mode };
         self.start_job(cx, NewJob { condition, request_id, ..NewJob::new(&map, task, at) }).await
     }
 }
@@ -250,8 +259,12 @@ fn task(task: JobTask, may_read: bool) -> Job {
         JobTask::Erase(_) => of(JobKind::Erasure),
         JobTask::Backfill { features, recompute } => Job { features, recompute, ..of(JobKind::Backfill) },
         JobTask::Backtest { binding, .. } => Job { binding, ..of(JobKind::Backtest) },
-        JobTask::Update { update, decides_again } => {
-            let job = Job { decide_again: decides_again, ..of(JobKind::Update) };
+        JobTask::Update { update, mode } => {
+            let job = Job {
+                decide_again: mode == UpdateMode::DecideAgain,
+                correct: mode == UpdateMode::Correct,
+                ..of(JobKind::Update)
+            };
             match update {
                 _ if !may_read => job,
                 RowUpdate::Set(update) => Job { update: Some(update), ..job },

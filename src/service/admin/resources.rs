@@ -150,6 +150,7 @@ impl Service {
         });
         let (mut report, after, mut set) = preview.await?;
         self.check_footprint(&before, &after)?;
+        self.check_conversions(&set, &before, &after).await?;
         for (act, applied) in acts.iter_mut().zip(&report) {
             act.may_take_effect = !dry_run && applied.outcome != Outcome::Unchanged;
             act.set_details(detail::applied(&after, applied));

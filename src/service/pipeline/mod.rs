@@ -177,8 +177,11 @@ impl<S: AnswerSink> Batch<'_, S> {
     #[inline(never)]
     pub(super) fn bind(&mut self, operation: &mut Operation<'_>) -> bool {
         let Pipeline { grid, permissions, view, local, answers, .. } = &mut *self.pipeline;
-        let allowed =
-            if permissions.are_limited() { permissions.restrict(grid, view, operation) } else { Ok(()) };
+        let allowed = if permissions.apply_to(&operation.verb) {
+            permissions.restrict(grid, view, operation)
+        } else {
+            Ok(())
+        };
         let Err(error) = allowed.and_then(|()| operation.bind()) else { return true };
         local.refuse(operation.tag, (operation.map, operation.kind()), error, answers);
         false
@@ -224,7 +227,7 @@ impl<S: AnswerSink> Batch<'_, S> {
         if let Err(error) = view.check_not_restoring(operation.map) {
             return local.refuse(operation.tag, (operation.map, operation.kind()), error, answers);
         }
-        if permissions.are_limited()
+        if permissions.apply_to(&operation.verb)
             && let Err(error) = permissions.restrict(grid, view, &mut operation)
         {
             return local.refuse(operation.tag, (operation.map, operation.kind()), error, answers);

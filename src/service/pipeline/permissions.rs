@@ -30,6 +30,8 @@ enum Need {
     Update,
     /// Both write and admin, because history is stored without decisions.
     LoadHistory,
+    /// Read, write and admin, because a correction is an update that changes the past.
+    Correct,
 }
 
 impl Permissions {
@@ -37,9 +39,10 @@ impl Permissions {
         Permissions { caller: caller.clone(), last: None }
     }
 
-    /// Whether operations must be checked. They need not be in a cluster without users.
-    pub(super) fn are_limited(&self) -> bool {
-        self.caller.user().is_some()
+    /// Whether an operation must be checked. In a cluster without users, only those that are audited must.
+    #[inline]
+    pub(super) fn apply_to(&self, verb: &Verb) -> bool {
+        self.caller.user().is_some() || audit_name(verb).is_some()
     }
 
     /// Refuses an operation that the client may not perform. If the client may not read, removes the old row
@@ -53,6 +56,12 @@ impl Permissions {
         if !permissions.allow(need) {
             let map = view.maps.get(&operation.map).ok_or_else(|| no_map(grid, operation.map))?;
             self.caller.check_indirect(operation.kind().name(), need.action(permissions, &map.map.name))?;
+        }
+        if let Some(call) = audit_name(&operation.verb)
+            && let Some(map) = view.maps.get(&operation.map)
+            && map.map.is_event_map()
+        {
+            self.caller.note_scan(call, &map.map.name, || "may correct stored events".to_owned());
         }
         if matches!(&operation.verb, Verb::Put(put) if put.mode == PutMode::DryRun as i32) {
             self.check_lookups(grid, view, operation)?;
@@ -98,6 +107,7 @@ impl MapPermissions {
             Need::Write => self.write,
             Need::Update => self.read && self.write,
             Need::LoadHistory => self.write && self.admin,
+            Need::Correct => self.read && self.write && self.admin,
         }
     }
 }
@@ -109,8 +119,19 @@ impl Need {
             Need::Read => Action::Read(map),
             Need::LoadHistory if permissions.write => Action::Define(map),
             Need::Write | Need::LoadHistory => Action::Write(map),
-            Need::Update => Action::Update(map),
+            Need::Correct if !permissions.admin => Action::Define(map),
+            Need::Update | Need::Correct => Action::Update(map),
         }
+    }
+}
+
+/// The name in the audit log of an operation that can change the fixed columns of an event.
+#[inline]
+fn audit_name(verb: &Verb) -> Option<&'static str> {
+    match verb {
+        Verb::Put(put) if put.mode == PutMode::History as i32 => Some("LoadHistory"),
+        Verb::Patch(patch) if patch.corrects => Some("Correct"),
+        _ => None,
     }
 }
 
@@ -123,6 +144,7 @@ fn need(verb: &Verb) -> Need {
             Need::Write
         }
         Verb::Put(put) if put.mode == PutMode::History as i32 => Need::LoadHistory,
+        Verb::Patch(patch) if patch.corrects => Need::Correct,
         Verb::Remove(remove) if remove.expected_version.is_none() => Need::Write,
         // Setting a time to live needs an existing row, so its answer reveals whether there is one.
         Verb::Put(_)

@@ -36,7 +36,8 @@ fn run_until_purge(catalog: &mut Catalog, job: JobId) {
 #[test]
 fn a_purge_redacts_the_jobs_that_have_ended() {
     let mut catalog = toured();
-    let update = |text: &str| JobTask::Update { update: RowUpdate::Set(text.into()), decides_again: false };
+    let update =
+        |text: &str| JobTask::Update { update: RowUpdate::Set(text.into()), mode: crate::UpdateMode::Plain };
     let ended = start(&mut catalog, update("SET a = 'ida@'"), Some("b = 'ida@'"));
     report(&mut catalog, ended, u16::MAX, Some("row ida@: too long"));
     let running = start(&mut catalog, update("SET a = 1"), Some("b = 2"));

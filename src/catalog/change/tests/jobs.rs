@@ -298,7 +298,7 @@ fn with_update() -> Catalog {
     let (map, update, at) = ("m", RowUpdate::Set("SET n = 1".into()), Timestamp(0));
     let start = Command::StartJob(NewJob {
         rows: 9,
-        ..NewJob::new(map, JobTask::Update { update, decides_again: false }, at)
+        ..NewJob::new(map, JobTask::Update { update, mode: crate::UpdateMode::Plain }, at)
     });
     catalog.apply(&start).unwrap();
     catalog

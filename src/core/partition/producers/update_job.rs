@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 
 use super::positions::{Monotonic, key_of};
 use crate::{
-    catalog::{Catalog, Job, JobState, JobTally, JobTask, Map, RowUpdate},
+    catalog::{Catalog, Job, JobState, JobTally, JobTask, Map, RowUpdate, UpdateMode},
     filter::RowFilter,
     partition::Op,
     store::{Reader, Record},
@@ -30,17 +30,17 @@ pub enum UpdateJob {
 pub struct UpdatePlan {
     /// Selects the rows.
     pub filter: RowFilter,
-    /// Whether a row whose inputs change is decided again. Otherwise it keeps its decision, with the scores and the context behind it.
-    pub decides_again: bool,
+    /// What it may change beside the values that any write can.
+    pub mode: UpdateMode,
     pub(crate) op: Op,
 }
 
 impl UpdateJob {
     /// None for a job that is over, or is no update.
     pub(crate) fn compile(catalog: &Catalog, job: &Job) -> Option<UpdateJob> {
-        let JobTask::Update { update, decides_again } = &job.task else { return None };
+        let JobTask::Update { update, mode } = &job.task else { return None };
         let (map, condition) = (catalog.map_by_id(job.map)?, job.condition.as_deref());
-        let plan = || UpdatePlan::compile(map, update, *decides_again, condition, job.started_at);
+        let plan = || UpdatePlan::compile(map, update, *mode, condition, job.started_at);
         match job.state {
             JobState::Running => Some(UpdateJob::Running(plan())),
             JobState::Paused => Some(UpdateJob::Paused),
@@ -57,10 +57,25 @@ impl UpdatePlan {
     pub fn compile(
         map: &Map,
         update: &RowUpdate,
-        decides_again: bool,
+        mode: UpdateMode,
         condition: Option<&str>,
         now: Timestamp,
     ) -> Result<UpdatePlan> {
+        match (mode, map.is_event_map()) {
+            (UpdateMode::DecideAgain, true) => {
+                return Err(Error::invalid(format!("the events of `{}` are decided once", map.name))
+                    .hint("write an amendment as an event of its own, or try new rules with a backtest"));
+            }
+            (UpdateMode::Correct, false) => {
+                return Err(Error::invalid(format!(
+                    "`{}` is a state map, so it has no events to correct",
+                    map.name
+                ))
+                .hint("any write changes its rows: use `embergrid job update` or `embergrid map update`"));
+            }
+            _ => {}
+        }
+
         let op = match update {
             RowUpdate::Set(text) => match map.parse_update(text, now)? {
                 update if update.is_conditional() => {
@@ -71,7 +86,7 @@ impl UpdatePlan {
             },
             RowUpdate::Invoke(invocation) => Op::Invoke(invocation.clone()),
         };
-        Ok(UpdatePlan { filter: RowFilter::compile_at(map, condition, now)?, decides_again, op })
+        Ok(UpdatePlan { filter: RowFilter::compile_at(map, condition, now)?, mode, op })
     }
 
     /// A measure of the work to update a row: its bytes, times the operations that a SQL update may do on each.

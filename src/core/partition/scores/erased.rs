@@ -2,15 +2,15 @@
 
 use embergrid_api::report::reasons::StoredReasons;
 use embergrid_base::{
-    row::{AS_LABELLED, CONTEXT, Editor, RowRef, Scalar, Schema},
-    types::{Key, Result, RowVersion, Timestamp},
+    row::{CONTEXT, Editor, RowRef, Scalar, Schema},
+    types::{Key, Result, RowVersion},
 };
 
 use super::{backfilled::with_features, overwrite::was_read};
 use crate::{
     erasure::Eraser,
     filter::read_scanned,
-    partition::{Amendment, MapView, ReplayMode},
+    partition::{MapView, ReplayMode},
     store::{Parts, Record},
 };
 
@@ -18,30 +18,10 @@ use crate::{
 const ERASED: &str = "the reason was erased";
 
 impl MapView {
-    /// Whether a row belongs to an erased entity. One that has left the entity still does if it cannot do
-    /// [without its former values](Self::without_former_values), which does not depend on the time.
+    /// Whether a row belongs to an erased entity.
     pub(crate) fn is_erased(&self, eraser: &Eraser, record: &Record) -> Result<bool> {
         let row = self.map.schema().map(|schema| read_scanned(schema, record)).transpose()?;
-        Ok(eraser.owns_row(&Key::from_packed(record.key())?, row)
-            || self.without_former_values(eraser, record, Timestamp(0)).is_err())
-    }
-
-    /// The amendment of a row whose labels were counted while it belonged to an erased entity; none for any other row.
-    pub(crate) fn without_former_values(
-        &self,
-        eraser: &Eraser,
-        record: &Record,
-        now: Timestamp,
-    ) -> Result<Option<Amendment>> {
-        let Some(enricher) = &self.enricher else { return Ok(None) };
-        let (key, row) = (Key::from_packed(record.key())?, read_scanned(&enricher.schema, record)?);
-        let has_former = enricher.schema.column(AS_LABELLED).is_some_and(|at| !row.is_null(at));
-        if !has_former || !eraser.owned_row_when_labelled(&key, row) {
-            return Ok(None);
-        }
-        let (value, events) = enricher.forget_former_values((&key, row), |at| eraser.reads(at), now)?;
-        let after = Record::new(&Parts { value: &value, ..record.parts() });
-        Ok(Amendment { events, ..Amendment::new(record, after) }.if_effective())
+        Ok(eraser.owns_row(&Key::from_packed(record.key())?, row))
     }
 
     /// The row without its copies of erased values, and without what was computed from them or quotes them; none if it has none.

@@ -49,7 +49,39 @@ struct Keeping<'a, 'w> {
 }
 
 impl KeptScores {
-    /// The decisions that a write does not make again, the scores behind them, and the other scores whose inputs are the same.
+    /// All scores and decisions of a stored event. A correction makes those stale whose inputs it changes.
+    pub(crate) fn of_event(write: &Overwrite<'_>) -> Self {
+        let Overwrite { map, old, before, .. } = *write;
+        let schema = before.schema().columns();
+        let mut kept = KeptScores {
+            columns: (0..schema.len()).filter(|column| schema[*column].is_score).collect(),
+            stale: SmallVec::new(),
+            lineage: old.lineage().map(|from| from.binding).collect(),
+            bindings: map.bindings.iter().map(|binding| binding.id).collect(),
+            decided: map.deciders.iter().map(|decider| decider.binding).collect(),
+            has_decision: true,
+        };
+
+        // Filling in a column that the row predates changes no input: no score has read it.
+        let is_corrected = write.changed_columns().any(|column| !before.lacks(column));
+        if !is_corrected {
+            return kept;
+        }
+
+        for binding in &map.bindings {
+            let from = write.score_of(binding);
+            if was_read(binding, from, |column| write.changes(column)) {
+                kept.stale.extend(binding.columns_under(from.map_or(binding.id, |from| from.binding)));
+                kept.stale.extend(binding.reasons.as_ref().map(|plan| plan.column));
+            }
+        }
+        kept.stale.extend(retired_scores(write));
+        kept.mark_stale_decisions(write);
+        kept.stale.retain(|column| !before.is_null(*column));
+        kept
+    }
+
+    /// The decisions that a write to a state map does not make again, the scores behind them, and the other scores whose inputs are the same.
     /// `stable` is the stable view of the map, and `computed` has the scores that the write has got so far.
     pub(crate) fn find(write: &Overwrite<'_>, stable: &MapView, computed: &ScoreSet) -> Self {
         let (mut kept, map) = (KeptScores::default(), write.map);
@@ -213,7 +245,7 @@ impl KeptScores {
             return;
         }
         match from {
-            Some(from) if write.is_put && is_lacking(write.map, binding, from) => {}
+            Some(from) if write.is_put && is_lacking(binding, from) => {}
             Some(from) if binding.columns_under(from.binding).any(|at| write.before.is_stale(at)) => {}
             Some(from) => {
                 self.columns.extend(binding.columns_under(from.binding));
@@ -313,9 +345,9 @@ pub(crate) fn is_blank(binding: &Compiled, record: &Record, row: RowRef<'_>) -> 
 
 /// Whether a put is scored in spite of this lineage: that of a definition without one of the present outputs, or a refusal
 /// where the put itself can be refused.
-fn is_lacking(map: &MapView, binding: &Compiled, from: Lineage<'_>) -> bool {
+fn is_lacking(binding: &Compiled, from: Lineage<'_>) -> bool {
     if from.is_refused() {
-        return map.rolling.is_none() && binding.mode == Mode::Sync;
+        return binding.mode == Mode::Sync;
     }
     binding.former(from.binding).is_some_and(|former| !former.covers(binding))
 }

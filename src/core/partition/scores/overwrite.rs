@@ -110,16 +110,9 @@ impl<'a> Overwrite<'a> {
     }
 
     /// The keys of a section before and after the write; none if its expression fails.
-    pub(crate) fn keys(&self, section: &Section) -> Option<[Option<Key>; 2]> {
+    fn keys(&self, section: &Section) -> Option<[Option<Key>; 2]> {
         let steps = StepBudget::for_row();
         let [old, new] = self.sources(&steps)?.map(|row| section.key(&row).ok());
-        Some([old?, new?])
-    }
-
-    /// The entities that a section would count the old and the new row for; none if its expression fails.
-    pub(crate) fn entities(&self, section: &Section) -> Option<[Option<Key>; 2]> {
-        let steps = StepBudget::for_row();
-        let [old, new] = self.sources(&steps)?.map(|row| section.entity(&row).ok());
         Some([old?, new?])
     }
 

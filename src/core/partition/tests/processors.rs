@@ -39,7 +39,7 @@ impl Bench {
         let update = RowUpdate::Invoke(invocation());
         bench.change(Command::StartJob(NewJob {
             rows: 2,
-            ..NewJob::new("plain", JobTask::Update { update, decides_again: false }, AT)
+            ..NewJob::new("plain", JobTask::Update { update, mode: crate::catalog::UpdateMode::Plain }, AT)
         }));
         bench
     }

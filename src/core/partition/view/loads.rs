@@ -24,14 +24,12 @@ impl MapView {
         self.map.enrichment.active().next().is_some()
     }
 
-    /// The columns of lookups that are not static, and the former values that labels have counted. A replay cannot fill them,
-    /// so a row of history may bring them.
+    /// The columns of lookups that are not static. A replay cannot fill them, so a row of history may bring them.
     pub fn history_columns(&self) -> Vec<usize> {
         let is_changing =
             |section: &&Section| matches!(&section.kind, SectionKind::Lookup(lookup) if !lookup.is_static);
         let sections = self.enricher.iter().flat_map(|enricher| &enricher.sections);
-        let as_labelled = self.enricher.as_ref().and_then(|enricher| enricher.as_labelled);
-        sections.filter(is_changing).flat_map(Section::columns).chain(as_labelled).collect()
+        sections.filter(is_changing).flat_map(Section::columns).collect()
     }
 
     /// The columns of the times at which context windows count a row.

@@ -26,7 +26,7 @@ use super::{CandidateView, LatestPlan, SplitView, UpdateJob, UpdatePlan};
 use crate::{
     binding::{Compiled, Decider, compile_all},
     catalog::{Catalog, Map, Processors, Purge, Restoring, WhenFull},
-    enrich::{Enricher, Incident, Section, WindowInputs},
+    enrich::{Enricher, Incident, Section},
     rolling::{Layout, Plan},
 };
 
@@ -101,7 +101,7 @@ pub struct MapView {
     /// Its labels, context and computed columns.
     pub enricher: Option<Arc<Enricher>>,
     /// The columns that windows read, of its own entity or of others.
-    pub window_inputs: WindowInputs,
+    pub(crate) window_inputs: BTreeSet<usize>,
     /// The columns that clients write and models or rules read, directly or through derived columns, in ascending order. None is a label.
     pub model_inputs: Vec<usize>,
     /// The candidate of one of its bindings.
@@ -143,7 +143,7 @@ impl MapView {
             deciders,
             rolling,
             enricher,
-            window_inputs: WindowInputs::default(),
+            window_inputs: BTreeSet::new(),
             model_inputs: Vec::new(),
             candidate: CandidateView::compile(catalog, map)?,
             latest: LatestPlan::compile(catalog, map)?,
@@ -155,7 +155,14 @@ impl MapView {
         if let Some(plan) = &view.rolling {
             view.added_features = plan.columns_named(&map.features_added(None));
         }
-        view.window_inputs = WindowInputs::of(view.rolling.as_deref(), view.enricher.as_deref());
+        if let Some(plan) = &view.rolling
+            && !plan.is_retired()
+        {
+            view.window_inputs.extend(plan.inputs().chain([plan.time]));
+        }
+        if let Some(enricher) = &view.enricher {
+            view.window_inputs.extend(enricher.window_inputs());
+        }
         view.model_inputs = view.find_model_inputs();
         Ok(view)
     }

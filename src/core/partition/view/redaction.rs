@@ -17,6 +17,8 @@ use crate::{
 
 /// Ends the part of an error's message that every writer may see.
 const CANNOT_SCORE: &str = "` cannot score the row with its context";
+/// Begins the message of a conflict with a stored event. The name of the column follows, which would help to guess the stored row.
+pub(crate) const EVENT_IS_STORED: &str = "the event is stored already, with another value";
 const WITHHELD: &str =
     "the reason may quote expressions, context or computed columns, and requires the grant `read` on the map";
 /// The texts after which an error quotes an expression, each with its replacement. A section of windows is named by its entity.
@@ -86,8 +88,12 @@ impl MapView {
     }
 }
 
-/// The error of a write without expressions, and without the reasons that may quote context or computed columns.
+/// The error of a write without expressions, without the column in which it differs from a stored event, and without the reasons that may quote context or computed columns.
 pub fn redact_error(error: Error) -> Error {
+    if error.message.starts_with(EVENT_IS_STORED) {
+        return Error { message: EVENT_IS_STORED.into(), ..error };
+    }
+
     match error.message.split_once(CANNOT_SCORE) {
         Some((binding, _)) => Error::new(error.class, format!("{binding}{CANNOT_SCORE}")).hint(WITHHELD),
         None => match without_expressions(&error.message) {

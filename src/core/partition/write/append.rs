@@ -19,12 +19,20 @@ pub(crate) struct Completion {
     pub(crate) delivery_wait_us: u64,
     /// Whether the write's event is older than its entity's newest, but within the lateness.
     pub(crate) is_late: bool,
+    /// The first fixed column in which a source's record differs from the stored event, which keeps its value.
+    pub(crate) differing_column: Option<usize>,
 }
 
 impl Completion {
     /// An answer that changes nothing.
     pub(super) fn answer(answer: Answer) -> Self {
-        Completion { answer, changes: Changes::new(), delivery_wait_us: 0, is_late: false }
+        Completion {
+            answer,
+            changes: Changes::new(),
+            delivery_wait_us: 0,
+            is_late: false,
+            differing_column: None,
+        }
     }
 
     #[cold]
@@ -40,6 +48,7 @@ impl Completion {
             changes: smallvec![change],
             delivery_wait_us: 0,
             is_late: false,
+            differing_column: None,
         }
     }
 

@@ -4,7 +4,7 @@ use std::mem;
 
 use embergrid_base::{
     mutant::Mutant,
-    row::{RowRef, Scalar},
+    row::{Editor, RowRef, Scalar},
     types::{Error, Result},
 };
 use smallvec::SmallVec;
@@ -69,6 +69,7 @@ impl Assembly<'_> {
             return Completion::refusal(error);
         }
         match self.record(row, scores, effects) {
+            Ok(new) if let Some(stored) = self.unchanged_event(&new) => self.repeat(stored),
             Ok(new) if op.policy.stores => {
                 effects.extend(sample(&new));
                 if op.policy.is_sampled && !write.is_pending && !write.map.map.enrichment.labels.is_empty() {
@@ -118,8 +119,11 @@ impl Assembly<'_> {
         self.flag_decisive(&mut parts.lineage);
         if op.policy.stores {
             let settled = write.kept.bindings.len() + scores.lineage().count();
-            parts.unscored =
-                settled < map.bindings.len() && !write.is_pending && !Mutant::StoresUnmarked.is_on();
+            parts.unscored = match &write.old {
+                // The scores that a stored event is still owed come in the background.
+                Some(stored) if op.meets_stored_event(write) => stored.unscored(),
+                _ => settled < map.bindings.len() && !write.is_pending && !Mutant::StoresUnmarked.is_on(),
+            };
             write.lifetime.stamp(&mut parts, log);
         }
         Ok(Record::new(&parts))
@@ -161,28 +165,53 @@ impl Assembly<'_> {
         }
     }
 
+    /// The stored event, if the `new` row has nothing to add to it.
+    #[inline]
+    fn unchanged_event(&self, new: &Record) -> Option<&Record> {
+        let Assembly { op, write, .. } = *self;
+        if !op.meets_stored_event(write) || write.is_restored {
+            return None;
+        }
+
+        // The stored row may be packed by an older schema.
+        let stored = write.old.as_ref()?;
+        let repacked = Editor::new(write.map.map.schema()?, stored.value()).ok()?.finish().ok()?;
+        (repacked == new.value() && stored.source_mark() == new.source_mark()).then_some(stored)
+    }
+
+    /// The stored answer. Nothing is appended, so subscribers and sinks do not get the event a second time.
+    fn repeat(&self, stored: &Record) -> Completion {
+        let change = Change::Put { map: self.op.request.map, old: Some(stored.clone()), new: stored.clone() };
+        let outcome = self.outcome(&change, stored.clone());
+        Completion { differing_column: self.write.differing_column, ..Completion::answer(Ok(outcome)) }
+    }
+
+    /// The reply to the write, which makes this change and leaves this row.
+    #[inline]
+    fn outcome(&self, change: &Change, record: Record) -> Outcome {
+        let Assembly { op, write, .. } = *self;
+        let overwrote = op.meets_stored_event(write) && matches!(op.request.op, Op::Put { .. });
+
+        Outcome {
+            record: Some(record),
+            too_late: write.is_too_late || (overwrote && self.old_was_too_late()),
+            overwrote,
+            unordered: write.is_unordered,
+            uncounted: write.uncounted.clone(),
+            ignored: (!write.ignored.is_empty()).then(|| write.ignored.clone().into()),
+            ..applied_outcome(&op.request.op, change)
+        }
+    }
+
     /// The put of the row, with its own event and those for other partitions. They commit together, or not at all.
     fn put(&self, new: Record) -> Completion {
         let Assembly { log, op, write, .. } = *self;
-        let (map, record) = (op.request.map, Some(new.clone()));
-        let overwrote =
-            write.map.rolling.is_some() && write.old.is_some() && matches!(op.request.op, Op::Put { .. });
-        let unordered = write.is_unordered;
-        let too_late = write.is_too_late || (overwrote && self.old_was_too_late());
+        let map = op.request.map;
         let old = if write.is_restored { op.latest_row(log) } else { write.old.clone() };
         let latest = write.event.as_ref().and_then(|event| log.advance_latest(map, &new, event));
-        let put = Change::Put { map, old, new };
-        let uncounted = write.uncounted.clone();
-        let ignored = (!write.ignored.is_empty()).then(|| write.ignored.clone().into());
-        let outcome = Outcome {
-            record,
-            too_late,
-            overwrote,
-            unordered,
-            uncounted,
-            ignored,
-            ..applied_outcome(&op.request.op, &put)
-        };
+        let put = Change::Put { map, old, new: new.clone() };
+        let outcome = self.outcome(&put, new);
+
         let mut changes =
             SmallVec::with_capacity(1 + usize::from(write.event.is_some()) + write.outgoing.events.len());
         changes.push(put);
@@ -199,6 +228,7 @@ impl Assembly<'_> {
             changes,
             delivery_wait_us: write.outgoing.wait_us,
             is_late: write.is_late,
+            differing_column: write.differing_column,
         }
     }
 

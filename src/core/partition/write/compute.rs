@@ -16,6 +16,12 @@ impl WritePath<'_> {
         if let Some(value) = map.with_computed(key, &write.value, report) {
             write.value = value.into();
         }
+
+        // No revision serves a stored event a second time.
+        if op.meets_stored_event(&write) {
+            return Next::Go(Stage::Score(write));
+        }
+
         let canary = map
             .canary_for(key, &write.value, self.log.env.me)
             .filter(|_| !map.has_stable_refusal(op.kept_scores(&write).lineage(write.old.as_ref())));

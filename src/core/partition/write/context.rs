@@ -181,7 +181,7 @@ fn take_values(
     };
     let is_complete = values.zip(enricher.section(id.section)).is_some_and(|(values, section)| {
         let take = |editor: &mut Editor<'_>| match &reads.refresh {
-            Some(refresh) => refresh.take(&write.map, editor, values, section.columns()),
+            Some(refresh) => editor.copy(values, section.columns().filter(|column| refresh.renews(*column))),
             None => editor.copy(values, section.columns()),
         };
         write.value.edit(&enricher.schema, values.bytes().len(), take).is_ok()

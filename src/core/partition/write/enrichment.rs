@@ -2,7 +2,7 @@
 //! 66).
 
 use embergrid_base::{
-    row::{Editor, RowRef, Scalar, enrichment::ContextStatus, with_scores},
+    row::{Editor, RowRef, Scalar, enrichment::ContextStatus},
     types::{Result, SchemaId, Timestamp},
 };
 use smallvec::SmallVec;
@@ -44,20 +44,6 @@ impl<'a, 'b> Enrichment<'a, 'b> {
         Some(Enrichment { log, view, enricher: view.enricher.as_ref()? })
     }
 
-    /// Keeps the stored event time where a put would move it past a label of the row, which must not count its own label.
-    pub(super) fn keep_time_before_labels(&self, op: &Operation, write: &mut Write) -> Result<()> {
-        let rewrite = self.rewrite(op, &write.value, write.old.as_ref())?;
-        if let Some((old, plan)) = rewrite.old.zip(self.view.rolling.as_ref())
-            && old.differs(&rewrite.new, plan.time)
-            && self.enricher.labels.is_overtaken(&rewrite)?
-        {
-            write.value =
-                with_scores(&plan.schema, &write.value, &[(plan.time, old.value(plan.time))])?.into();
-            write.ignored.push(plan.schema.columns()[plan.time].name.clone());
-        }
-        Ok(())
-    }
-
     /// Settles the labels of a write, and finds its reads and its events. The partition does not change yet. `refresh` is none for
     /// a new row.
     pub(super) fn prepare(
@@ -78,9 +64,11 @@ impl<'a, 'b> Enrichment<'a, 'b> {
             Op::Patch(patch) => patch.assigns(schema, column),
             _ => true,
         })?;
-        let mut unread = match rewrite.old.zip(refresh.filter(|refresh| !refresh.starts_over)) {
-            Some((old, refresh)) => self.inherit_context(&mut editor, old, refresh)?,
-            None => self.begin_context(&mut editor, &rewrite)?,
+        let mut unread = match (rewrite.old, refresh) {
+            (Some(old), Some(refresh @ Refresh::Columns(_))) => {
+                self.renew_context(&mut editor, old, refresh)?
+            }
+            _ => self.begin_context(&mut editor, &rewrite)?,
         };
         let novelty = replaced.is_none().then_some(write.novelty);
         if matches!(novelty, Some(Novelty::Changed | Novelty::Counted)) {
@@ -145,9 +133,8 @@ impl<'a, 'b> Enrichment<'a, 'b> {
         let is_history = op.policy.defers_context;
         let is_pending = old.is_some_and(|old| self.enricher.status(old) == Some(ContextStatus::Pending));
         let is_put = matches!(op.request.op, Op::Put { .. });
-        let is_job = matches!(op.issuer, Issuer::Job(_));
         let is_source = matches!(op.issuer, Issuer::Source(..));
-        Ok(Rewrite { new, old, is_put, is_history, is_pending, is_job, is_source, time, now })
+        Ok(Rewrite { new, old, is_put, is_history, is_pending, is_source, time, now })
     }
 
     /// Marks the derived values of a new row as missing, until they are filled. Returns the sections that the row does not bring,
@@ -175,18 +162,17 @@ impl<'a, 'b> Enrichment<'a, 'b> {
         Ok(enricher.active().filter(|section| !is_brought(section)).collect())
     }
 
-    /// Copies the derived values of the replaced row, also over those that history brings. Returns the sections to read again.
-    fn inherit_context(
+    /// Returns the sections that an overwrite reads again, which no longer count as missed.
+    fn renew_context(
         &self,
         editor: &mut Editor<'_>,
         old: RowRef<'_>,
         refresh: &Refresh,
     ) -> Result<Sections<'a>> {
-        let (enricher, created) = (self.enricher, self.view.rolling.as_ref().map(|plan| plan.created));
-        editor.copy(old, derived_columns(old).filter(|at| Some(*at) != created))?;
+        let enricher = self.enricher;
         let is_read = |section: &Section| section.columns().any(|at| refresh.renews(at));
         let unread: Sections<'a> = enricher.active().filter(|section| is_read(section)).collect();
-        editor.unset(unread.iter().flat_map(|section| section.columns()).filter(|at| refresh.renews(*at)))?;
+
         if let Some((context, status @ ContextStatus::Missed(_))) = enricher.context.zip(enricher.status(old))
             && !unread.is_empty()
         {
@@ -203,10 +189,6 @@ impl<'a, 'b> Enrichment<'a, 'b> {
 }
 
 type Sections<'a> = SmallVec<[&'a Section; 4]>;
-
-fn derived_columns(row: RowRef<'_>) -> impl Iterator<Item = usize> {
-    row.schema().columns().iter().enumerate().filter(|(_, column)| column.is_derived).map(|(at, _)| at)
-}
 
 /// The keys to read for these sections; none for history. A section whose key is null gets its values at once.
 fn find_keys(

@@ -13,11 +13,11 @@ use super::{
     refresh::Refresh,
 };
 use crate::{
-    binding::{is_windowless, set_created},
+    binding::set_created,
     enrich::Incident,
     expr::{Source, StepBudget},
     partition::{
-        Effect, MapView, Request, WindowChange, created,
+        Effect, MapView, Request, WindowChange,
         draft::text_bytes,
         primary::{
             entities::{AdmittedEvent, committed},
@@ -77,58 +77,29 @@ impl<'a, 'b> Events<'a, 'b> {
         Ok(())
     }
 
-    /// An overwrite keeps the features of the first write. A time that it changes is checked as that of an event; where that
-    /// would take the present time, the row keeps its own, so that a repeated write changes nothing.
-    pub(super) fn inherit(&self, new: &[u8], old: &Record, is_restored: bool) -> Result<Vec<u8>> {
+    /// Reads the features again that a dry run over a stored event renews: `unseen`, if the run tries another value.
+    pub(super) fn renew(&self, op: &Operation, write: &mut Write, refresh: &Refresh) -> Result<()> {
         let plan = self.plan;
-        let row = RowRef::trusted(&plan.schema, old.value())?;
-        let mut editor = Editor::new(&plan.schema, new)?;
-        editor.copy(row, plan.columns())?;
-        let lacks_windows =
-            is_windowless(row, plan.created) || (is_restored && self.has_missed_backfill(row));
-        set_created(&mut editor, plan.created, created(plan, old), lacks_windows)?;
-        let (stored, stated) = (plan.stated_time(row), plan.stated_time(RowRef::trusted(&plan.schema, new)?));
-        if stated != stored && self.view.counts_events() {
-            self.log.env.now.wall.known()?;
-            if plan.event_time(stated, self.log.partition_time())? != stated {
-                editor.set(plan.time, Scalar::Timestamp(stored))?;
-            }
-        }
-        editor.finish()
-    }
-
-    /// Whether a row lacks a feature that the map has gained. No backfill reaches a retained row.
-    #[cold]
-    fn has_missed_backfill(&self, row: RowRef<'_>) -> bool {
-        let added = self.view.map.features_added(None);
-        self.view
-            .plans()
-            .flat_map(|(_, plan)| plan.columns_named(&added))
-            .any(|at| row.is_null(at) && row.lacks(at))
-    }
-
-    /// Reads the features again that an overwrite renews, such as `unseen` of another value.
-    pub(super) fn renew(&mut self, op: &Operation, write: &mut Write, refresh: &Refresh) -> Result<()> {
-        let (plan, Request { map, key, .. }) = (self.plan, &*op.request);
-        if !plan.columns().any(|at| refresh.renews(at)) {
+        if !plan.columns().any(|column| refresh.renews(column)) {
             return Ok(());
         }
+
+        let Request { map, key, .. } = &*op.request;
         let record = committed(&self.log.state.store, *map, entity_of(key)?.packed());
-        let (row, steps) = (RowRef::trusted(&plan.schema, &write.value)?, StepBudget::for_row());
-        let (ready, source) = (self.log.head.ready_series(*map), Source::row(row, key.payload(), &steps));
-        let mut values = Editor::new(&plan.schema, &write.value)?;
-        values.unset(plan.columns())?;
+        let row = RowRef::trusted(&plan.schema, &write.value)?;
+        let steps = StepBudget::for_row();
+        let source = Source::row(row, key.payload(), &steps);
+        let ready = self.log.head.ready_series(*map);
         let features =
             plan.features(window_state_in(record.as_ref()), ready, plan.stated_time(row), Some(&source));
-        values.set_all(&features.values())?;
+
         let mut editor = Editor::new(&plan.schema, &write.value)?;
-        refresh.take(
-            self.view,
-            &mut editor,
-            RowRef::trusted(&plan.schema, &values.finish()?)?,
-            plan.columns(),
-        )?;
-        write.value = editor.finish()?.into();
+        for (column, value) in features.iter().filter(|(column, _)| refresh.renews(*column)) {
+            editor.set(column, value)?;
+        }
+        let renewed = editor.finish()?;
+        drop(features);
+        write.value = renewed.into();
         Ok(())
     }
 

@@ -138,7 +138,6 @@ pub(super) mod wake;
 
 // The data and the rules that the stages use.
 mod action;
-mod counted;
 mod enrichment;
 mod events;
 mod features;
@@ -153,3 +152,4 @@ mod record;
 mod refresh;
 mod removal;
 mod revocation;
+mod stored_event;

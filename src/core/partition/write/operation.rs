@@ -4,6 +4,7 @@ use std::{cell::OnceCell, sync::Arc};
 
 use bytes::Bytes;
 use embergrid_base::{
+    mutant::Mutant,
     row::RowRef,
     types::{Error, Precedence, Result},
 };
@@ -95,12 +96,22 @@ impl Operation {
         write.event.is_some() || (is_optional && !self.policy.needs_all_scores)
     }
 
+    /// Whether its write is one over a stored event, whose features, scores and decisions stay (rule 28).
+    #[inline]
+    pub(super) fn meets_stored_event(&self, write: &Write) -> bool {
+        write.old.is_some()
+            && self.policy.stores
+            && write.map.map.is_event_map()
+            && !Mutant::CountsOverwrites.is_on()
+    }
+
     /// The scores that its write can keep of the old row.
     #[inline]
     pub(super) fn kept_scores(&self, write: &Write) -> KeptScores {
         let old = write.old.as_ref().filter(|_| self.policy.keeps_scores);
         let stable = write.assignment.as_ref().map_or(&write.map, |assignment| &assignment.stable);
         match old.and_then(|old| self.overwrite(&write.map, old, &write.value).ok()) {
+            Some(overwrite) if self.meets_stored_event(write) => KeptScores::of_event(&overwrite),
             Some(overwrite) => KeptScores::find(&overwrite, stable, &write.scores),
             None => KeptScores::default(),
         }
@@ -150,7 +161,9 @@ pub(crate) struct Write {
     pub(super) is_too_late: bool,
     /// Whether it has stopped waiting for its turn in its batch.
     pub(super) is_unordered: bool,
-    /// The columns that it changes after a window has read them.
+    /// The first fixed column in which a source's record differs from the stored event.
+    pub(super) differing_column: Option<usize>,
+    /// The columns that it corrects after a window has counted them.
     pub(super) uncounted: Option<Arc<Vec<String>>>,
     /// The columns that keep their stored values, because the row's labels outdate or contradict the write.
     pub(super) ignored: Vec<String>,
@@ -181,6 +194,7 @@ impl Write {
             is_late: false,
             is_too_late: false,
             is_unordered: false,
+            differing_column: None,
             uncounted: None,
             ignored: Vec::new(),
             outgoing: Outgoing::default(),

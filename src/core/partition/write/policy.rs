@@ -3,7 +3,10 @@
 
 use embergrid_base::{mutant::Mutant, types::JobId};
 
-use crate::partition::{Op, PutMode, View};
+use crate::{
+    catalog::UpdateMode,
+    partition::{Op, PutMode, View},
+};
 
 /// The producer of an operation. Only a client's has a reply of its own.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -30,6 +33,8 @@ pub(super) struct Policy {
     pub(super) gets_decisions: bool,
     /// Scores of the old row are kept if their inputs are the same (rule 57).
     pub(super) keeps_scores: bool,
+    /// The write may change the fixed columns of a stored event (rule 28).
+    pub(super) corrects: bool,
     /// Asynchronous bindings score the row too, and any missing score refuses it.
     pub(super) needs_all_scores: bool,
     /// The deadlines of bindings apply. For sources and jobs they would store a backlog unscored.
@@ -41,12 +46,13 @@ pub(super) struct Policy {
 impl Policy {
     #[inline]
     pub(super) fn of(op: &Op, issuer: Issuer, view: &View) -> Self {
-        let gets_decisions = match issuer {
-            Issuer::Client | Issuer::Source(..) => true,
-            Issuer::Job(job) => {
-                view.update_plan(job).is_ok_and(|plan| plan.decides_again) || Mutant::JobDecidesAgain.is_on()
-            }
+        let job_mode = match issuer {
+            Issuer::Client | Issuer::Source(..) => None,
+            Issuer::Job(job) => Some(view.update_plan(job).map_or(UpdateMode::Plain, |plan| plan.mode)),
         };
+        let gets_decisions =
+            matches!(job_mode, None | Some(UpdateMode::DecideAgain)) || Mutant::JobDecidesAgain.is_on();
+
         let live = Policy {
             stores: true,
             is_counted: true,
@@ -54,15 +60,22 @@ impl Policy {
             defers_context: false,
             gets_decisions,
             keeps_scores: true,
+            corrects: job_mode == Some(UpdateMode::Correct),
             needs_all_scores: false,
             has_score_deadline: issuer == Issuer::Client,
             is_batched: matches!(issuer, Issuer::Source(..)),
         };
         match op {
             Op::Put { mode: PutMode::Rescore, .. } => Policy { keeps_scores: false, ..live },
-            Op::Put { mode: PutMode::History, .. } => {
-                Policy { is_sampled: false, defers_context: true, gets_decisions: false, ..live }
-            }
+            Op::Put { mode: PutMode::History, .. } => Policy {
+                is_sampled: false,
+                defers_context: true,
+                gets_decisions: false,
+                // A source's snapshot may be history too, but only a user corrects events.
+                corrects: issuer == Issuer::Client,
+                ..live
+            },
+            Op::Patch(patch) if patch.corrects => Policy { gets_decisions: false, corrects: true, ..live },
             _ if op.is_read() => Policy {
                 stores: false,
                 is_counted: false,

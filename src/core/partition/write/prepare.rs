@@ -2,7 +2,7 @@
 
 use embergrid_base::{
     mutant::Mutant,
-    row::{RowRef, ignored_warning},
+    row::ignored_warning,
     types::{Error, Result},
 };
 
@@ -10,15 +10,15 @@ use super::{
     Next, Stage, WritePath,
     enrichment::Enrichment,
     events::Events,
-    novelty::Novelty,
     operation::{Operation, Write},
     policy::Issuer,
     reads::Reads,
     refresh::{Refresh, keep_missing_on_repeat},
+    stored_event::{keep_fixed_columns, mark_corrected},
 };
 use crate::{
     enrich::Incident,
-    partition::{Effect, Op, delivery::turns::skip_turns},
+    partition::{Effect, delivery::turns::skip_turns},
 };
 
 impl WritePath<'_> {
@@ -50,39 +50,60 @@ impl WritePath<'_> {
         write: &mut Write,
         effects: &mut Vec<Effect>,
     ) -> Result<Option<Box<Reads>>> {
-        keep_missing_on_repeat(op, write)?;
-        if write.map.enricher.is_none() && write.map.rolling.is_none() {
-            return Ok(None);
-        }
         let map = write.map.clone();
-        if let Some((old, events)) = write.old.as_ref().zip(Events::of(&mut self.log, &map)) {
-            write.value = events.inherit(&write.value, old, write.is_restored)?.into();
-            Enrichment::of(&self.log, &map)
-                .map_or(Ok(()), |enrichment| enrichment.keep_time_before_labels(op, write))?;
+        let mut refresh = None;
+        if write.old.is_some() {
+            refresh = Some(self.compare_with_stored(op, write)?);
         }
-        let refresh = write
-            .old
-            .as_ref()
-            .map(|old| Refresh::of(op, &map, old, &write.value, self.log.env.me))
-            .transpose()?;
+
         let mut reads = match Enrichment::of(&self.log, &map) {
             Some(enrichment) => enrichment.prepare(op, write, refresh.as_ref(), effects)?,
             None => None,
         };
+
         if let Some(refresh) = refresh {
             report_ignored(op, write, effects)?;
-            refresh.invalidate(write)?;
-            Events::of(&mut self.log, &map).map_or(Ok(()), |mut events| events.renew(op, write, &refresh))?;
+            if let Some(events) = Events::of(&mut self.log, &map) {
+                events.renew(op, write, &refresh)?;
+            }
             if let Some(reads) = &mut reads {
                 reads.refresh = Some(Box::new(refresh));
             }
         }
-        let is_event = write.old.is_none() || Mutant::CountsOverwrites.is_on();
-        if let Some(mut events) = Events::of(&mut self.log, &map).filter(|_| is_event) {
+
+        let is_new = write.old.is_none() || Mutant::CountsOverwrites.is_on();
+        if is_new && let Some(mut events) = Events::of(&mut self.log, &map) {
             events.add_features(op, write, effects)?;
         }
-        report_uncounted(op, write, effects)?;
         Ok(reads)
+    }
+
+    /// Gives a write the values that it keeps of the stored row. Returns the treatment of its derived columns.
+    fn compare_with_stored(&self, op: &Operation, write: &mut Write) -> Result<Refresh> {
+        let is_event = op.meets_stored_event(write);
+        let mut is_correction = false;
+        if is_event {
+            is_correction = keep_fixed_columns(op, write, &self.log)?;
+        } else {
+            keep_missing_on_repeat(op, write)?;
+        }
+
+        let map = &*write.map;
+        if map.enricher.is_none() && !map.map.is_event_map() {
+            return Ok(Refresh::KEEP_ALL);
+        }
+        let refresh = match &write.old {
+            Some(old) if is_correction || !is_event => {
+                Refresh::of(op, map, old, &write.value, self.log.env.me)?
+            }
+            _ => Refresh::KEEP_ALL,
+        };
+
+        refresh.inherit(write)?;
+        if is_correction {
+            mark_corrected(write, &self.log)?;
+        }
+        Ok(refresh)
     }
 }
 
@@ -95,27 +116,5 @@ fn report_ignored(op: &Operation, write: &Write, effects: &mut Vec<Effect>) -> R
     effects.extend(
         op.policy.is_counted.then(|| Effect::Incident(write.map.map.clone(), Incident::IgnoredReport)),
     );
-    Ok(())
-}
-
-/// Reports the columns that windows have read, and that an overwrite changes: they may be labels that nobody has declared.
-fn report_uncounted(op: &Operation, write: &mut Write, effects: &mut Vec<Effect>) -> Result<()> {
-    let view = &write.map;
-    let Some((old, plan)) = write.old.as_ref().zip(view.rolling.as_ref()).filter(|_| op.policy.is_counted)
-    else {
-        return Ok(());
-    };
-    let (old, new) =
-        (RowRef::trusted(&plan.schema, old.value())?, RowRef::trusted(&plan.schema, &write.value)?);
-    // A client that retries a put may read its clock again. The time of history or of a replacement is from no clock.
-    let is_live_put =
-        matches!(op.request.op, Op::Put { .. }) && !op.policy.defers_context && write.novelty == Novelty::New;
-    let is_restamped = |at: usize| at == plan.time && is_live_put;
-    let changed = view.window_inputs.changed(old, new).filter(|at| !is_restamped(*at));
-    let names = Vec::from_iter(changed.map(|at| plan.schema.columns()[at].name.clone()));
-    for name in &names {
-        effects.push(Effect::Incident(view.map.clone(), Incident::UndeclaredLabel(name.clone())));
-    }
-    write.uncounted = (!names.is_empty()).then(|| names.into());
     Ok(())
 }

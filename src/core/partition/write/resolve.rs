@@ -265,7 +265,7 @@ fn adds_values(view: &MapView) -> bool {
     !view.bindings.is_empty()
         || !view.deciders.is_empty()
         || !view.retired_outcomes().is_empty()
-        || view.rolling.is_some()
+        || view.map.is_event_map()
         || view.enricher.is_some()
 }
 

@@ -55,7 +55,6 @@ pub(super) fn revoke(
         is_put: false,
         is_history: false,
         is_pending: enricher.status(old) == Some(ContextStatus::Pending),
-        is_job: false,
         is_source: true,
         time: map.rolling.as_ref().map(|plan| plan.stated_time(old)),
         now: log.partition_time(),

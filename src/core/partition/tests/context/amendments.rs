@@ -1,4 +1,4 @@
-//! Rules 59 and 78: a write that changes an input is decided on fresh context, and any other keeps what was decided.
+//! Rules 59 and 78: in a state map, a write that changes an input is decided on fresh context, and any other keeps what was decided.
 
 use embergrid_base::types::{Epoch, JobId};
 
@@ -7,93 +7,56 @@ use super::{
     *,
 };
 use crate::{
-    catalog::{JobTask, NewJob, RowUpdate},
+    catalog::{JobTask, NewJob, RowUpdate, UpdateMode},
     partition::{JobBatch, JobWork, Origin, Ticket},
 };
 
 pub(crate) const LISTED: &str = "[[context.lookups]]\nname = 'listed'\nmap = 'plain'\nkey = 'shop'\n";
 
 impl Payments {
-    fn list(&mut self, shop: &str) {
+    pub(super) fn list(&mut self, shop: &str) {
         self.request(bench::put(0, shop, ""));
     }
 
     /// Runs the first job of the bench on the row `a1`.
-    pub(crate) fn run_job(&mut self, text: &str, decides_again: bool) -> Vec<String> {
+    pub(crate) fn run_job(&mut self, text: &str, mode: UpdateMode) -> Vec<String> {
         let (map, update) = ("payments", RowUpdate::Set(text.into()));
         self.apply(Command::StartJob(NewJob {
             rows: 1,
-            ..NewJob::new(map, JobTask::Update { update, decides_again }, Timestamp(0))
+            ..NewJob::new(map, JobTask::Update { update, mode }, Timestamp(0))
         }));
         let keys = vec![about("a1", Op::SetTtl { ttl: None }).key];
         let (map, work) = (self.bench.core.view().maps[&PAYMENTS].clone(), JobWork::Update(JobId(1), keys));
         [self.input(Input::Job(JobBatch { origin: Origin::default(), map, work })), self.settle()].concat()
     }
 
-    fn is_stale(&self, column: &str) -> bool {
+    pub(super) fn is_stale(&self, column: &str) -> bool {
         let (record, schema) = (self.record("a1").unwrap(), self.schema());
         RowRef::new(schema, record.value()).unwrap().is_stale(schema.require(column).unwrap())
     }
 
-    fn context(&self, row: &str) -> String {
+    pub(super) fn context(&self, row: &str) -> String {
         self.shown(&self.record(row).unwrap()).unwrap()
     }
 }
 
 #[test]
 fn only_a_write_that_changes_an_input_looks_up_again() {
-    for parts in [&[ROLLING, LISTED][..], &[LISTED]] {
-        let mut map = Payments::deciding(parts, "", &["listed and amount > 0"]);
-        map.pay("a1", &[]);
-        map.list("s");
-        let served = map.context("a1");
-        map.pay("a1", &[]);
-        map.pay("a1", &[("time", at(1))]);
-        assert_eq!((map.context("a1"), &*map.decision("a1")), (served, "approve otherwise@1"));
-        for (update, expected) in [
-            ("amount = 2", "decline r0@1"),
-            ("shop = 't'", "approve otherwise@1"),
-            ("shop = 's'", "decline r0@1"),
-        ] {
-            map.update("a1", &format!("SET {update}"));
-            assert_eq!(map.decision("a1"), expected, "{update}");
-        }
+    let mut map = Payments::deciding(&[LISTED], "", &["listed and amount > 0"]);
+    map.pay("a1", &[]);
+    map.list("s");
+    let served = map.context("a1");
+    map.pay("a1", &[]);
+    map.pay("a1", &[("time", at(1))]);
+    assert_eq!((map.context("a1"), &*map.decision("a1")), (served, "approve otherwise@1"));
+    for (update, expected) in [
+        ("amount = 2", "decline r0@1"),
+        ("shop = 't'", "approve otherwise@1"),
+        ("shop = 's'", "decline r0@1"),
+    ] {
+        map.update("a1", &format!("SET {update}"));
+        assert_eq!(map.decision("a1"), expected, "{update}");
     }
-}
-
-#[test]
-fn the_windows_of_another_entity_are_read_and_those_of_the_same_one_are_kept() {
-    let mut map = Payments::deciding(&[ROLLING, SALES, BLOCKED], "", &["sales > 0 and amount > 0"]);
-    map.pay("b1", &[("shop", Scalar::Str("t"))]);
-    map.begin("a1");
-    map.wait_until(50);
-    map.settle();
-    map.update("a1", "SET amount = 2");
-    assert_eq!(
-        [map.context("a1"), map.decision("a1")],
-        ["a1 blocked=false missed:shop n=0", "review r0@1:fallback"]
-    );
-    map.update("a1", "SET shop = 't'");
-    assert_eq!([map.context("a1"), map.decision("a1")], ["a1 blocked=false n=0 sales=1", "decline r0@1"]);
-    map.update("a1", "SET shop = 'u'");
-    assert_eq!(map.context("a1"), "a1 blocked=false n=0 sales=0");
-    map.update("a1", "SET shop = 's'");
-    assert_eq!(
-        [map.context("a1"), map.decision("a1")],
-        ["a1 blocked=false n=0 sales=1", "review r0@1:fallback"],
-        "it counts itself"
-    );
-}
-
-#[test]
-fn a_decision_after_a_job_reads_the_entity_that_the_job_has_set() {
-    let mut map = Payments::deciding(&[ROLLING, SALES], "", &["sales > 0 and amount > 0"]);
-    map.pay("b1", &[("shop", Scalar::Str("t"))]);
-    map.pay("a1", &[("shop", Scalar::Null)]);
-    map.run_job("SET shop = 't'", false);
-    assert_eq!(map.context("a1"), "a1 n=0");
-    map.update("a1", "SET amount = 2");
-    assert_eq!([map.context("a1"), map.decision("a1")], ["a1 n=0 sales=1", "decline r0@1"]);
 }
 
 #[test]
@@ -102,25 +65,8 @@ fn a_score_stays_behind_its_decision_when_the_rules_no_longer_read_it() {
     map.begin("a1");
     map.score(1, Ok(0.95));
     map.apply(binding("fraud", MODEL, &["amount > 100"]));
-    assert_eq!(map.run_job("SET amount = 2", false), NOTHING);
+    assert_eq!(map.run_job("SET amount = 2", UpdateMode::Plain), NOTHING);
     assert_eq!((map.risk("a1"), map.is_stale("risk")), (Some(0.95), true));
-}
-
-#[test]
-fn unseen_is_read_again_for_another_value() {
-    let [own, other] =
-        [ROLLING, SALES].map(|part| part.replace("agg = 'count'", "agg = 'unseen', of = 'amount'"));
-    for when in ["n", "sales"] {
-        let mut map = Payments::deciding(&[&own, &other], "", &[when]);
-        map.pay("a1", &[]);
-        map.pay("a2", &[]);
-        assert_eq!(map.decision("a2"), "approve otherwise@1");
-        map.update("a2", "SET amount = 2");
-        assert_eq!(map.decision("a2"), "decline r0@1");
-        map.update("a2", "SET amount = 1");
-        assert_eq!(map.decision("a2"), "review r0@1:fallback", "it may have seen only itself");
-        assert_eq!(map.context("a2"), "a2 n=true sales=true");
-    }
 }
 
 #[test]
@@ -131,7 +77,7 @@ fn an_erasure_clears_retired_copies_of_a_text() {
     map.apply(payments(&[]));
     map.update("a1", "SET loss = 1");
     assert_eq!(map.context("a1"), "a1 S loss=1");
-    map.run_job("SET shop = NULL", false);
+    map.run_job("SET shop = NULL", UpdateMode::Plain);
     assert_eq!(map.context("a1"), "a1 loss=1");
 }
 
@@ -147,15 +93,16 @@ fn a_label_keeps_the_decision_although_it_fills_a_new_computed_column() {
 
 #[test]
 fn a_job_keeps_the_decision_and_the_context_unless_it_is_told_otherwise() {
-    for (decides_again, expected) in
-        [(false, ["a1 listed=true", "decline r0@1"]), (true, ["a1 listed=false", "approve otherwise@1"])]
-    {
+    for (mode, expected) in [
+        (UpdateMode::Plain, ["a1 listed=true", "decline r0@1"]),
+        (UpdateMode::DecideAgain, ["a1 listed=false", "approve otherwise@1"]),
+    ] {
         let mut map = Payments::deciding(&[LISTED], "", &["listed"]);
         map.list("s");
         map.pay("a1", &[]);
-        map.run_job("SET shop = NULL", decides_again);
+        map.run_job("SET shop = NULL", mode);
         assert_eq!([map.context("a1"), map.decision("a1")], expected);
-        assert_eq!(map.is_stale("decision"), !decides_again);
+        assert_eq!(map.is_stale("decision"), mode == UpdateMode::Plain);
     }
 }
 
@@ -165,7 +112,7 @@ fn a_stale_score_stays_with_its_decision_and_is_not_used_for_another() {
     map.apply(binding("policy", "", &["risk > 0.9 and shop <> 'x'"]));
     map.begin("a1");
     map.score(1, Ok(0.95));
-    map.run_job("SET amount = 2", false);
+    map.run_job("SET amount = 2", UpdateMode::Plain);
     map.update("a1", "SET loss = 1");
     map.write(map.payment("a1", PutMode::History, &[("amount", Scalar::I64(3))]));
     assert_eq!(
@@ -185,7 +132,7 @@ fn a_score_that_no_rule_reads_follows_a_job() {
     let mut map = Payments::deciding(&[], MODEL, &["amount > 1"]);
     map.begin("a1");
     map.score(1, Ok(0.25));
-    assert_eq!(map.run_job("SET amount = 2", false), ["score 2"]);
+    assert_eq!(map.run_job("SET amount = 2", UpdateMode::Plain), ["score 2"]);
     map.score(2, Ok(0.5));
     assert_eq!((map.risk("a1"), &*map.decision("a1")), (Some(0.5), "approve otherwise@1"));
 }
@@ -216,7 +163,7 @@ fn reasons_do_not_keep_an_erased_value() {
         ticket: Ticket { epoch: Epoch(1), nonce: 2 },
         result: Ok(json(r#""amount":1"#)),
     });
-    map.run_job("SET amount = NULL", false);
+    map.run_job("SET amount = NULL", UpdateMode::Plain);
     let (record, schema) = (map.record("a1").unwrap(), map.schema());
     assert_eq!(
         RowRef::new(schema, record.value()).unwrap().value(schema.require("why").unwrap()),
@@ -249,32 +196,11 @@ fn a_label_keeps_what_a_binding_has_decided_after_its_model_or_its_rules_are_gon
         map.score(1, Ok(0.95));
         map.apply(change);
         map.update("a1", "SET loss = 1");
-        map.run_job("SET amount = NULL", false);
+        map.run_job("SET amount = NULL", UpdateMode::Plain);
         map.apply(binding("fraud", "", &["amount > 5"]));
         assert_eq!(
             (map.risk("a1"), &*map.decision("a1"), map.is_stale("risk")),
             (Some(0.95), "decline r0@1", true)
         );
-    }
-}
-
-#[test]
-fn an_erasure_leaves_no_trace_of_an_entity() {
-    for is_job in [false, true] {
-        let [one, other] = ["s", "t"].map(|shop| {
-            let mut map = Payments::deciding(&[ROLLING, SALES], "", &["sales > 0"]);
-            map.pay("a1", &[("shop", Scalar::Str(shop))]);
-            map.update("a1", "SET shop = 'u'");
-            if is_job {
-                map.run_job("SET shop = 'erased'", false);
-            } else {
-                map.update("a1", "SET shop = NULL");
-            }
-            let erased = map.record("a1").unwrap();
-            map.update("a1", &format!("SET shop = '{shop}'"));
-            assert_eq!(map.decision("a1"), "review r0@1:fallback", "it counts itself");
-            erased
-        });
-        assert_eq!(one.value(), other.value());
     }
 }

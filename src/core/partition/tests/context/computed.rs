@@ -4,13 +4,16 @@ use super::*;
 use crate::expr::MAX_ROW_STEPS;
 
 #[test]
-fn computed_columns_read_context_and_each_other_and_follow_an_update() {
+fn computed_columns_read_context_and_each_other_and_follow_a_correction() {
     let computed =
         "computed = [{ name = 'y', expr = 'x + n' }, { name = 'x', expr = 'amount + 10 * sales' }]\n";
     let mut map = Payments::new(&[computed, ROLLING, SALES]);
     map.pay("a1", &[]);
     assert_eq!(map.pay("a2", &[]), ["a2 n=1 sales=1 x=11 y=12"]);
-    assert_eq!(map.update("a2", "SET amount = 5"), ["a2 n=1 sales=1 x=15 y=16"]);
+    assert_eq!(
+        map.write(map.payment("a2", PutMode::History, &[("amount", Scalar::I64(5))])),
+        ["a2 n=1 sales=1 x=15 y=16"]
+    );
 }
 
 #[test]

@@ -224,7 +224,7 @@ fn a_write_that_waits_during_a_cut_over_gets_the_new_rules() {
 }
 
 #[test]
-fn history_and_older_rows_have_no_decision_until_a_live_put() {
+fn history_in_a_state_map_has_no_decision_until_a_live_put() {
     let mut map = Payments::deciding(&[], "", &["amount > 0"]);
     map.write(map.payment("a1", PutMode::History, &[]));
     map.update("a1", "SET loss = 1");
@@ -232,13 +232,6 @@ fn history_and_older_rows_have_no_decision_until_a_live_put() {
     map.pay("a1", &[]);
     map.write(map.payment("a1", PutMode::History, &[]));
     assert_eq!(map.decision("a1"), "decline r0@1", "history that changes nothing keeps it");
-
-    let mut map = Payments::deciding(&[ROLLING, SALES], "", &["sales > 5"]);
-    map.write(map.payment("a1", PutMode::History, &[]));
-    map.update("a1", "SET loss = 1");
-    assert_eq!(map.decision("a1"), "");
-    map.pay("a1", &[]);
-    assert_eq!(map.decision("a1"), "review r0@1:fallback", "its context awaits the replay");
 }
 
 #[test]

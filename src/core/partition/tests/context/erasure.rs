@@ -7,7 +7,6 @@ use embergrid_base::types::{Backoff, CatalogVersion, Epoch, Error, NodeId, Now, 
 use parking_lot::Mutex;
 
 use super::{
-    labels::{FRAUD, assert_refused},
     origins::{FIRST_AMOUNT, LAST_SHOP},
     *,
 };
@@ -285,59 +284,9 @@ fn an_entity_of_the_context_leaves_the_windows_of_the_cards() {
     assert_eq!([map.cell("a2", "last_shop"), map.cell("a3", "first")], ["null?", "1"]);
 }
 
-#[test]
-fn a_row_that_has_left_the_entity_loses_the_former_values_of_its_label() {
-    let mut map = Payments::new(&[ROLLING, &FRAUDS.replace("'count'", "'sum', of = 'amount'")]);
-    map.pay("a1", &[("shop", Scalar::Str("secret")), ("is_fraud", Scalar::Bool(true))]);
-    map.update("a1", "SET shop = 's', amount = 2");
-    assert!(map.cell("a1", "__as_labelled").contains("secret"));
-    let mut map = map.erase("shop", "secret");
-    assert!(!map.has_secret());
-    map.pay("b2", &[]);
-    map.update("a1", "SET is_fraud = false");
-    map.wait_until(2_000);
-    map.pay("b3", &[]);
-    assert_eq!(
-        ["b2", "b3"].map(|row| map.cell(row, "frauds")),
-        ["1", "0"],
-        "the label has moved, with its amount"
-    );
-}
-
 /// The last shop with a fraud, by amount.
 fn last_fraud() -> String {
     FRAUDS.replace("'shop'", "'amount'").replace("'count'", "'last', of = 'shop'")
-}
-
-#[test]
-fn a_row_whose_label_cannot_count_without_the_erased_entity_is_removed() {
-    let mut map =
-        Payments::new(&[ROLLING, &FRAUDS.replace("'count'", "'sum', of = '6 / (length(shop) - 1)'")]);
-    map.pay("a1", &[("shop", Scalar::Str("secret")), FRAUD]);
-    map.update("a1", "SET shop = 's'");
-    assert_eq!(map.cell("a1", "shop"), "s");
-    let map = map.erase("shop", "secret");
-    assert!(!map.has_secret() && map.record("a1").is_none());
-}
-
-#[test]
-fn malformed_former_values_are_refused_for_a_label_that_nothing_counts() {
-    let mut map = Payments::new(&[ROLLING, FRAUDS]);
-    map.apply(payments(&[ROLLING]));
-    let former = ("__as_labelled", Scalar::Str(r#"{"is_fraud":[{"amount":"abc"}]}"#));
-    let put = map.payment("a1", PutMode::History, &[FRAUD, ("is_fraud_at", at(10)), former]);
-    assert_refused(&map.write(put), "of another type");
-}
-
-#[test]
-fn a_label_that_moves_leaves_a_former_text_behind_even_if_that_is_an_entity() {
-    let mut map = Payments::new(&[ROLLING, SALES, &last_fraud()]);
-    map.pay("a1", &[("shop", Scalar::Str("secret")), ("amount", Scalar::I64(7)), FRAUD]);
-    map.update("a1", "SET shop = 't', amount = 1");
-    let mut map = map.erase("amount", "7");
-    map.wait_until(2_000);
-    map.pay("b2", &[]);
-    assert_eq!(map.cell("b2", "frauds"), "t");
 }
 
 #[test]
@@ -351,22 +300,11 @@ fn a_text_that_is_too_long_for_last_is_missing_and_refuses_no_label() {
 }
 
 #[test]
-fn long_former_values_halt_neither_an_erasure_nor_a_reversal() {
-    let mut map = Payments::new(&[ROLLING, &last_fraud()]);
-    map.pay("a1", &[("shop", Scalar::Str(&"x".repeat(600_000))), FRAUD]);
-    map.update("a1", "SET shop = 's'");
-    let mut map = map.erase("card", "b");
-    map.update("a1", "SET is_fraud = false");
-    assert_eq!([map.cell("a1", "shop"), map.cell("a1", "is_fraud")], ["s", "false"]);
-}
-
-#[test]
-fn the_value_of_a_label_belongs_to_the_entities_that_its_row_had_then() {
+fn the_value_of_a_label_belongs_to_the_entities_of_its_row() {
     let by_card = "[[context.windows]]\nentity = 'upper(card)'\non = 'is_fraud'\n\
         features = [{ name = 'last', agg = 'last', of = 'amount', over = '10s' }]\n";
     let mut map = Payments::new(&[ROLLING, SALES, by_card]);
     map.pay("a1", &[SECRET_AMOUNT, ("shop", Scalar::Str("x")), ("is_fraud", Scalar::Bool(true))]);
-    map.update("a1", "SET shop = 's', amount = 2");
     map.wait_until(10);
     map.pay("a2", &[]);
     assert_eq!(map.cell("a2", "last"), SECRET.to_string());

@@ -54,7 +54,6 @@ fn a_bad_time_is_refused_and_changes_nothing() {
         map.pay("a1", &[FRAUD, ("is_fraud_at", at(5))]),
         ["a1 is_fraud=true is_fraud_at=5 n=0 sales=0"]
     );
-    assert_refused(&map.update("a1", "SET time = is_fraud_at"), "not after the row's own time");
 }
 
 #[test]
@@ -80,7 +79,7 @@ fn a_value_from_before_the_column_was_a_label_gets_no_time() {
             { name = 'loss', type = 'i64', nullable = true },
         ]
         scores = [{ name = 'risk', type = 'f32' }]";
-    let mut map = Payments { bench: Bench::new(), sent: Vec::new(), changed_inputs: Vec::new() };
+    let mut map = Payments { bench: Bench::new(), sent: Vec::new(), uncounted: Vec::new() };
     map.apply(Command::apply_map(&MapSpec::parse_file("payments.toml", undeclared).unwrap()));
     map.pay("a1", &[FRAUD]);
     map.apply(payments(&[]));
@@ -96,29 +95,6 @@ fn without_events_and_models_every_change_but_a_label_looks_up_again() {
     assert_eq!(map.update("a1", "SET loss = 5"), ["a1 blocked=false loss=5"]);
     assert_eq!(map.pay("a1", &[]), ["a1 blocked=false loss=5"]);
     assert_eq!(map.update("a1", "SET amount = 2"), ["a1 blocked=true loss=5"]);
-}
-
-#[test]
-fn every_change_of_a_column_that_a_window_has_read_is_reported() {
-    let of = |windows: &str, column: &str| windows.replace("over =", &format!("of = '{column}', over ="));
-    let mut map = Payments::new(&[ROLLING, &of(SALES, "amount"), &of(FRAUDS, "loss")]);
-    map.pay("a1", &[("amount", Scalar::Null)]);
-    map.pay("a1", &[("amount", Scalar::Null), ("time", at(-1))]);
-    assert_eq!(map.changed_inputs, [""; 0]);
-    for (update, reported) in [
-        ("amount = 1", "amount"),
-        ("amount = 1", ""),
-        ("amount = 2, shop = 'other'", "amount shop"),
-        ("amount = null", "amount"),
-        ("time = time - interval '1 second'", "time"),
-        ("loss = 1", ""),
-        ("loss = 2, is_fraud = true", ""),
-        ("loss = 3", "loss"),
-    ] {
-        map.changed_inputs.clear();
-        map.update("a1", &format!("SET {update}"));
-        assert_eq!(map.changed_inputs.join(" "), reported, "{update}");
-    }
 }
 
 #[test]
@@ -174,12 +150,10 @@ fn the_event_of_a_label_reads_columns_that_are_computed_from_written_ones() {
     let last = FRAUDS.replace("'count'", "'last', of = 'y'");
     let mut map = Payments::new(&[computed, ROLLING, &last]);
     map.write(map.payment("a1", PutMode::History, &[("time", at(-9)), FRAUD, ("is_fraud_at", at(-5))]));
-    assert_eq!(map.pay("b1", &[]), ["b1 frauds=11 n=0 x=10 y=11"]);
+    assert_eq!(map.pay("b1", &[("amount", Scalar::I64(2))]), ["b1 frauds=11 n=0 x=20 y=21"]);
     map.wait_until(500);
-    map.update("b1", "SET is_fraud = true, amount = 2");
+    map.update("b1", "SET is_fraud = true");
     assert_eq!(map.pay("c1", &[]), ["c1 frauds=21 n=0 x=10 y=11"]);
-    map.update("b1", "SET amount = 3");
-    assert_eq!(map.changed_inputs, ["amount"]);
 
     let of_feature = payments(&[&computed.replace("amount", "n"), ROLLING, &last]);
     assert!(Payments::new(&[]).refusal(&of_feature).contains("`n` is filled by the grid"));

@@ -18,6 +18,7 @@ mod reads;
 mod reasons;
 mod recompile;
 mod reversals;
+mod stored_events;
 mod turns;
 
 use std::sync::Arc;
@@ -31,7 +32,6 @@ use embergrid_base::{
 use super::bench::{self, Bench, WALL};
 use crate::{
     catalog::{Catalog, Command},
-    enrich::Incident,
     expr::{Scope, Update},
     partition::{Body, Effect, Exchange, Input, Limits, Op, Outcome, PutMode, Request, View},
     store::Record,
@@ -49,7 +49,11 @@ const BLOCKED: &str = "[[context.lookups]]\nname = 'blocked'\nmap = 'plain'\nkey
 
 /// The map `payments`, with these parts at the end of its schema file.
 pub(crate) fn payments(parts: &[&str]) -> Command {
-    let text = format!(
+    Command::apply_map(&MapSpec::parse_file("payments.toml", &payments_file(parts)).unwrap())
+}
+
+fn payments_file(parts: &[&str]) -> String {
+    format!(
         "format = 1
         map = 'payments'
         key = {{ name = 'id', type = 'i64', affinity = 'card' }}
@@ -64,8 +68,7 @@ pub(crate) fn payments(parts: &[&str]) -> Command {
         scores = [{{ name = 'risk', type = 'f32' }}, {{ name = 'decision', type = 'str' }}, {{ name = 'rule', type = 'str' }}, {{ name = 'why', type = 'str' }}]
         {}",
         parts.concat()
-    );
-    Command::apply_map(&MapSpec::parse_file("payments.toml", &text).unwrap())
+    )
 }
 
 /// So many milliseconds of the bench's clock.
@@ -85,8 +88,8 @@ pub(crate) struct Payments {
     bench: Bench,
     /// The messages that are on their way, oldest first.
     sent: Vec<Exchange>,
-    /// The inputs of windows that were reported as changed.
-    changed_inputs: Vec<String>,
+    /// The columns that replies have named as `uncounted`.
+    uncounted: Vec<String>,
 }
 
 impl Payments {
@@ -96,7 +99,7 @@ impl Payments {
 
     fn of(replicas: u64, limits: Limits, parts: &[&str]) -> Self {
         let mut map =
-            Payments { bench: Bench::of(replicas, limits), sent: Vec::new(), changed_inputs: Vec::new() };
+            Payments { bench: Bench::of(replicas, limits), sent: Vec::new(), uncounted: Vec::new() };
         map.apply(payments(parts));
         map.acknowledge();
         map
@@ -221,6 +224,7 @@ impl Payments {
                 None
             }
             Effect::Reply { answer: Ok(outcome), .. } => {
+                self.uncounted.extend_from_slice(outcome.uncounted());
                 let row = outcome.record.and_then(|record| self.shown(&record)).unwrap_or("answered".into());
                 Some(if outcome.unordered { row + " unordered" } else { row })
             }
@@ -234,10 +238,6 @@ impl Payments {
                 self.shown(&task.record)?,
                 task.revision
             )),
-            Effect::Incident(_, Incident::UndeclaredLabel(column)) => {
-                self.changed_inputs.push(column);
-                None
-            }
             Effect::Incident(_, incident) => Some(format!("{incident:?}")),
             _ => None,
         }

@@ -18,17 +18,15 @@ fn origin(map: &Payments, row: &str, feature: &str) -> Vec<Tag> {
 }
 
 #[test]
-fn a_copy_keeps_its_origin_until_it_is_read_again() {
+fn a_copy_keeps_its_origin_when_its_row_is_labelled() {
     let mut map = Payments::new(&[LAST_SHOP, FIRST_AMOUNT]);
     map.pay("a1", &[]);
     map.pay("b2", &[("shop", Scalar::Str("t"))]);
     map.pay("c3", &[]);
     assert_eq!(origin(&map, "a1", "first"), []);
 
-    map.pay("c3", &[("amount", Scalar::I64(2))]);
+    map.update("c3", "SET loss = 2");
     assert_eq!(origin(&map, "c3", "first"), [Tag::of("card", b"a"), Tag::of("shop", b"s")]);
-    map.update("c3", "SET shop = 't'");
-    assert_eq!(origin(&map, "c3", "first"), [Tag::of("card", b"b"), Tag::of("shop", b"t")]);
 }
 
 #[test]

@@ -12,7 +12,7 @@ fn history_is_neither_read_for_nor_scored_and_counts() {
     assert!(matches!(map.sent[..], [Exchange::Deliver(_)]));
     assert_eq!(map.settle(), ["a1 is_fraud=true is_fraud_at=-5 n=0 pending"]);
     assert!(!map.record("a1").unwrap().unscored(), "the replay asks for its scores");
-    assert_eq!(map.update("a1", "SET amount = 2"), ["a1 is_fraud=true is_fraud_at=-5 n=0 pending"]);
+    assert_eq!(map.update("a1", "SET loss = 2"), ["a1 is_fraud=true is_fraud_at=-5 loss=2 n=0 pending"]);
     assert_eq!(map.pay("b1", &[]), ["score 1"]);
     map.wait_until(5);
     assert_eq!(map.settle(), ["b1 frauds=1 n=0 sales=1"]);
@@ -51,7 +51,7 @@ fn a_pending_row_is_corrected_with_a_warning_and_sends_no_second_event() {
     assert_eq!(load(&[]), ["a1 n=0 pending"]);
     assert_eq!(load(&[other]), ["a1 n=0 pending"]);
     assert_eq!(load(&[other, ("time", at(-1))]), ["a1 n=0 pending"]);
-    assert_eq!(map.changed_inputs, ["shop", "time"]);
+    assert_eq!(map.uncounted, ["shop", "time"]);
     assert_eq!(map.pay("b1", &[]), ["b1 n=0 sales=1"]);
     assert_eq!(map.pay("c1", &[other]), ["c1 n=0 sales=0"]);
 }

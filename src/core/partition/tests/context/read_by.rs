@@ -13,11 +13,6 @@ fn to(shop: &str) -> [(&str, Scalar<'_>); 1] {
     [("shop", Scalar::Str(shop))]
 }
 
-fn is_missing(map: &Payments, row: &str) -> bool {
-    let (record, schema) = (map.record(row).unwrap(), map.schema());
-    RowRef::new(schema, record.value()).unwrap().lacks(schema.require("other").unwrap())
-}
-
 #[test]
 fn a_sender_sees_what_it_has_received() {
     let mut map = Payments::new(&[ROLLING, SALES, &section("shop", "card")]);
@@ -25,8 +20,6 @@ fn a_sender_sees_what_it_has_received() {
     assert_eq!(map.pay("b1", &to("m")), ["b1 n=0 other=0 sales=1"]);
     assert_eq!(map.pay("m1", &to("m")), ["m1 n=0 other=2 sales=2"], "a transfer does not count itself");
     assert_eq!(map.pay("m2", &[("shop", Scalar::Null)]), ["m2 n=1 other=3"]);
-    assert_eq!(map.update("m1", "SET shop = 'x'"), ["m1 n=0 other=2 sales=0"]);
-    assert_eq!(map.changed_inputs, ["shop"]);
 }
 
 #[test]
@@ -34,16 +27,4 @@ fn a_row_without_a_key_to_read_still_counts() {
     let mut map = Payments::new(&[ROLLING, &section("card", "shop")]);
     assert_eq!(map.pay("a1", &[("shop", Scalar::Null)]), ["a1 n=0"]);
     assert_eq!(map.pay("b1", &to("a")), ["b1 n=0 other=1"]);
-}
-
-#[test]
-fn another_key_is_read_again_and_is_missing_only_where_the_row_counts() {
-    let mut map = Payments::new(&[ROLLING, &section("card", "shop")]);
-    map.pay("a1", &to("x"));
-    map.pay("b1", &to("x"));
-    for (shop, count, counts_itself) in [("b", 1, false), ("x", 0, false), ("a", 1, true)] {
-        assert_eq!(map.update("a1", &format!("SET shop = '{shop}'")), [format!("a1 n=0 other={count}")]);
-        assert_eq!(is_missing(&map, "a1"), counts_itself, "{shop}");
-    }
-    assert_eq!(map.changed_inputs, NOTHING, "no window has counted the shop");
 }

@@ -1,6 +1,6 @@
 //! Rules 66 and 94: a label counts until it is taken back, and a reversal removes what was counted.
 
-use embergrid_base::row::{AS_LABELLED, label::MAX_CHANGES};
+use embergrid_base::row::label::MAX_CHANGES;
 
 use super::{
     labels::{FRAUD, assert_refused},
@@ -21,13 +21,13 @@ fn changes(times: &[i64]) -> String {
 
 impl Payments {
     /// The feature `frauds` for a payment at a shop and a time.
-    fn frauds(&mut self, shop: &str, ms: i64) -> f64 {
+    pub(super) fn frauds(&mut self, shop: &str, ms: i64) -> f64 {
         let row = format!("z{}", self.bench.core.end().seq.0);
         self.pay(&row, &[("shop", Scalar::Str(shop)), ("time", at(ms))]);
         self.stored(&row, "frauds", |value| value.as_f64().unwrap())
     }
 
-    fn stored<T>(&self, row: &str, column: &str, read: impl Fn(Scalar<'_>) -> T) -> T {
+    pub(super) fn stored<T>(&self, row: &str, column: &str, read: impl Fn(Scalar<'_>) -> T) -> T {
         let record = self.record(row).unwrap();
         read(
             RowRef::new(self.schema(), record.value()).unwrap().value(self.schema().require(column).unwrap()),
@@ -45,25 +45,18 @@ impl Payments {
 }
 
 #[test]
-fn a_label_counts_in_its_intervals_with_the_values_and_the_entity_of_each() {
+fn a_label_counts_in_each_of_its_intervals() {
     let mut map = losses();
     map.pay("a1", &[]);
-    let updates = [
-        "is_fraud = true, loss = 5",
-        "loss = 6",
-        "is_fraud = false, loss = 0, shop = 't'",
-        "is_fraud = true, loss = 7",
-        "is_fraud = null",
-    ];
+    let updates = ["is_fraud = true, loss = 5", "is_fraud = false", "is_fraud = true", "is_fraud = null"];
     for (step, update) in (1..).zip(updates) {
         map.wait_until(100 * step);
         map.update("a1", &format!("SET {update}"));
     }
-    assert_eq!([99, 100, 299, 300, 400].map(|ms| map.frauds("s", ms)), [0.0, 5.0, 5.0, 0.0, 0.0]);
-    assert_eq!([100, 399, 400, 499, 500].map(|ms| map.frauds("t", ms)), [0.0, 0.0, 7.0, 7.0, 0.0]);
-    assert_eq!(map.text_of("is_fraud_changes"), changes(&[100, 300, 400, 500]));
-    assert_eq!(map.text_of(AS_LABELLED), r#"{"is_fraud":[{"loss":5,"shop":"s"}]}"#);
-    assert_eq!(map.changed_inputs, ["loss", "shop"]);
+
+    let sums = [99, 100, 199, 200, 300, 399, 400].map(|ms| map.frauds("s", ms));
+    assert_eq!(sums, [0.0, 5.0, 5.0, 0.0, 5.0, 5.0, 0.0]);
+    assert_eq!(map.text_of("is_fraud_changes"), changes(&[100, 200, 300, 400]));
 }
 
 #[test]
@@ -151,16 +144,6 @@ fn the_last_change_that_is_allowed_is_a_reversal() {
 }
 
 #[test]
-fn an_erased_entity_is_not_remembered_and_loses_the_label() {
-    let mut map = Payments::new(&[ROLLING, FRAUDS]);
-    map.pay("a1", &[FRAUD]);
-    map.update("a1", "SET shop = 't'");
-    assert_eq!([map.frauds("s", 1), map.frauds("t", 1)], [1.0, 0.0]);
-    map.update("a1", "SET shop = null");
-    assert_eq!((map.frauds("s", 1), map.text_of(AS_LABELLED)), (0.0, String::new()));
-}
-
-#[test]
 fn corrected_history_corrects_what_a_label_counts() {
     let mut map = losses();
     for loss in [5, 6] {
@@ -202,19 +185,6 @@ fn a_value_that_reversals_have_left_unknown_is_reported_as_missed() {
     );
     map.wait_until(20);
     assert_eq!(map.pay("d1", &[]), ["d1 frauds=2 latest=11 n=0"]);
-}
-
-#[test]
-fn a_number_that_a_job_erases_is_not_remembered() {
-    for (update, former, counted) in [
-        ("SET loss = null", "", 0.0),
-        ("SET loss = null, is_fraud = false", r#"{"is_fraud":[{"loss":5}]}"#, 5.0),
-    ] {
-        let mut map = losses();
-        map.pay("a1", &[FRAUD, ("loss", Scalar::I64(5))]);
-        map.run_job(update, false);
-        assert_eq!((&*map.text_of(AS_LABELLED), map.frauds("s", 1)), (former, counted));
-    }
 }
 
 #[test]
@@ -267,7 +237,7 @@ fn a_put_that_contradicts_the_label_leaves_it_counted() {
     let mut map = Payments::new(&[ROLLING, FRAUDS]);
     let labelled = map.pay("a1", &[FRAUD, ("is_fraud_at", at(10))]);
     assert_eq!(map.pay("a1", &[NO_FRAUD, ("is_fraud_at", at(9))]), [IGNORED, labelled[0].as_str()]);
-    assert_eq!(map.pay("a1", &[("time", at(10))]), [IGNORED, labelled[0].as_str()]);
+    assert_eq!(map.pay("a1", &[("time", at(10))]), labelled);
     assert!(map.stored("a1", "time", |time| time == at(0)));
     assert_eq!(map.frauds("s", 10), 1.0);
 }
@@ -284,10 +254,10 @@ fn a_put_that_contradicts_itself_is_refused_over_a_stored_row() {
 
 #[test]
 fn a_put_that_agrees_with_a_reversal_writes_the_labels_without_times() {
-    let mut map = losses();
+    let mut map = Payments::new(&[ROLLING, FRAUDS]);
     map.pay("a1", &[FRAUD, ("loss", Scalar::I64(5))]);
     map.update("a1", "SET is_fraud = false");
     map.report(PutMode::Always, &[NO_FRAUD, ("loss", Scalar::I64(0))]);
     assert!(map.stored("a1", "loss", |loss| loss == Scalar::I64(0)));
-    assert_eq!([1, 2].map(|ms| map.frauds("s", ms)), [5.0, 0.0]);
+    assert_eq!([1, 2].map(|ms| map.frauds("s", ms)), [1.0, 0.0]);
 }

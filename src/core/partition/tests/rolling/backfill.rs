@@ -45,7 +45,7 @@ fn an_added_feature_is_computed_from_the_rows_that_are_left() {
     let mut map = extended();
     assert_eq!(map.pay("a3", 0), ["a3 n=2 sum=null"]);
     map.request(remove("a2"));
-    map.request(map.payment("a1", 0, 5.0));
+    map.correct("a1", 0, 5.0);
     let version = map.record("a3").row_version();
     map.backfill();
     assert_eq!([map.row("a1"), map.row("a3")], ["a1 n=0 sum=0", "a3 n=2 sum=5"]);
@@ -148,19 +148,14 @@ fn a_backfill_waits_for_events_from_before_the_feature() {
 }
 
 #[test]
-fn a_row_under_a_write_is_filled_later_and_one_that_was_recreated_is_left_alone() {
+fn a_row_that_was_recreated_during_a_replay_is_left_alone() {
     let mut map = extended();
     map.run(Seed);
-    let mut replay = map.begin_backfill(Replay);
+    let replay = map.begin_backfill(Replay);
     map.request(remove("a1"));
     map.pay("a1", -5_000);
-    let mut map = map.bound();
-    map.pay("a2", 7);
-    assert!(map.holds_up(&mut replay));
-    map.score(1, Ok(0.2));
     map.finish(replay);
-    assert_eq!([map.row("a1"), map.row("a2")], ["a1 n=null sum=null", "a2 n=1 sum=1 by 1"]);
-    assert_eq!(map.integer("a2", "time"), Some(WALL + 7));
+    assert_eq!([map.row("a1"), map.row("a2")], ["a1 n=null sum=null", "a2 n=1 sum=1"]);
 }
 
 #[test]
@@ -262,8 +257,6 @@ fn a_backfill_voids_the_scores_that_were_computed_without_its_feature() {
     map.score(3, Ok(0.3));
     assert_eq!(map.pay("a2", 0), ["a2 n=1 sum=1 by 2"]);
     assert_eq!(map.pay("a1", 0), ["a1 n=0 sum=0 by 1"]);
-    let correction = map.payment("a1", 0, 9.0);
-    assert_eq!(map.request(correction), ["score 4: a1 n=0 sum=0"], "version 1 has read the amount");
 }
 
 #[test]

@@ -16,14 +16,13 @@ fn an_event_counts_the_earlier_ones_of_its_entity_in_a_half_open_window() {
 }
 
 #[test]
-fn an_overwrite_and_an_update_keep_the_features_and_do_not_count() {
+fn a_repeat_and_a_correction_keep_the_features_and_do_not_count() {
     let mut map = Payments::of(1, &rolling(&[COUNT, SUM]));
     map.pay("a1", 0);
     map.pay("a2", 1);
     let first = map.record("a1").row_version();
-    assert_eq!(map.request(map.payment("a1", 5, 70.0)), ["a1 n=0 sum=0"]);
-    let update = Update::parse("SET amount = amount + n", &Scope::feature(map.schema(), None)).unwrap();
-    assert_eq!(map.request(about("a2", Op::Update(Arc::new(update)))), ["a2 n=1 sum=1"]);
+    assert_eq!(map.pay("a1", 5), ["a1 n=0 sum=0"]);
+    assert_eq!(map.correct("a2", 1, 70.0), ["a2 n=1 sum=1"]);
     assert_eq!(map.pay("a3", 9), ["a3 n=2 sum=2"]);
     assert_eq!(map.integer("a1", CREATED), Some(first.0 as i64));
 }
@@ -106,18 +105,12 @@ fn an_event_from_the_future_is_refused_or_taken_as_now() {
 }
 
 #[test]
-fn no_overwrite_or_update_moves_a_row_into_the_future() {
+fn no_correction_moves_a_row_into_the_future() {
     let mut map = Payments::new();
-    let postpone = |map: &Payments| {
-        let update = Update::parse("SET time = time + INTERVAL '1 day'", &Scope::feature(map.schema(), None));
-        about("a1", Op::Update(Arc::new(update.unwrap())))
-    };
     map.pay("a1", -5);
-    assert_eq!(map.pay("a1", 60_001), ["invalid"]);
-    assert_eq!(map.request(postpone(&map)), ["invalid"]);
+    assert_eq!(map.correct("a1", 60_001, 1.0), ["invalid"]);
     map.apply(payments(&(rolling(&[COUNT]) + "future = 'now'")));
-    assert_eq!(map.pay("a1", 60_001), ["a1 n=0"]);
-    assert_eq!(map.request(postpone(&map)), ["a1 n=0"]);
+    assert_eq!(map.correct("a1", 60_001, 1.0), ["a1 n=0"]);
     assert_eq!(map.integer("a1", "time"), Some(WALL - 5));
 }
 
@@ -206,7 +199,8 @@ fn a_patch_creates_no_row_and_keeps_features_and_expiry() {
     let before = map.record("a2");
     let Op::Put { value, .. } = map.payment("a2", 9, 7.0).op else { unreachable!() };
     let patcher = embergrid_base::row::Patcher::new(Arc::new(map.schema().clone())).unwrap();
-    let (_, patch) = patcher.patch(Key::from(2), &[2], value.into()).unwrap();
+    let (_, mut patch) = patcher.patch(Key::from(2), &[2], value.into()).unwrap();
+    patch.corrects = true;
     assert_eq!(map.request(about("a3", Op::Patch(patch.clone()))), ["not applied"]);
     map.request(about("a2", Op::Patch(patch)));
     assert_eq!(["amount", "time", "n"].map(|column| map.integer("a2", column)), [7, WALL, 1].map(Some));

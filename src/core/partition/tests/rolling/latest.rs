@@ -97,11 +97,11 @@ fn a_latest_row_follows_its_own_event_and_outlives_it() {
     map.score(2, Ok(0.5));
     map.score(1, Ok(0.25));
     assert_eq!(map.card("a"), "0: 1 0.5 false");
-    map.request(map.payment("a1", 5, 7.0));
-    assert_eq!(map.card("a"), "0: 1 0.5 false", "an overwrite is no event");
-    map.request(map.payment("a2", 0, 8.0));
+    map.correct("a1", 5, 7.0);
+    assert_eq!(map.card("a"), "0: 1 0.5 false", "a correction is no event");
+    map.correct("a2", 0, 8.0);
     map.request(remove("a2"));
-    assert_eq!(map.card("a"), "0: 8 null false");
+    assert_eq!(map.card("a"), "0: 8 0.5 false");
 }
 
 #[test]
@@ -111,7 +111,7 @@ fn a_silence_is_flagged_once_and_only_a_newer_event_ends_it() {
     map.pass_until(600);
     map.pay("a2", 600);
     map.pass_until(1_599);
-    map.request(map.payment("a2", 600, 2.0));
+    map.correct("a2", 600, 2.0);
     assert_eq!(map.card("a"), "600: 2 null false");
     map.pass_until(1_600);
     assert_eq!((map.card("a").as_str(), map.latest_changes()), ("600: 2 null true", 4));
@@ -119,7 +119,7 @@ fn a_silence_is_flagged_once_and_only_a_newer_event_ends_it() {
     map.pay("a3", 599);
     map.pass_until(5_000);
     assert_eq!(map.latest_changes(), 4);
-    map.request(map.payment("a2", 600, 3.0));
+    map.correct("a2", 600, 3.0);
     assert_eq!(map.card("a"), "600: 3 null true");
     map.pay("a4", 5_000);
     assert_eq!(map.card("a"), "5000: 1 null false");

@@ -161,6 +161,11 @@ impl Payments {
         self.request(self.payment(row, ms, 1.0))
     }
 
+    /// Corrects a stored payment, by loading it as history.
+    fn correct(&mut self, row: &str, ms: i64, amount: f64) -> Vec<String> {
+        self.request(with_mode(PutMode::History, self.payment(row, ms, amount)))
+    }
+
     /// The result of the `nonce`-th score request.
     fn score(&mut self, nonce: u64, result: Result<f32>) -> Vec<String> {
         let column = self.schema().require("risk").unwrap();

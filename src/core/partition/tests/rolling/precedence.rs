@@ -42,14 +42,3 @@ fn a_refusal_holds_up_the_next_write_only_if_a_retry_may_succeed() {
     map.input(Input::Full(Arc::default()));
     assert_eq!(chained(&mut map, "a4", 0, [3, 0]), ["conflict"]);
 }
-
-#[test]
-fn a_write_that_starts_over_at_a_cut_over_keeps_its_place_in_the_chain() {
-    let mut map = Payments::new();
-    map.pay("a2", 0);
-    assert_eq!(chained(&mut map, "a1", 0, [0, 1]), ["a1 n=1"]);
-    let mut map = map.bound();
-    assert_eq!(chained(&mut map, "a2", 0, [1, 2]), ["score 1: a2 n=0"]);
-    map.bench.deploy(2);
-    assert_eq!(map.cut_over(), ["score 2: a2 n=0"]);
-}

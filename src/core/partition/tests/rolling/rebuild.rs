@@ -26,7 +26,7 @@ fn the_named_entities_count_their_rows_as_they_are_and_one_without_rows_goes() {
     let mut map = Payments::of(1, &rolling(&[COUNT, SUM]));
     for row in ["a1", "b1", "c1"] {
         map.pay(row, 0);
-        map.request(map.payment(row, 0, 5.0));
+        map.correct(row, 0, 5.0);
     }
     map.request(remove("c1"));
     map.rebuild(&["a", "c"], false);
@@ -61,10 +61,11 @@ fn a_pass_starts_over_when_its_journal_is_full() {
 #[test]
 fn an_outlier_stays_one_and_a_corrected_date_makes_no_event_late() {
     let mut map = Payments::of(1, &(rolling(&[COUNT]) + "future = 'now'"));
-    for (row, ms) in [("a1", -DAY_MS), ("a2", DAY_MS), ("b1", 0), ("b2", 0), ("b1", -DAY_MS), ("b2", -DAY_MS)]
-    {
+    for (row, ms) in [("a1", -DAY_MS), ("a2", DAY_MS), ("b1", 0), ("b2", 0)] {
         map.pay(row, ms);
     }
+    map.correct("b1", -DAY_MS, 1.0);
+    map.correct("b2", -DAY_MS, 1.0);
     map.rebuild(&[], false);
     assert_eq!([map.pay("a3", -DAY_MS), map.pay("b3", -DAY_MS)].concat(), ["a3 n=1", "b3 n=2"]);
 }
@@ -105,7 +106,7 @@ fn an_entity_that_is_forgotten_meanwhile_stays_so_and_the_pass_goes_on() {
 fn a_row_that_gives_no_event_any_more_takes_force() {
     let mut map = Payments::of(1, &rolling(&[&SUM.replace("amount", "cast(amount as bigint)")]));
     map.pay("a1", 0);
-    map.request(map.payment("a1", 0, 1e300));
+    map.correct("a1", 0, 1e300);
     assert!(map.rebuild(&[], false).failure.unwrap().contains("--force"));
     assert_eq!(map.pay("a2", 0), ["a2 sum=1"]);
     assert_eq!(map.rebuild(&[], true).tally.refused, 1);

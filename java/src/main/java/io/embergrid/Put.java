@@ -94,7 +94,7 @@ public final class Put {
         return answer.path("too_late").asBoolean();
     }
 
-    /** {@return whether the row replaced one in a map with rolling features: it is no new event, and keeps its first features} */
+    /** {@return whether the event was stored already: it keeps its features, scores and decisions, and is not counted again} */
     public boolean overwrote() {
         return answer.path("overwrote").asBoolean();
     }
@@ -104,7 +104,7 @@ public final class Put {
         return answer.path("missed").asBoolean();
     }
 
-    /** {@return the columns that the write has changed after a window read them; none without the grant {@code read}} */
+    /** {@return the columns that a row of history has corrected after a window counted them; none without the grant {@code read}} */
     public List<String> uncounted() {
         return Json.list(answer.path("uncounted"), JsonNode::asText);
     }

@@ -76,11 +76,6 @@ public final class Row {
         return Json.list(stored.path("unscored"), Unscored::read);
     }
 
-    /** {@return for the result of a SQL update, the columns of {@link Put#uncounted}} */
-    public List<String> uncounted() {
-        return Json.list(stored.path("uncounted"), JsonNode::asText);
-    }
-
     /** {@return for the result of a SQL update, the columns of {@link Put#ignored}} */
     public List<String> ignored() {
         return Json.list(stored.path("ignored"), JsonNode::asText);

@@ -156,11 +156,14 @@ class ScoringTest extends ProxiedTest {
     }
 
     @Test
-    void aWriteNamesTheColumnsThatItChangesAfterAWindowReadThem() {
+    void anEventIsWrittenOnce() {
         GridMap visits = grid.map(node.createMap(EVENTS + CONTEXT));
-        assertEquals(List.of(), visits.put(ONE, new Visit("card", 1, NOW)).uncounted());
-        assertEquals(List.of("shop"), visits.put(ONE, new Visit("card", 2, NOW)).uncounted());
-        assertEquals(List.of("shop"), visits.executeOnKey(ONE.withAffinity("card"), "SET shop = 3").uncounted());
+        visits.put(ONE, new Visit("card", 1, NOW));
+        assertTrue(visits.put(ONE, new Visit("card", 1, NOW.plusSeconds(1))).overwrote());
+
+        var error = assertThrows(EmbergridException.class, () -> visits.put(ONE, new Visit("card", 2, NOW)));
+        assertTrue(error.getMessage().contains("`shop`"), error.getMessage());
+        assertHint("label = true", error);
     }
 
     @Test

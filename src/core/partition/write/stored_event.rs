@@ -1,0 +1,174 @@
+//! A write over a stored event (protocol rule 28).
+//!
+//! The first write of a key fixes its row, because windows have counted that row and a client has acted on its decision. So a
+//! later write is compared with the stored row, column by column:
+//!
+//! | column | a different value is |
+//! |---|---|
+//! | a label | taken |
+//! | a label such as `loss`, once a window with `on` has aggregated it | treated like that of a fixed column |
+//! | a column that was added to the map after the row was stored | taken, once |
+//! | the event time, in a client's put | ignored, because a retry may read its clock again |
+//! | any other | taken by a correction, counted for a source, and otherwise a `conflict` |
+//!
+//! Features, lookups, scores and decisions stay in every case.
+
+use embergrid_base::{
+    mutant::Mutant,
+    row::{CORRECTED, Editor, RowRef, Scalar},
+    types::{Error, Result, Timestamp},
+};
+
+use super::{
+    action::Lifetime,
+    operation::{Operation, Write},
+    policy::Issuer,
+};
+use crate::partition::{MapView, Op, primary::log_writer::LogWriter, view::redaction::EVENT_IS_STORED};
+
+/// The columns in which a write differs from a stored event, other than those that any write may set.
+#[derive(Debug, Default)]
+struct Differences {
+    /// The fixed columns that have other values.
+    fixed: Vec<usize>,
+    /// The labels that have other values after a window has aggregated them, each with the `on` label of that window.
+    counted_labels: Vec<(usize, usize)>,
+    /// The columns about which the write says nothing, so that they keep their stored values.
+    unstated: Vec<usize>,
+}
+
+impl Differences {
+    fn of(op: &Operation, map: &MapView, stored: RowRef<'_>, written: RowRef<'_>) -> Self {
+        let is_put = matches!(op.request.op, Op::Put { .. });
+        let is_client_put = is_put && op.issuer == Issuer::Client;
+        let mut differences = Differences::default();
+
+        for column in 0..stored.schema().data_columns() {
+            // A put has a null for every label that its writer does not know.
+            let is_omitted = is_put && written.is_null(column);
+
+            if let Some(enricher) = &map.enricher
+                && enricher.labels.contains(column)
+            {
+                if !is_omitted
+                    && stored.differs(&written, column)
+                    && let Some(on) = enricher.label_that_fixes(stored, column)
+                {
+                    differences.counted_labels.push((column, on.value));
+                }
+            } else if written.lacks(column) {
+                differences.unstated.push(column);
+            } else if stored.lacks(column) {
+                // A client that predates the column sends a null there, which must not use up the one chance to fill it.
+                if is_client_put && is_omitted {
+                    differences.unstated.push(column);
+                }
+            } else if stored.differs(&written, column) {
+                if is_client_put && !op.policy.corrects && map.time_column == Some(column) {
+                    differences.unstated.push(column);
+                } else {
+                    differences.fixed.push(column);
+                }
+            }
+        }
+
+        differences
+    }
+}
+
+/// Reduces a write over a stored event to the changes that it may make. Returns whether it corrects the event.
+///
+/// # Errors
+/// `conflict` if a client or a job changes a fixed column without being a correction, or asks for new scores. `invalid` if a
+/// correction dates the event in the future.
+pub(super) fn keep_fixed_columns(op: &Operation, write: &mut Write, log: &LogWriter<'_>) -> Result<bool> {
+    let map = &*write.map;
+    let (Some(schema), Some(old)) = (map.map.schema(), &write.old) else { return Ok(false) };
+    if !op.policy.keeps_scores {
+        return Err(Error::conflict("the event is stored already, and is not scored a second time")
+            .hint("`embergrid job score` renews the scores that no decision rests on; a dry run shows what the event would get now"));
+    }
+
+    let stored = RowRef::trusted(schema, old.value())?;
+    let written = RowRef::trusted(schema, &write.value)?;
+    let Differences { mut fixed, counted_labels, unstated: mut kept } =
+        Differences::of(op, map, stored, written);
+    let name = |column: usize| &schema.columns()[column].name;
+    let mut corrected = Vec::new();
+
+    if op.policy.corrects || Mutant::RewritesEvents.is_on() {
+        // With `future = "now"`, the stored time has replaced one in the future. Loading that row again corrects nothing.
+        if let Some(plan) = &map.rolling
+            && fixed.contains(&plan.time)
+        {
+            let stated = plan.stated_time(written);
+            if plan.event_time(stated, known_time(log)?)? != stated {
+                fixed.retain(|column| *column != plan.time);
+                kept.push(plan.time);
+            }
+        }
+        corrected.extend(fixed);
+        corrected.extend(counted_labels.iter().map(|(column, _)| *column));
+    } else if matches!(op.issuer, Issuer::Source(_)) {
+        // The origin has changed its row whatever the grid answers, and its labels must still arrive.
+        fixed.extend(counted_labels.iter().map(|(column, _)| *column));
+        write.differing_column = fixed.first().copied();
+        kept.extend(fixed);
+    } else if let Some(column) = fixed.first() {
+        return Err(fixed_column_error(name(*column)));
+    } else {
+        for (column, on) in counted_labels {
+            // A put needs no grant `read`, and an error would tell its writer that the label `on` is true.
+            if !matches!(op.request.op, Op::Put { .. }) {
+                return Err(counted_label_error(name(column), name(on)));
+            }
+            write.ignored.push(name(column).clone());
+            kept.push(column);
+        }
+    }
+
+    let mut editor = Editor::new(schema, &write.value)?;
+    editor.copy(stored, kept)?;
+    write.value = editor.finish()?.into();
+
+    // Like an update, the write does not extend the life of the row.
+    let (Lifetime::New(_, mark) | Lifetime::Kept(_, mark)) = write.lifetime;
+    write.lifetime = Lifetime::Kept(old.expires_at(), mark.or(old.source_mark()));
+
+    let read_by_windows = corrected.iter().filter(|column| map.window_inputs.contains(column));
+    let uncounted: Vec<String> = read_by_windows.map(|column| name(*column).clone()).collect();
+    if !uncounted.is_empty() {
+        write.uncounted = Some(uncounted.into());
+    }
+    Ok(!corrected.is_empty())
+}
+
+/// Stores the present time in the column [`CORRECTED`].
+pub(super) fn mark_corrected(write: &mut Write, log: &LogWriter<'_>) -> Result<()> {
+    let Some(schema) = write.map.map.schema() else { return Ok(()) };
+
+    let mut editor = Editor::new(schema, &write.value)?;
+    editor.set(schema.require(CORRECTED)?, Scalar::Timestamp(known_time(log)?))?;
+    write.value = editor.finish()?.into();
+    Ok(())
+}
+
+/// The partition's time. Fails with `unavailable` while the node does not know the cluster's time.
+fn known_time(log: &LogWriter<'_>) -> Result<Timestamp> {
+    log.env.now.wall.known()?;
+    Ok(log.partition_time())
+}
+
+fn fixed_column_error(column: &str) -> Error {
+    Error::conflict(format!("{EVENT_IS_STORED} in the column `{column}`")).hint(
+        "an event is written once: keep what you learn later in a column with `label = true`, or write the amendment as an \
+         event with a key of its own, such as `order-17/2`; if the stored value is wrong, use `embergrid map correct`",
+    )
+}
+
+fn counted_label_error(column: &str, on: &str) -> Error {
+    Error::conflict(format!("the label `{column}` is fixed, because windows have counted it when `{on}` turned true"))
+        .hint(format!(
+            "write `{column}` before `{on}` or together with it; if the stored value is wrong, use `embergrid map correct`"
+        ))
+}
