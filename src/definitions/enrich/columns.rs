@@ -62,7 +62,7 @@ pub fn with_columns(
 /// The schema of an event map, with the column that marks corrected rows.
 ///
 /// # Errors
-/// `invalid` if the schema has no room for another column.
+/// `invalid` if the schema has too many columns.
 pub fn with_event_columns(schema: &Schema) -> Result<Schema> {
     extended(schema, vec![Column::derived(CORRECTED, Kind::Timestamp)])
 }
