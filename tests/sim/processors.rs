@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use embergrid_base::types::{Digest, Error};
-use embergrid_core::catalog::{Blob, Command, Invocation, Job, JobTask, NewJob, RowUpdate};
+use embergrid_core::catalog::{Blob, Command, Invocation, Job, JobTask, NewJob, RowUpdate, UpdateMode};
 use embergrid_core::partition::{ProcessorOutput, ProcessorTask, RowEdit, View};
 
 use crate::{chain, grid};
@@ -51,20 +51,10 @@ pub(crate) fn start_job(map: &str, step: i64, is_sql: bool) -> Command {
         false => RowUpdate::Invoke(call(&step.to_string())),
     };
     let condition = Some(format!("amount < {SELECTED_BELOW}"));
+    let mode = if decides_again(step) { UpdateMode::DecideAgain } else { UpdateMode::Plain };
     Command::StartJob(NewJob {
         condition,
-        ..NewJob::new(
-            map,
-            JobTask::Update {
-                update,
-                mode: if decides_again(step) {
-                    embergrid_core::catalog::UpdateMode::DecideAgain
-                } else {
-                    embergrid_core::catalog::UpdateMode::Plain
-                },
-            },
-            Default::default(),
-        )
+        ..NewJob::new(map, JobTask::Update { update, mode }, Default::default())
     })
 }
 

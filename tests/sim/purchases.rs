@@ -71,7 +71,7 @@ impl Series {
         let Series { columns: [count, sum, named], entity, is_added, .. } = self;
         // A condition, though always true, keeps it from sharing the events of an older series.
         let window = match (self.is_of_labels, is_added) {
-            // A reversal changes `loss`, so it has to use the value that was counted.
+            // The condition makes `loss` a label that is fixed once `is_fraud` has turned true.
             (true, _) => "over = '1h', where = 'loss > 0'",
             (false, true) => "over = '1h', where = 'amount >= 0'",
             (false, false) => "over = '1h'",

@@ -98,7 +98,7 @@ impl Shop {
         self.recent.get_mut(index as usize)
     }
 
-    /// Sets a label, perhaps again, or takes it back.
+    /// Sets a label, perhaps again, or takes it back. A few reversals also try to change the loss that the label has fixed.
     fn label(&mut self, desk: &mut Desk<'_>, schema: &Arc<Schema>) -> Option<(Key, Op)> {
         let again = self.labelled.take().filter(|_| desk.dice.percent(50));
         let key = again.or_else(|| Some(self.any(desk)?.0.clone()))?;
@@ -108,15 +108,16 @@ impl Shop {
         let (is_fraud, loss) = (desk.dice.percent(60), schema.column("loss")?);
         values.set(column, Scalar::Bool(is_fraud)).unwrap();
         values.set(loss, Scalar::I64(is_fraud.into())).unwrap();
-        let (key, patch) = patcher.patch(key, &[column, loss], values.finish().unwrap()).unwrap();
+        let assigned = if is_fraud || desk.dice.percent(15) { &[column, loss][..] } else { &[column] };
+        let (key, patch) = patcher.patch(key, assigned, values.finish().unwrap()).unwrap();
         Some((key, Op::Patch(patch)))
     }
 
-    /// A purchase without its label, perhaps with another amount or customer. It is repeated once at most: where its row was lost it is a new
-    /// event, and a digit holds no more than 3.
+    /// A purchase without its label, perhaps with another amount or customer, which is a conflict. It is repeated once at most: where
+    /// its row was lost it is a new event, and a digit holds no more than 3.
     fn repeat(&mut self, desk: &mut Desk<'_>) -> Option<(Key, Purchase)> {
         let (key, first, is_repeated) = self.any(desk)?;
-        let amount = first.amount + desk.dice.below(2) as i64;
+        let amount = first.amount + i64::from(desk.dice.percent(25));
         let customer =
             if desk.dice.percent(30) { Some(desk.dice.below(CUSTOMERS) as i64) } else { first.customer };
         (!std::mem::replace(is_repeated, true))

@@ -1,5 +1,5 @@
-//! Payment terminals: bursts of events of one card, at times that are equal, late, too late or in the future; corrections
-//! and removals; dry runs and reads of features.
+//! Payment terminals: bursts of events of one card, at times that are equal, late, too late or in the future; repeats,
+//! amendments that must conflict, and removals; dry runs and reads of features.
 
 use embergrid_base::types::{Error, Key, KeyRef, Timestamp};
 use embergrid_core::catalog::MapKind;
@@ -25,6 +25,8 @@ pub(super) struct Terminal {
     /// The card of the present burst, and how many operations are left of it.
     slot: u64,
     left: u64,
+    /// The id and the payment of the last operation.
+    last: Option<(i64, Payment)>,
 }
 
 impl Work for Terminal {
@@ -36,15 +38,23 @@ impl Work for Terminal {
         }
         self.left -= 1;
         let card = oracles.turns.key(self.slot, OPS_A_CARD);
-        let id = KeyRef::I64(dice.below(KEYS_A_CARD) as i64);
-        let key = Key::new(id, Some(card.to_string().as_bytes())).unwrap();
+        // A repeat states another time, as a retry would that reads its clock again.
+        let repeated = self.last.filter(|(_, payment)| payment.card == card && dice.percent(12));
+        let id = repeated.map_or_else(|| dice.below(KEYS_A_CARD) as i64, |(id, _)| id);
+        let key = Key::new(KeyRef::I64(id), Some(card.to_string().as_bytes())).unwrap();
         // Its clock is set by the partition's.
         let now = oracles.of(oracles.partition_of(&key)).timeline().entries.last()?.time;
         let now = now.known().unwrap_or(clock::elapsed(span_us.0));
-        let tip = dice.percent(80).then(|| dice.below(8) as i64);
-        // Some corrections leave the amount as it is.
-        let amount = (dice.below(1_000) as i64).max(250);
-        let payment = Payment { amount, card, time: time(dice, now), tip };
+        let time = time(dice, now);
+        let payment = match repeated {
+            Some((_, payment)) => Payment { time, ..payment },
+            None => {
+                let tip = dice.percent(80).then(|| dice.below(8) as i64);
+                Payment { amount: dice.below(1_000) as i64, card, time, tip }
+            }
+        };
+        self.last = Some((id, payment));
+
         let map = grid::map_id(view, payments::MAP);
         // It never hears of the features that are added.
         let MapKind::Feature { schemas } = &view.maps[&map].map.kind else { return None };

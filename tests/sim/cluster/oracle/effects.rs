@@ -5,7 +5,7 @@ use embergrid_base::types::{Class, Error, MapId, RowVersion, Timestamp};
 use embergrid_core::partition::{Answer, Change, Entry, Op, Outcome, Request, Ttl, WindowChange};
 use embergrid_core::store::Record;
 
-use super::{Timeline, Verdict, ensure, processors, sources};
+use super::{Timeline, Verdict, ensure, processors, sources, stored_events};
 use crate::asked::{condition, holds, old_is};
 use crate::cluster::draft::KEY_WINDOW_MS;
 use crate::{grid, processors::TRAP, readings};
@@ -14,6 +14,10 @@ use crate::{grid, processors::TRAP, readings};
 pub(super) fn explained(of: &Timeline, request: &Request, answer: &Answer, entry: &Entry) -> Verdict {
     let before = of.rows.get(&(request.map, request.key.packed().to_vec()));
     let wrong = |what: &str| format!("{what}: {request:?} over {before:?} became {entry:?}");
+    if stored_events::is_met(of, request) {
+        return stored_events::check(of, request, answer, entry).map_err(|broken| wrong(&broken));
+    }
+
     let outcome = match answer {
         Ok(outcome) => outcome,
         Err(error) => {
@@ -44,11 +48,8 @@ pub(super) fn explained(of: &Timeline, request: &Request, answer: &Answer, entry
             ensure(new.expires_at() == expires_at(*ttl), || wrong("the expiry"))?;
             ensure(is_written(request, entry, outcome, new), || wrong("the version"))
         }
-        (Op::Update(_) | Op::Patch(_), [Change::Put { new, .. }]) => {
-            // Patches set labels, and leave the amount alone.
-            let step = i64::from(matches!(request.op, Op::Update(_)));
-            let raised =
-                before.is_some_and(|old| amount(of, request, new) == amount(of, request, old) + step);
+        (Op::Update(_), [Change::Put { new, .. }]) => {
+            let raised = before.is_some_and(|old| amount(of, request, new) == amount(of, request, old) + 1);
             ensure(raised, || wrong("another row"))?;
             let expiry = before.and_then(Record::expires_at);
             ensure(new.expires_at() == expiry, || wrong("the expiry"))?;
@@ -91,10 +92,6 @@ fn may_refuse(
         Class::Conflict => !condition(&request.op, before),
         Class::NotFound => matches!(request.op, Op::Update(_)) && before.is_none(),
         Class::Invalid if matches!(&request.op, Op::Invoke(call) if call.argument == TRAP) => true,
-        // The label of a pending row needs a time.
-        Class::Invalid if matches!(request.op, Op::Patch(_)) => {
-            before.is_some_and(|row| of.is_pending(request.map, row))
-        }
         Class::Invalid => of.is_payments(request.map) && of.ledger.refuses(&request.op, entry),
         // There was no score.
         Class::Deadline => is_write && strict,

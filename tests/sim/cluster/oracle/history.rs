@@ -11,7 +11,7 @@ use embergrid_core::store::Record;
 use super::recoveries::OfferedLog;
 use super::{
     Verdict, chain, cutover, decisions, effects, ensure, latest, once, processors, reasons, rolling, scores,
-    sources,
+    sources, stored_events,
 };
 use crate::{payments, purchases, readings};
 
@@ -234,6 +234,7 @@ impl Timeline {
             });
         let said = chain::check(self, change)
             .or_else(|| decisions::check_job(self, change, entry))
+            .or_else(|| stored_events::check_scores(self, change))
             .unwrap_or_else(|| self.check_scores(overwrite.as_ref().unwrap_or(change), may_score));
         said.map_err(|broken| format!("{broken}: {entry:?}"))?;
         self.scored_late += u64::from(matches!(change, Change::Scored { .. }) && may_score);

@@ -37,6 +37,7 @@ pub(crate) mod silence;
 pub(crate) mod sinks;
 pub(crate) mod sources;
 pub(crate) mod steps;
+mod stored_events;
 pub(crate) mod time;
 
 use std::collections::{BTreeMap, BTreeSet};

@@ -12,8 +12,7 @@ use super::{Timeline, Verdict, ensure, rollouts};
 use crate::asked::{is_scored, keeps_lineage};
 use crate::{grid, payments, purchases, readings};
 
-/// Checks a write that leaves the input of a score alone; none for any other change. Of the two columns that the model of
-/// payments reads, no write changes the rolling feature.
+/// Checks a write that leaves the input of a score alone; none for any other change.
 pub(super) fn check_kept(of: &Timeline, change: &Change) -> Option<Verdict> {
     let Change::Put { map, old: Some(old), new } = change else { return None };
     let [before, after] =

@@ -1,7 +1,7 @@
 //! Runs with context: what its oracle is shown of the nodes, and the end of a storm at the memory limit.
 
 use embergrid_base::types::{Class, Error, NodeId, PartitionId};
-use embergrid_core::partition::{Exchange, Outcome};
+use embergrid_core::partition::{Exchange, Origin, Outcome};
 use embergrid_core::worker::Envelope;
 
 use super::super::oracle::{Verdict, ensure};
@@ -29,13 +29,15 @@ impl World {
     pub(super) fn check_reply(
         &mut self,
         node: NodeId,
+        origin: Origin,
         answer: &Result<Outcome, Error>,
         is_early: bool,
     ) -> Verdict {
         let process = self.machines[node.0 as usize - 1].process.as_ref();
         let generation = |partition| Some(process?.core(partition)?.configuration().generation);
+        let id = self.owing.find(origin.tag).and_then(|owed| owed.about).map(|(_, id)| id);
         match answer {
-            Ok(outcome) => self.oracles.note_reply(outcome, generation, is_early, self.now_us),
+            Ok(outcome) => self.oracles.note_reply(id, outcome, generation, is_early, self.now_us),
             Err(error) => {
                 if let Some(ledger) =
                     self.oracles.context.as_mut().filter(|_| error.class == Class::Overloaded)

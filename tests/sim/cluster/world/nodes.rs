@@ -167,7 +167,7 @@ impl World {
                 self.answer_call(node, origin.tag, answer.map(|_| Default::default()));
             }
             Out::Reply { origin, answer, at_once, is_early } => {
-                self.check_reply(node, &answer, is_early)?;
+                self.check_reply(node, origin, &answer, is_early)?;
                 return self.reply(node, origin, answer, at_once);
             }
             // The call of a dead letter times out, and is made again.

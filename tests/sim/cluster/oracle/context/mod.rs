@@ -14,7 +14,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use embergrid_base::row::RowRef;
-use embergrid_base::types::{Generation, Key, PartitionId, Position};
+use embergrid_base::types::{Generation, Key, PartitionId, Position, RequestId, Seq};
 use embergrid_core::enrich::Enricher;
 use embergrid_core::partition::{Change, Core, Entry, Outcome, View, WindowChange};
 use embergrid_core::store::Record;
@@ -96,9 +96,10 @@ impl Oracles {
             .try_for_each(|series| ledger.events.check_committed(series, row))
     }
 
-    /// A primary of this generation replies to a request. `is_early` says that it may not have waited for the delivery.
+    /// A primary of this generation replies to the request `id`. `is_early` says that it may not have waited for the delivery.
     pub(crate) fn note_reply(
         &mut self,
+        id: Option<RequestId>,
         outcome: &Outcome,
         generation: impl FnOnce(PartitionId) -> Option<Generation>,
         is_early: bool,
@@ -115,13 +116,15 @@ impl Oracles {
         }
         ledger.seen.early_replies += u64::from(is_early);
         let partition = ledger.enricher.partition_of(&Key::from_packed(record.key()).unwrap());
-        if let Some(generation) = generation(partition).filter(|_| !is_early) {
-            ledger.events.acknowledge(
-                partition,
-                generation,
-                outcome.version.unwrap_or(record.row_version()),
-                now_us,
-            );
+        let Some(generation) = generation(partition) else { return Ok(()) };
+        let version = outcome.version.unwrap_or(record.row_version());
+
+        // A repeat is answered with the version of an earlier write, and does not wait for the events of that write.
+        let timeline = self.partitions[usize::from(partition.0)].of(generation);
+        let entry = timeline.and_then(|timeline| timeline.upto(Seq(version.0)).last());
+        let writer = entry.and_then(|entry| entry.answered.as_ref()).map(|answered| answered.id);
+        if writer == id && !is_early {
+            ledger.events.acknowledge(partition, generation, version, now_us);
         }
         Ok(())
     }
@@ -207,20 +210,12 @@ impl Ledger {
             Some(old) if entry.answered.is_none() => {
                 return self.replays.check(partitions, &self.enricher, key, [old, new], &mut self.seen);
             }
-            Some(old) if self.replays.unserved.contains(key) => return replayed::check_kept(old, new),
-            Some(old) if rows::has_time_of_history(new) => return rows::check_overtaken_history(old, new),
+            Some(old) => return rows::check_kept(old, new),
             None if purchases::is_pending(new) => {
                 return replayed::check_pending(new)
                     .and_then(|()| self.check_card(partitions, key, entry, new));
             }
-            _ => rows::check_decision(new)?,
-        }
-        if let Some(old) = old {
-            if rows::is_amended(old, new) {
-                rows::check_missed(&self.enricher, new, false)?;
-                self.customers.check_row(partitions, &self.enricher, new)?;
-            }
-            return rows::check_kept(old, new);
+            None => rows::check_decision(new)?,
         }
         self.seen.payments += 1;
         self.check_read(partitions, new, true)?;
@@ -245,7 +240,7 @@ impl Ledger {
 
     /// The context of a row that has just been read.
     fn check_read(&mut self, partitions: &[History], row: RowRef<'_>, counts_pending: bool) -> Verdict {
-        self.seen.missed_reads += rows::check_missed(&self.enricher, row, true)?;
+        self.seen.missed_reads += rows::check_missed(&self.enricher, row)?;
         self.seen.lookups += self.customers.check_row(partitions, &self.enricher, row)?;
         for series in &SERIES {
             let most = |digit, committed| match counts_pending {

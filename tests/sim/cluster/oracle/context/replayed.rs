@@ -3,7 +3,7 @@
 //! The oracle does not know when a replay has read a partition. So an event must count if it was committed before the replay began
 //! or before the row was, and may count if it was committed later. The same holds for the reversal of a label.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use embergrid_base::row::RowRef;
 use embergrid_base::types::{JobId, Key, PartitionId};
@@ -25,8 +25,6 @@ pub(super) struct Replays {
     began: Option<(JobId, u64)>,
     /// Whether any job so far was a recompute.
     is_recompute: bool,
-    /// The rows that were loaded as history or recomputed: their decisions do not follow from their windows.
-    pub(super) unserved: BTreeSet<Key>,
 }
 
 #[derive(Debug)]
@@ -75,7 +73,6 @@ impl Replays {
         now_us: u64,
     ) {
         self.created_us.entry(key.clone()).or_insert(now_us);
-        self.unserved.extend(purchases::is_pending(new).then(|| key.clone()));
         // An added series has the events of an older one.
         let columns = SERIES.iter().filter(|series| !series.is_added).map(columns_of);
         for (entity, at) in columns.chain([("card", "time")]) {
@@ -124,7 +121,6 @@ impl Replays {
             && !["customer", "customer_amount", "decision"].into_iter().any(differs);
         ensure(is_kept, || format!("a job changes more than the windows of {old:?}"))?;
 
-        self.unserved.extend(is_recomputed.then(|| key.clone()));
         let read = Read { replays: self, partitions, enricher, key, row: new };
         for series in &SERIES {
             if is_changed(series) || is_filled(series, new) && (is_recomputed || !is_filled(series, old)) {
@@ -203,12 +199,4 @@ fn columns_of(series: &Series) -> (&'static str, &'static str) {
 pub(super) fn check_pending(row: RowRef<'_>) -> Verdict {
     let is_blank = SERIES.iter().all(|series| value(row, series.sum()).is_null());
     ensure(is_blank && value(row, "risk").is_null(), || "a pending row has windows or a score".into())
-}
-
-/// A write over a row that was not served as it is keeps its windows.
-pub(super) fn check_kept(old: RowRef<'_>, new: RowRef<'_>) -> Verdict {
-    let mut sums = SERIES.iter().map(Series::sum);
-    let is_kept = sums.all(|sum| value(old, sum) == value(new, sum))
-        && purchases::is_pending(old) == purchases::is_pending(new);
-    ensure(is_kept, || format!("a later write changes the windows of {old:?}"))
 }

@@ -8,10 +8,7 @@ use embergrid_base::types::SchemaId;
 use embergrid_core::enrich::Enricher;
 
 use super::super::{History, Verdict, ensure};
-use crate::{
-    cluster::clock,
-    purchases::{SERIES, Series, integer, label_changes, value},
-};
+use crate::purchases::{SERIES, Series, integer, label_changes, value};
 
 /// The schema that added a series; none before it has.
 pub(super) fn since(series: &Series, row: RowRef<'_>) -> Option<SchemaId> {
@@ -20,7 +17,7 @@ pub(super) fn since(series: &Series, row: RowRef<'_>) -> Option<SchemaId> {
 
 /// A section with a key is null if and only if the row names it as missed. An added series is also null until it is ready. Returns
 /// the number of names.
-pub(super) fn check_missed(enricher: &Enricher, row: RowRef<'_>, is_new: bool) -> Result<u64, String> {
+pub(super) fn check_missed(enricher: &Enricher, row: RowRef<'_>) -> Result<u64, String> {
     let is_null = |series: &Series| value(row, series.sum()).is_null();
     let mut null = BTreeSet::new();
     for series in SERIES.iter().filter(|series| !series.is_added) {
@@ -28,8 +25,7 @@ pub(super) fn check_missed(enricher: &Enricher, row: RowRef<'_>, is_new: bool) -
         let is_beside = |added: &&Series| {
             added.is_added && (added.entity, added.is_of_labels) == (series.entity, series.is_of_labels)
         };
-        // A replay fills an added series also where its section was missed.
-        for added in SERIES.iter().filter(is_beside).filter(|_| is_new) {
+        for added in SERIES.iter().filter(is_beside) {
             let is_ready = since(added, row).is_some_and(|since| since <= enricher.progress_of(row).filled);
             ensure(is_null(added) == (is_null(series) || !is_ready), || {
                 format!("`{}` is not read with its section", added.sum())
@@ -83,35 +79,18 @@ pub(super) fn check_decision(row: RowRef<'_>) -> Verdict {
     ensure(value(row, "decision") == Scalar::Str(expected), || format!("the decision is not {expected}"))
 }
 
-/// Whether a write changes an input of the rule, and so looks its customer up again.
-pub(super) fn is_amended(old: RowRef<'_>, new: RowRef<'_>) -> bool {
-    ["amount", "customer_id"].iter().any(|input| value(old, input) != value(new, input))
-}
-
-/// A later write keeps the windows, and unless it is amended, all of its context.
+/// A later write keeps the windows and the lookup. So does history that corrects a row, after its live repeat has overtaken it, but
+/// the lookup of another customer is then missing (rule 59).
 pub(super) fn check_kept(old: RowRef<'_>, new: RowRef<'_>) -> Verdict {
-    let renewed: &[&str] =
-        if is_amended(old, new) { &["customer", "customer_amount", "excess", "__context"] } else { &[] };
-    let is_kept = |(name, _): &(&str, Scalar<'_>)| !renewed.contains(name);
-    ensure(old.features().filter(is_kept).eq(new.features().filter(is_kept)), || {
-        format!("a later write changes the context of {old:?}")
+    // A computed column follows a correction.
+    let is_context = |(name, _): &(&str, Scalar<'_>)| *name != "excess";
+    let is_kept = old.features().filter(is_context).eq(new.features().filter(is_context));
+    ensure(is_kept, || format!("a later write changes the context of {old:?}"))?;
+
+    let has_other_customer = value(old, "customer_id") != value(new, "customer_id");
+    ensure(!has_other_customer || new.lacks(new.schema().require("customer").unwrap()), || {
+        format!("a correction keeps the lookup of {old:?}")
     })
-}
-
-/// Whether a row is dated minutes before it was sent. If it was served, its live repeat has overtaken its load.
-pub(super) fn has_time_of_history(row: RowRef<'_>) -> bool {
-    let sent = clock::elapsed(integer(row, "sent_us").unwrap() as u64);
-    sent.0 - integer(row, "time").unwrap() > 90_000
-}
-
-/// History over a served row keeps its context and its decision. The lookup of another customer is missing (rule 59).
-pub(super) fn check_overtaken_history(old: RowRef<'_>, new: RowRef<'_>) -> Verdict {
-    let is_kept = |name: &str| value(old, name) == value(new, name);
-    let is_marked = is_kept("customer_id") || new.lacks(new.schema().require("customer").unwrap());
-    ensure(is_marked && ["customer", "customer_amount", "decision"].into_iter().all(is_kept), || {
-        format!("history changes the lookup or the decision of {old:?}")
-    })?;
-    check_kept(old, new)
 }
 
 /// Once the added series are ready, every row has been sent with them. A recovery may have undone that (rule 64).

@@ -3,9 +3,9 @@
 use embergrid_base::types::{Key, Seq};
 use embergrid_core::partition::{Op, Outcome};
 
-use super::windows::stored;
+use super::windows::{Values, stored};
 use super::{Card, Ledger, Verdict, card_in, created, ensure};
-use crate::payments::Payment;
+use crate::payments::{Payment, STAGES};
 
 impl Ledger {
     /// The answer to a call that was made when the entries up to `asked` were committed.
@@ -17,7 +17,9 @@ impl Ledger {
             |changes: usize| versions[..changes].last().map_or_else(Card::default, |last| last.card.clone());
         let fits = match versions.iter().position(|version| version.seq == created(row)) {
             // A dry run over a row shows the features of its first write.
-            Some(at) => versions[at].event.is_some_and(|first| after(at).allows(0, &first, &values)),
+            Some(at) => versions[at]
+                .event
+                .is_some_and(|first| shows_first_write(&after(at), &first, Payment::of(row).tip, values)),
             None => {
                 let tip = self.stated(op).and_then(|payment| payment.tip);
                 let payment = Payment { amount: 0, card, time: row.i64(2).unwrap(), tip };
@@ -27,4 +29,18 @@ impl Ledger {
         };
         ensure(fits, || format!("features that card {card} has not had since entry {asked}: {row:?}"))
     }
+}
+
+/// Whether a dry run with this tip may show these values over the row of `first`. Another tip reads `unseen` again, at a moment
+/// that the oracle does not know.
+fn shows_first_write(card: &Card, first: &Payment, tip: Option<i64>, mut values: Values) -> bool {
+    if tip == first.tip {
+        return card.allows(0, first, &values);
+    }
+
+    let unseen = STAGES[0].iter().position(|feature| feature.aggregate == Some("unseen")).unwrap();
+    [None, Some(0.0), Some(1.0)].into_iter().any(|value| {
+        values[unseen] = value;
+        card.allows(0, first, &values)
+    })
 }
