@@ -410,20 +410,20 @@ mutants! {
     OvertakesDeadLetters,
     /// Rule 99: a merge passes on events while another split has unread records.
     OvertakesUnreadSplit,
-    /// Rule 97: a removed row that a source writes again is a second event.
-    IgnoresTombstones,
-    /// Rule 97: a row that the origin still has returns without its values.
-    ForgetsWithdrawnRows,
-    /// Rule 97: a tombstone keeps the values of a row that the origin has deleted.
-    RetainsDeletedRows,
+    /// Rule 97: a delete at the origin removes an event.
+    SourceRemovesEvents,
+    /// Rule 97: an update that finds no row is an event.
+    UpdateInsertsEvent,
+    /// Rule 97: a change that is delivered again sets the labels back.
+    IgnoresLabelPosition,
     /// Rule 98: a sweep removes rows without a mark too.
     SweepsUnmarkedRows,
     /// Rule 98: the row of a refused record keeps its old mark.
     SweepsRefusedRows,
     /// Rule 98: an update drops the mark of its row.
     UpdateDropsMark,
-    /// Rule 100: a source's removal that finds no row leaves no trace.
-    ForgetsUnmatchedRemovals,
+    /// Rule 100: a dead letter without a row is written, although its source may have removed that row.
+    RetriesRemovedRows,
     /// Rule 100: a retried dead letter is written although its row has changed since it was judged.
     IgnoresRetryGuard,
     /// Rule 77: a sink commits to a table without comparing the checkpoint.

@@ -64,8 +64,8 @@ pub use cluster_health::{ClusterHealth, NodeState, Observations};
 pub use command::{Command, Response};
 pub use configuration::{Configuration, ConfigurationChange, Replica, Step};
 pub use connector::{
-    Checkpoint, Connector, ConnectorCommand, ConnectorSupport, MAX_FINISHED_FILES, MAX_SPLITS, Pattern,
-    RunState, Seek, Sink, SinkStart, Source, Split, SplitChange, TaskId,
+    Checkpoint, Connector, ConnectorCommand, ConnectorSupport, DeleteEffect, MAX_FINISHED_FILES, MAX_SPLITS,
+    Pattern, RunState, Seek, Sink, SinkStart, Source, Split, SplitChange, TaskId,
 };
 pub use durability::{Durability, FoundReplica, Integrity, Inventory};
 pub use embergrid_base::types::{MAX_NAME_CHARS, check_name};

@@ -103,6 +103,8 @@ impl ConnectorHost for Host {
             observed.follow_counts();
             let report = TaskReport {
                 is_assigned: observed.is_assigned,
+                ignored: observed.ignored(),
+                differing: observed.differing,
                 is_connected: observed.is_connected,
                 warnings: observed.all_warnings(),
                 error: observed.error.or(observed.stall).map(|error| error.to_string()),
@@ -147,6 +149,7 @@ async fn run(options: Arc<Options>, catalog: Arc<Catalog>, probe: Probe) -> Resu
                 .chain(symptoms::collapsing_key(&source))
                 .chain(symptoms::filtered_changes(&source))
                 .chain(symptoms::local_times(&source));
+            let lines = symptoms::effect_of_deletes(&source).into_iter().chain(lines);
             return Ok(lines.chain(warnings.chain(noticed).map(warning_line)).collect());
         }
         Probe::Sink(name) => {

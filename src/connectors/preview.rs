@@ -20,6 +20,9 @@ const MAX_CHARS: usize = 2000;
 /// The line of a record, and that of its outcome.
 pub(crate) fn lines(map: &Map, item: Item) -> [String; 2] {
     let outcome = item.decoded.and_then(|decoded| match decoded {
+        Some(decoded) if decoded.is_filtered && decoded.op.row().is_some() => {
+            Ok("dropped by `where`; a stored event of its key takes its labels".to_owned())
+        }
         Some(decoded) => describe(map, &decoded),
         None => Ok("dropped by `where`".to_owned()),
     });
@@ -70,10 +73,10 @@ fn one_line(text: &str) -> String {
 fn describe(map: &Map, Decoded { key, op, .. }: &Decoded) -> Result<String> {
     let key = serde_json::json!(keyed(key, serde_json::Map::new()));
     Ok(match (op, map.schema()) {
-        (RecordOp::Put(row), Some(schema)) => {
+        (op, Some(schema)) if let Some(row) = op.event_row() => {
             format!("row {key}: {}", Value::Object(to_json(RowRef::trusted(schema, row)?)))
         }
-        (RecordOp::Put(value), None) => format!("row {key}: {:?}", String::from_utf8_lossy(value)),
+        (RecordOp::Put(value), _) => format!("row {key}: {:?}", String::from_utf8_lossy(value)),
         (RecordOp::Replace(new), Some(schema)) => {
             let is_changed = |at: usize| !new.unchanged.contains(&(at as u16));
             format!("changed row {key}: {}", columns(RowRef::trusted(schema, &new.row)?, is_changed))
@@ -85,8 +88,8 @@ fn describe(map: &Map, Decoded { key, op, .. }: &Decoded) -> Result<String> {
             )
         }
         (RecordOp::Replace(_) | RecordOp::Update(_), None) => format!("update {key}"),
-        (RecordOp::Remove | RecordOp::Withdraw(_), _) => format!("removal {key}"),
-        (RecordOp::Track(_) | RecordOp::Keep | RecordOp::Sweep, _) => "no change".to_owned(),
+        (RecordOp::Remove, _) => format!("removal {key}"),
+        (RecordOp::Keep | RecordOp::Sweep, _) => "no change".to_owned(),
     })
 }
 

@@ -1,12 +1,16 @@
 //! The live status of a connector's task on this node.
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::{
+    collections::BTreeMap,
+    sync::{Arc, atomic::Ordering::Relaxed},
+};
 
 use parking_lot::Mutex;
 
 use crate::{dead_letters::retry::Retries, decode::FieldWatch, symptoms::RecentShare};
 use embergrid_api::resource::warning::{Warning, WarningKind};
 use embergrid_base::types::{Error, SplitId};
+use embergrid_core::catalog::Map;
 
 /// The number of entities in [`Observed::entities`].
 const SAMPLED_ENTITIES: usize = 64;
@@ -26,8 +30,6 @@ pub(crate) struct TaskStatus {
 /// The observations of a task.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Observed {
-    /// The name of the connector's map, for the commands that warnings suggest.
-    pub(crate) map: String,
     /// Whether the catalog places the task on this node now. If not, only the counts are valid.
     pub(crate) is_assigned: bool,
     /// Whether it has reached the other system since it last started.
@@ -48,7 +50,13 @@ pub(crate) struct Observed {
     pub(crate) removals: u64,
     /// The removals that matched no row.
     pub(crate) unmatched: u64,
-    /// Puts that overwrote another event of their key, and so were not counted in rolling features.
+    /// The deletes that earlier assignments have ignored. Those of the present one are in `watch`.
+    ignored_before: u64,
+    /// Records that differed from their stored event in a fixed column.
+    pub(crate) differing: u64,
+    /// The warning for each column in which records of this assignment have differed, by its index.
+    differing_columns: BTreeMap<usize, Warning>,
+    /// Puts that met another event at their key, and so were not counted in rolling features.
     pub(crate) overwrites: u64,
     pub(crate) dead_letters: u64,
     pub(crate) overruns: u64,
@@ -71,8 +79,6 @@ pub(crate) struct Observed {
     late_share: RecentShare,
     /// Whether a record has come too late to get its rolling features.
     pub(crate) has_too_late_event: bool,
-    /// Whether a row has moved or returned without its features or labels.
-    pub(crate) has_recreated_row: bool,
     /// Whether a row that may be new was taken for an expired one.
     pub(crate) has_skipped_row: bool,
     /// Whether an update that hides its old key or affinity has found no row.
@@ -139,6 +145,7 @@ impl Observed {
             filtered,
             removals,
             unmatched,
+            differing,
             overwrites,
             dead_letters,
             overruns,
@@ -147,6 +154,8 @@ impl Observed {
         } = *self;
         *self = Observed {
             is_assigned: true,
+            ignored_before: self.ignored(),
+            differing,
             records,
             repeats,
             dead_letters,
@@ -165,6 +174,20 @@ impl Observed {
         };
     }
 
+    /// The deletes and truncations that have had no effect.
+    pub(crate) fn ignored(&self) -> u64 {
+        self.ignored_before + self.watch.ignored.load(Relaxed)
+    }
+
+    /// Notes that a record has differed from its stored event in a column.
+    pub(crate) fn note_differing_column(&mut self, map: &Map, column: usize) {
+        let Some(name) = map.schema().and_then(|schema| Some(&schema.columns().get(column)?.name)) else {
+            return;
+        };
+        let is_label = map.enrichment.labels.contains(name);
+        self.differing_columns.entry(column).or_insert_with(|| fixed_column_warning(name, is_label));
+    }
+
     /// Brings the shares that warnings depend on up to date with the counts.
     pub(crate) fn follow_counts(&mut self) {
         self.late_share.follow(self.late, self.records);
@@ -177,6 +200,7 @@ impl Observed {
         let mut warnings = self.warnings.clone();
         warnings.extend(self.watch.warnings());
         warnings.extend(self.record_warnings());
+        warnings.extend(self.differing_columns.values().cloned());
         warnings.sort_by_key(|warning| warning.kind);
         warnings
     }
@@ -187,12 +211,6 @@ impl Observed {
     }
 
     fn record_warnings(&self) -> Vec<Warning> {
-        let recreated = format!(
-            "rows have moved or returned without all of their values, as after a change of the affinity, a delete or a \
-             rebuild. They are not counted again, and may lack their windows and the labels of other writers; rules \
-             that read missing windows have fallen back. {}",
-            recreation_remedy(&self.map)
-        );
         let conditions = [
             (
                 self.has_too_late_event,
@@ -217,13 +235,12 @@ impl Observed {
                 WarningKind::AllFiltered,
                 "`where` has dropped every record so far: try it with `embergrid apply --dry-run`",
             ),
-            (self.has_recreated_row, WarningKind::RecreatedRows, recreated.as_str()),
             (
                 self.has_skipped_row,
                 WarningKind::SkippedRows,
                 "rows that the map lacks were skipped, because rows of their age have expired and they could \
-                 count twice. If updates make rows pass `where`, have the origin send the old row (`REPLICA \
-                 IDENTITY FULL`); load older rows that were never counted with `embergrid map load`",
+                 count twice. Load the \
+                 older rows that were never counted with `embergrid map load`",
             ),
             (
                 self.has_untraced_update,
@@ -236,12 +253,13 @@ impl Observed {
                 self.unmatched_share.exceeds(0.5),
                 WarningKind::UnmatchedRemovals,
                 "most tombstones, deletes and updates match no row: unless their rows have expired or were \
-                 filtered, check that they give the same key and affinity as the other records",
+                 filtered, check that they give the same key and affinity as the other records. An update \
+                 that makes a row pass `where` is an event only if it has the old row (`REPLICA IDENTITY FULL`)",
             ),
             (
                 self.overwritten_share.exceeds(0.1),
                 WarningKind::KeyCollapses,
-                "records with different times have the same key, so they overwrite one row and count as one \
+                "records with different times have the same key, so only the first is stored and counts as an \
                  event: give each event a key of its own, such as `@id`",
             ),
         ];
@@ -278,12 +296,20 @@ impl Observed {
     }
 }
 
-/// The remedy for [`WarningKind::RecreatedRows`].
-pub(crate) fn recreation_remedy(map: &str) -> String {
-    format!(
-        "Set the labels again, run `embergrid job rebuild {map}` for the live windows and `embergrid job backfill {map} \
-         --recompute` for those of the rows, and review the decisions. Then pause and resume the source to clear this warning"
-    )
+fn fixed_column_warning(column: &str, is_label: bool) -> Warning {
+    let text = if is_label {
+        format!(
+            "records have changed the label `{column}` after windows had counted it, and the map keeps the counted value: set it before \
+             the label in the windows' `on`, or together with it"
+        )
+    } else {
+        format!(
+            "records have changed `{column}` in stored events, and the map keeps the first value, since an event is written once. To \
+             follow it, add a column such as `final_{column}` with `label = true`, and set `columns.final_{column} = \"{column}\"` in \
+             the source"
+        )
+    };
+    Warning::new(WarningKind::FixedColumn, text)
 }
 
 #[cfg(test)]
@@ -297,12 +323,6 @@ mod tests {
         status.warn(WarningKind::FieldMissing, Some("c".to_owned()));
         status.warn(WarningKind::NoFiles, None);
         assert_eq!(status.observed().all_warnings(), [Warning::new(WarningKind::FieldMissing, "c")]);
-    }
-
-    #[test]
-    fn a_remedy_names_the_map() {
-        let observed = Observed { map: "cards".into(), has_recreated_row: true, ..Observed::default() };
-        assert!(observed.all_warnings()[0].text.contains("`embergrid job backfill cards --recompute`"));
     }
 
     #[test]

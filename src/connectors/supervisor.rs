@@ -19,7 +19,7 @@ use crate::{
     definition::{Definition, SourceDefinition},
     fault::{Fallible, Fault},
     sink, source,
-    status::TaskStatus,
+    status::{Observed, TaskStatus},
 };
 use embergrid_base::types::{Backoff, ConnectorId, Error, Generation, Result, SplitId};
 use embergrid_core::{
@@ -187,10 +187,7 @@ async fn supervise(grid: Grid, shared: Arc<Shared>) {
             for (id, assignment) in wanted {
                 let status = statuses.entry(id).or_default().clone();
                 running.entry(id).or_insert_with(|| {
-                    status.update(|observed| {
-                        observed.restart();
-                        observed.map.clone_from(&assignment.map.name);
-                    });
+                    status.update(Observed::restart);
                     let task = Task {
                         grid: grid.clone(),
                         options: shared.options.clone(),

@@ -3,7 +3,10 @@
 use crate::definition::SourceDefinition;
 use embergrid_api::resource::{connection::ConnectionSpec, source::WriteMode};
 use embergrid_base::row::Kind;
-use embergrid_core::expr::{FieldPath, Part, RecordExpr};
+use embergrid_core::{
+    catalog::DeleteEffect,
+    expr::{FieldPath, Part, RecordExpr},
+};
 
 /// Warns of a key that has nothing to tell the events of one entity apart. MQTT messages that arrive together share their `@time`.
 pub(crate) fn collapsing_key(source: &SourceDefinition) -> Option<String> {
@@ -15,18 +18,42 @@ pub(crate) fn collapsing_key(source: &SourceDefinition) -> Option<String> {
     let is_shared = |field: &FieldPath| field.part == Part::Topic || (is_mqtt && field.part == Part::Time);
     let is_entity = text == spec.columns.get(entity).map_or(entity, String::as_str);
     (is_entity || RecordExpr::parse(text).ok()?.fields().iter().all(is_shared)).then(|| format!(
-            "with `{key} = {text:?}`, the events of one `{entity}` can have the same key, and then overwrite one row and count as \
-             one event: add a field that tells them apart, as in `concat({text}, '/', FIELD)`, or use `@id`"
+            "with `{key} = {text:?}`, the events of one `{entity}` can have the same key, and then only the first is stored and \
+             counted: add a field that tells them apart, as in `concat({text}, '/', FIELD)`, or use `@id`"
 ))
 }
 
 /// Warns of `where` over the changes in an envelope, whose origin cannot be asked whether it sends old rows.
 pub(crate) fn filtered_changes(source: &SourceDefinition) -> Option<String> {
-    const WARNING: &str = "`where` needs the old row of each update: without `before`, an update that changes the affinity, or advances \
-         the time of an expired row, counts again. Send unflattened events, in PostgreSQL with `REPLICA IDENTITY FULL`";
+    const WARNING: &str = "an update that makes a row pass `where` is an event only if it has the old row, and is skipped without \
+         `before`. Send unflattened events, in PostgreSQL with `REPLICA IDENTITY FULL`";
     let spec = &source.entry.spec;
-    let counts = source.map.map.rolling.is_some() && spec.write == WriteMode::Put;
+    let counts = source.map.map.is_event_map() && spec.write == WriteMode::Put;
     (counts && spec.envelope.is_some() && spec.filter.is_some()).then(|| WARNING.to_owned())
+}
+
+/// Says what the deletes of a source do, unless they remove their rows.
+pub(crate) fn effect_of_deletes(source: &SourceDefinition) -> Option<String> {
+    let spec = &source.entry.spec;
+    if !spec.has_deletes() {
+        return None;
+    }
+    let text = match DeleteEffect::of(spec, &source.map.map) {
+        DeleteEffect::RemovesRow => return None,
+        DeleteEffect::SetsLabel => {
+            "a delete sets its `delete_label`, and the event stays; truncations are ignored"
+        }
+        DeleteEffect::TakesLabelsBack => {
+            "a delete takes back the labels that it sets; truncations are ignored"
+        }
+        DeleteEffect::Ignored if spec.write == WriteMode::Update => {
+            "deletes are ignored, since it only updates rows"
+        }
+        DeleteEffect::Ignored => {
+            "deletes are ignored, and so are truncations, since a source never removes an event: `delete_label` maps a delete to a label"
+        }
+    };
+    Some(text.to_owned())
 }
 
 /// Warns of each timestamp column that would store a local time as if it were UTC.

@@ -18,7 +18,7 @@ use embergrid_base::{
 use embergrid_core::{
     catalog::{Command, RevisionRef, SurplusRevision},
     filter::read_scanned,
-    partition::{Barrier, JobWork, retained_row},
+    partition::{Barrier, JobWork},
     store::Record,
 };
 use embergrid_net::Net;
@@ -112,20 +112,11 @@ impl FindRefs {
         grid.submit_work(self.map, partition, JobWork::Barrier(Barrier::Committed)).await?;
         let schema = grid.view().maps.get(&self.map).and_then(|view| view.map.schema().cloned());
         let schema = schema.ok_or_else(|| no_map(grid, self.map))?;
-        let (mut found, marks) = (BTreeSet::new(), self.map.marks());
-        // Tombstones retain rows (protocol rule 97), which may leave or return during the scan of the map.
-        for table in [marks, self.map, marks] {
-            if table == marks && !grid.has_table(marks, partition)? {
-                continue;
-            }
-            let mut scan = PartitionScan::new(table, partition);
-            while let Some(mut records) = scan.next_shard(grid)? {
-                if table == marks {
-                    records = records.iter().filter_map(retained_row).collect();
-                }
-                records.iter().try_for_each(|record| self.mark(&schema, record, &mut found))?;
-                yield_now().await;
-            }
+        let mut found = BTreeSet::new();
+        let mut scan = PartitionScan::new(self.map, partition);
+        while let Some(records) = scan.next_shard(grid)? {
+            records.iter().try_for_each(|record| self.mark(&schema, record, &mut found))?;
+            yield_now().await;
         }
         Ok(found)
     }

@@ -216,8 +216,6 @@ impl MapId {
     pub const WATERMARKS: MapId = Self::HIDDEN;
     /// The table of the positions of all update jobs.
     pub const JOB_POSITIONS: MapId = MapId(Self::HIDDEN.0 + Self::MAX_MAPS);
-    /// The table of the times at which rows were last removed from the maps of sources.
-    pub const REMOVALS: MapId = MapId(Self::HIDDEN.0 + 2 * Self::MAX_MAPS);
     const MARKS: u8 = 126;
     const OUTBOX: u8 = 127;
 
@@ -237,7 +235,7 @@ impl MapId {
     }
 
     /// The table that holds, for each partition, the number of the last event of this map that was delivered from there.
-    /// It also has the times of expired events, and tombstones, which may retain whole rows.
+    /// It also has the times of expired events.
     pub fn marks(self) -> MapId {
         self.part(Self::MARKS).window_states()
     }
@@ -247,10 +245,9 @@ impl MapId {
         self == self.outbox()
     }
 
-    /// Whether backups have this table. [Outboxes](MapId::outbox), the positions of jobs and the times of removals mean
-    /// nothing in another cluster.
+    /// Whether backups have this table. [Outboxes](MapId::outbox) and the positions of jobs mean nothing in another cluster.
     pub fn is_backed_up(self) -> bool {
-        !self.is_outbox() && self != Self::JOB_POSITIONS && self != Self::REMOVALS
+        !self.is_outbox() && self != Self::JOB_POSITIONS
     }
 
     /// The same table or section of another map.

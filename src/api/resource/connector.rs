@@ -33,6 +33,10 @@ pub struct ConnectorStatus {
     pub filtered: u64,
     /// Tombstones, deletes and updates that matched no row.
     pub unmatched: u64,
+    /// Deletes, tombstones and truncations that a source has not applied, as in an event map.
+    pub ignored: u64,
+    /// Records that differed from their stored event in a fixed column. Only their labels were taken.
+    pub differing: u64,
     /// The number of times that a sink fell behind the retained log.
     pub overruns: u64,
     /// The distance from the end of its input.
@@ -59,6 +63,8 @@ impl ConnectorStatus {
             repeats: 0,
             filtered: 0,
             unmatched: 0,
+            ignored: 0,
+            differing: 0,
             overruns: 0,
             lag: ConnectorLag::default(),
             splits: 0,

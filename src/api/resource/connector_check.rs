@@ -229,10 +229,16 @@ impl SourceSpec {
             puts && is_by_time,
         )?;
         self.idle_wait_ms().map_err(SpecError::at("idle_wait"))?;
-        let has_snapshots = self.table.is_some() || self.envelope.is_some();
-        needs("label_delay", self.label_delay.is_some(), "`table` or `envelope`", has_snapshots)?;
+        needs("label_delay", self.label_delay.is_some(), "`table` or `envelope`", self.follows_table())?;
         let label_delay_ms = self.label_delay_ms().map_err(SpecError::at("label_delay"))?;
         expect("label_delay", label_delay_ms != Some(0), "a positive length of time")?;
+        needs("delete_label", self.delete_label.is_some(), "`write = \"put\"`", puts)?;
+        needs(
+            "delete_label",
+            self.delete_label.is_some(),
+            "`table`, `envelope` or `tombstones = \"remove\"`",
+            self.has_deletes(),
+        )?;
         needs("set", self.set.is_some(), "`write = \"update\"`", self.write == WriteMode::Update)?;
         expect("set", self.set.as_ref().is_none_or(|names| !names.is_empty()), "at least one column")?;
         if let Some((_, format @ ("parquet" | "csv"))) =

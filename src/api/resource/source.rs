@@ -73,6 +73,9 @@ pub struct SourceSpec {
     /// Kafka: the effect of a record without a value. With an `envelope` it is always a delete.
     #[serde(default)]
     pub tombstones: Tombstones,
+    /// In an event map: a `bool` label that turns true when the origin deletes the row. Without it, deletes are ignored there.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub delete_label: Option<String>,
     /// Kafka, files and S3: the order in which a map with rolling features gets the events of several partitions or files.
     #[serde(default)]
     pub order: Order,
@@ -119,6 +122,16 @@ impl SourceSpec {
     /// `invalid` unless it is a length of time, and at most as long as the longest window.
     pub fn label_delay_ms(&self) -> Result<Option<i64>> {
         self.label_delay.as_deref().map(|text| duration::parse(text, MAX_DAYS)).transpose()
+    }
+
+    /// Whether its records are the changes of a table, from PostgreSQL or in an envelope.
+    pub fn follows_table(&self) -> bool {
+        self.table.is_some() || self.envelope.is_some()
+    }
+
+    /// Whether its origin reports deletes.
+    pub fn has_deletes(&self) -> bool {
+        self.follows_table() || self.tombstones == Tombstones::Remove
     }
 
     /// The topic, table or path, whichever it has.
@@ -188,7 +201,7 @@ pub enum Tombstones {
     /// None.
     #[default]
     Ignore,
-    /// The row of its key is removed.
+    /// It is a delete of the row of its key.
     Remove,
 }
 

@@ -37,10 +37,10 @@ pub enum WarningKind {
     UnmatchedRemovals,
     /// The keys of records, by which tombstones remove, are not those of their rows.
     KeyMismatch,
-    /// Different records have the same key, and overwrite each other.
+    /// Different records have the same key, and count as one event.
     KeyCollapses,
-    /// Rows have moved or returned, and lack their rolling features or labels.
-    RecreatedRows,
+    /// Records differ from their stored events in a column that is no label.
+    FixedColumn,
     /// Rows were skipped, because they cannot be told from expired ones.
     SkippedRows,
     /// A snapshot has true labels without a time, which no window counts.

@@ -11,6 +11,7 @@ use embergrid_api::resource::source::Start;
 use embergrid_base::types::{ConnectorId, ConnectorsVersion, Error, NodeId, Result, SplitId, Timestamp};
 
 /// A copy of a connector, which is stored once a command has passed all checks.
+#[expect(clippy::large_enum_variant, reason = "it lives only for one command")]
 enum Entry {
     Source(Source),
     Sink(Sink),
@@ -83,6 +84,7 @@ pub(super) fn apply(catalog: &mut Catalog, command: &ConnectorCommand) -> Change
             let source = source_of_task(catalog, *task)?;
             set_filled_columns(catalog, source, *columns)
         }
+        ConnectorCommand::Labels(task, labels) => set_labels(catalog, *task, labels),
         ConnectorCommand::SinkStarted(task, token) => report(catalog, *task, |sink| {
             if sink.start == SinkStart::Latest {
                 sink.start = SinkStart::After(token.clone());
@@ -206,6 +208,19 @@ fn change_splits(catalog: &mut Catalog, task: TaskId, change: &SplitChange) -> C
         return Ok((Response::Done, false));
     }
     catalog.stored.connectors.last_id = last_id;
+    Entry::Source(source).store(catalog);
+    Ok((Response::Done, true))
+}
+
+fn set_labels(catalog: &mut Catalog, task: TaskId, labels: &BTreeSet<String>) -> Change {
+    let Entry::Source(mut source) = Entry::of_task(catalog, task)? else {
+        return Err(Error::invalid("a sink has no labels"));
+    };
+    if source.labels == *labels {
+        return Ok((Response::Done, false));
+    }
+
+    source.labels.clone_from(labels);
     Entry::Source(source).store(catalog);
     Ok((Response::Done, true))
 }

@@ -47,9 +47,6 @@ pub(super) fn apply(catalog: &mut Catalog, command: &Command) -> Result<Response
     }
     restore::check_allowed(catalog, command)?;
     users::check_author(catalog, command)?;
-    // Partitions must know the erasures under way (protocol rule 95).
-    let erasures = |catalog: &Catalog| catalog.jobs().filter(|job| job.is_erasing()).count();
-    let erasures_before = erasures(catalog);
     let (response, changed) = match command {
         Command::Found(founding) => nodes::found(catalog, founding),
         Command::StartNode { node, after, found } => nodes::start(catalog, node, *after, found.as_ref()),
@@ -130,7 +127,7 @@ pub(super) fn apply(catalog: &mut Catalog, command: &Command) -> Result<Response
     if let Command::StartNode { node, found, .. } = command {
         regroup::skip_versions(catalog, node.id, found.as_ref());
     }
-    if changed || erasures(catalog) != erasures_before {
+    if changed {
         catalog.version = CatalogVersion(catalog.version.0 + 1);
     }
     Ok(response)

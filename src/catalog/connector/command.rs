@@ -1,6 +1,6 @@
 //! The commands that change the state of a connector.
 
-use std::sync::Arc;
+use std::{collections::BTreeSet, sync::Arc};
 
 use serde::{Deserialize, Serialize};
 
@@ -43,6 +43,8 @@ pub enum ConnectorCommand {
     LoadsHistory(TaskId, Timestamp),
     /// The task of a table's source has no snapshot left to read, for a map with so many [written columns](super::Source::filled_columns).
     Filled(TaskId, usize),
+    /// Any task of a source reports the [labels](super::Source::labels) that its table has columns for.
+    Labels(TaskId, BTreeSet<String>),
     /// The task of a sink that starts at the latest change has found that position.
     SinkStarted(TaskId, String),
     /// The task of a sink reports a checkpoint. One with a lower sequence number than the last is ignored.
@@ -50,7 +52,7 @@ pub enum ConnectorCommand {
 }
 
 /// The task that sends a command. The command is refused with `conflict` if the connector has a later resource version; and, unless it
-/// is a failure, if another node should run the task.
+/// is a failure or reports labels, if another node should run the task.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TaskId {
     /// The connector.

@@ -1,6 +1,7 @@
 //! Connections, sources and sinks as the catalog stores them.
 
 mod command;
+mod deletes;
 mod pattern;
 mod placement;
 mod reread;
@@ -16,6 +17,7 @@ use serde::{Deserialize, Serialize};
 use self::reread::RereadRules;
 pub use self::{
     command::{ConnectorCommand, SplitChange, TaskId},
+    deletes::DeleteEffect,
     pattern::Pattern,
     placement::ConnectorSupport,
 };
@@ -152,6 +154,10 @@ pub struct Source {
     /// For a table: how many of the map's written columns the stored rows have from it. It is 0 while all rows are being read, and
     /// falls behind when the map gains a column. Backfills [wait](Catalog::awaited_source) until it has caught up.
     pub filled_columns: usize,
+    /// The labels that the source maps from columns of its table, and therefore owns (protocol rule 97). A spec does not list the
+    /// columns of its table, so the task reports them.
+    #[serde(default)]
+    pub labels: BTreeSet<String>,
     /// The open splits, in the order of their opening.
     pub splits: BTreeMap<SplitId, Split>,
     /// The files that were read to their end, each with its identity and position. Only the source's own code reads them.

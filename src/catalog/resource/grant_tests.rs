@@ -36,7 +36,7 @@ const PLAIN: &[(&str, &str)] = &[
     ("connection", "ca.secret cert.secret key.secret password.secret"),
     ("connection.sasl", "mechanism user password.secret token_url scope"),
     ("connection.schema_registry", "url user password.secret"),
-    ("source", "encoding pattern header descriptor message write set start where columns"),
+    ("source", "encoding pattern header descriptor message write set start where columns delete_label"),
     ("source", "key_encoding envelope tombstones order idle_wait max_rate live label_delay publication"),
     ("sink", "key snapshot updates removals delivery on_overrun max_age"),
     ("backup", "path every at keep paused"),

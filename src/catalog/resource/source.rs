@@ -1,6 +1,9 @@
 //! The kind `source`.
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 
 use super::{
     ChangeSet, Definition, KindInfo, Need, conflicts,
@@ -8,7 +11,7 @@ use super::{
     kind::Kind,
     neighbours,
 };
-use crate::{Action, Catalog, Map, Seek, Source, name::unknown};
+use crate::{Action, Catalog, DeleteEffect, Map, Seek, Source, name::unknown};
 use embergrid_api::resource::{
     Spec, SpecError,
     connection::ConnectionSpec,
@@ -16,7 +19,10 @@ use embergrid_api::resource::{
     map::MapSpec,
     source::{Encoding, SourceSpec, WriteMode},
 };
-use embergrid_base::types::{Error, Result, Timestamp, shown_name};
+use embergrid_base::{
+    row::label::BoolLabel,
+    types::{Error, Result, Timestamp, shown_name},
+};
 use embergrid_definitions::expr::{RecordExpr, compiled_bytes};
 
 /// The memory of all compiled expressions of a source: enough for a hundred with regular expressions.
@@ -110,12 +116,18 @@ impl Kind for SourceSpec {
             Some(before) if before.spec == spec => return Ok(()),
             Some(before) => {
                 check_change(name, &before.spec, &spec, catalog.map(&before.spec.map)?)?;
-                // With other expressions or another delay, a resync may fill in further values.
+                // With other expressions or another delay, a resync may fill in further values, and the source may own
+                // other labels. Its task reports both again.
                 let maps_alike =
                     before.spec.columns == spec.columns && before.spec.label_delay == spec.label_delay;
                 Source {
                     connector: connector::changed(&before.connector),
                     filled_columns: if maps_alike { before.filled_columns } else { 0 },
+                    labels: if maps_alike && before.spec.set == spec.set {
+                        before.labels.clone()
+                    } else {
+                        BTreeSet::new()
+                    },
                     spec,
                     ..Source::clone(&before)
                 }
@@ -125,6 +137,7 @@ impl Kind for SourceSpec {
                 seek: Some(Seek::To(spec.start)),
                 skips_expired_rows: false,
                 filled_columns: 0,
+                labels: BTreeSet::new(),
                 spec,
                 splits: BTreeMap::new(),
                 finished: Arc::default(),
@@ -157,10 +170,11 @@ impl Kind for SourceSpec {
         })
     }
 
-    fn leftovers(_: &Catalog, Source { spec, .. }: &Source) -> Vec<String> {
+    fn leftovers(catalog: &Catalog, Source { spec, .. }: &Source) -> Vec<String> {
         let text =
             "its rows stay: only a source with the same name and table removes those that the table loses";
-        Vec::from_iter(sweeps(spec).then(|| text.to_owned()))
+        let is_state_map = catalog.map(&spec.map).is_ok_and(|map| !map.is_event_map());
+        Vec::from_iter((is_state_map && puts_table(spec)).then(|| text.to_owned()))
     }
 
     fn changes(before: Option<&Source>, after: &Source) -> Vec<String> {
@@ -190,8 +204,8 @@ impl Kind for SourceSpec {
     }
 }
 
-/// Whether a source removes the rows that a resync does not find.
-fn sweeps(spec: &SourceSpec) -> bool {
+/// Whether a source puts the rows of a PostgreSQL table. In a state map, it removes those that a resync does not find.
+fn puts_table(spec: &SourceSpec) -> bool {
     spec.table.is_some() && spec.write == WriteMode::Put
 }
 
@@ -212,8 +226,8 @@ fn effects_of_change(name: &str, old: &SourceSpec, new: &SourceSpec) -> Vec<Stri
             "earlier records are not read again, except those of the last 10 s, and their rows stay as they are: \
              `embergrid connector reset {name} --to earliest` reads those that the origin still has"
         )
-    } else if sweeps(new) && old.filter != new.filter {
-        "it reads the table again, and removes its rows that fail the new `where`, with their labels; \
+    } else if puts_table(new) && old.filter != new.filter {
+        "it reads the table again, and a state map loses its rows that fail the new `where`; \
          its status warns if it cannot do so, or cannot add those that now pass"
             .to_owned()
     } else {
@@ -237,8 +251,42 @@ pub(super) fn check(catalog: &Catalog, spec: &SourceSpec) -> Result<()> {
         ))
         .hint("leave it out"));
     }
+    check_delete_label(spec, rules.map)?;
+    check_set(spec, rules.map)?;
     rules.check_redelivery()?;
     conflicts::check_source(catalog, spec)
+}
+
+/// Refuses to set a column that the first write of an event has fixed.
+fn check_set(spec: &SourceSpec, map: &Map) -> Result<()> {
+    let Some(schema) = map.schema().filter(|_| map.is_event_map()) else { return Ok(()) };
+    let is_fixed = |name: &&String| {
+        let is_written =
+            schema.named(name).is_some_and(|column| !column.is_affinity && !column.is_generated());
+        is_written && map.enrichment.label_of(schema, name).is_none()
+    };
+    let Some(name) = spec.set.iter().flatten().find(is_fixed) else { return Ok(()) };
+    Err(Error::invalid(format!(
+        "`set` names `{name}`, which is fixed by the first write of an event in `{}`",
+        map.name
+    ))
+    .hint("keep what is learned later in a column with `label = true`"))
+}
+
+fn check_delete_label(spec: &SourceSpec, map: &Map) -> Result<()> {
+    let Some(label) = &spec.delete_label else { return Ok(()) };
+    if DeleteEffect::of(spec, map) == DeleteEffect::RemovesRow {
+        return Err(Error::invalid(format!("`{}` is a state map, where a delete removes its row", map.name))
+            .hint("leave out `delete_label`, or set `events = true` in the map"));
+    }
+
+    let is_bool = map.schema().is_some_and(|schema| BoolLabel::of(schema, label).is_some());
+    if is_bool && map.enrichment.labels.contains(label) {
+        return Ok(());
+    }
+    let label = shown_name(label);
+    Err(Error::invalid(format!("`delete_label` names `{label}`, which is no `bool` label of `{}`", map.name))
+        .hint(format!("add the column `{{ name = \"{label}\", type = \"bool\", label = true }}` to the map")))
 }
 
 fn check_expressions(spec: &SourceSpec) -> std::result::Result<(), SpecError> {

@@ -59,6 +59,11 @@ pub(super) fn details(connector: &Connector) -> String {
         ("repeats", is_source.then(|| count(status.repeats))),
         ("filtered", (status.filtered > 0).then(|| count(status.filtered))),
         ("unmatched", (status.unmatched > 0).then(|| count(status.unmatched))),
+        (
+            "ignored",
+            (status.ignored > 0).then(|| format!("{} (deletes and truncations)", count(status.ignored))),
+        ),
+        ("differing", (status.differing > 0).then(|| count(status.differing))),
         ("overruns", (!is_source).then(|| count(status.overruns))),
         ("dead letters", Some(format!("{} in the map {}", dead_letters(status), status.dead_letter_map))),
     ];

@@ -12,8 +12,9 @@ use embergrid_base::{
 };
 use embergrid_core::{
     ingest::{DeadLetter, Envelope, Place},
-    partition::{KeyState, Op, Origin, PutMode, Request},
+    partition::{Op, Origin, PutMode, Request},
     store::Cursor,
+    store::Record,
 };
 use embergrid_net::{Lane, Net};
 use embergrid_node::runtime::Grid;
@@ -211,16 +212,16 @@ impl List {
     }
 }
 
-/// The committed state of each key of a map, in the same order.
-pub(crate) async fn read(grid: &Grid, map: MapId, keys: &[Key]) -> Result<Vec<KeyState>> {
-    let mut states = vec![KeyState::default(); keys.len()];
-    for (keys, states) in keys.chunks(READS_PER_CALL).zip(states.chunks_mut(READS_PER_CALL)) {
+/// The committed row of each key of a map, in the same order.
+pub(crate) async fn read(grid: &Grid, map: MapId, keys: &[Key]) -> Result<Vec<Option<Record>>> {
+    let mut rows = vec![None; keys.len()];
+    for (keys, rows) in keys.chunks(READS_PER_CALL).zip(rows.chunks_mut(READS_PER_CALL)) {
         let partitions = BTreeSet::from_iter(keys.iter().map(|key| grid.partition_of(key)));
         let take =
-            |_, part: Vec<(usize, KeyState)>| part.into_iter().for_each(|(at, state)| states[at] = state);
+            |_, part: Vec<(usize, Option<Record>)>| part.into_iter().for_each(|(at, row)| rows[at] = row);
         gather(grid, &ReadKeys { map, keys: keys.to_vec() }, partitions, take).await?;
     }
-    Ok(states)
+    Ok(rows)
 }
 
 #[derive(Clone, Serialize, Deserialize)]
@@ -232,15 +233,12 @@ struct ReadKeys {
 impl PartitionRequest for ReadKeys {
     const NAME: &'static str = "connectors.read_keys";
     const LANE: Lane = Lane::Bulk;
-    type Part = Vec<(usize, KeyState)>;
+    type Part = Vec<(usize, Option<Record>)>;
 
     async fn answer(&self, grid: &Grid, partitions: Vec<PartitionId>) -> Parts<Self::Part> {
         let read_in = |partition| -> Result<Self::Part> {
             let here = self.keys.iter().enumerate().filter(|(_, key)| grid.partition_of(key) == partition);
-            here.map(|(at, key)| {
-                Ok((at, KeyState::read(self.map, key, |table, key| grid.read(partition, table, key))?))
-            })
-            .collect()
+            here.map(|(at, key)| Ok((at, grid.read(partition, self.map, key)?))).collect()
         };
         partitions.into_iter().map(|partition| (partition, read_in(partition))).collect()
     }

@@ -223,9 +223,9 @@ impl DeadLetters {
     async fn open(&self, page: &[Due]) -> Result<(Vec<Letter>, Outcomes)> {
         let ids = Vec::from_iter(page.iter().map(|due| due.id.clone()));
         let (schema, mut letters, mut outcomes) = (self.schema()?, Vec::new(), Outcomes::new());
-        let states = calls::read(&self.grid, self.connector.dead_letters, &ids).await?;
-        for (id, state) in ids.into_iter().zip(states) {
-            match state.row.map(|row| Envelope::open(&schema, &row, &self.connector.seal_key)) {
+        let rows = calls::read(&self.grid, self.connector.dead_letters, &ids).await?;
+        for (id, row) in ids.into_iter().zip(rows) {
+            match row.map(|row| Envelope::open(&schema, &row, &self.connector.seal_key)) {
                 Some(Ok((envelope, record))) => letters.push(Letter { id, envelope, record }),
                 Some(Err(error)) => outcomes.push((id, Outcome::Failed(error))),
                 None => {}

@@ -12,7 +12,8 @@ use embergrid_base::types::{Error, Result};
 static SINK_OP: LazyLock<Input> = LazyLock::new(|| Input::named("op"));
 static SINK_POSITION: LazyLock<Input> = LazyLock::new(|| Input::named("position"));
 /// The header of a delete and its tombstone by which Debezium announces another primary key.
-pub(super) static NEW_KEY: LazyLock<Input> = LazyLock::new(|| Input::named("__debezium.newkey"));
+#[cfg(feature = "kafka")]
+static NEW_KEY: LazyLock<Input> = LazyLock::new(|| Input::named("__debezium.newkey"));
 
 impl Decoder {
     /// Decodes one record, without its line break.
@@ -51,8 +52,8 @@ impl Decoder {
     }
 
     /// Like [`writes`](Self::writes), for a record that is parsed already.
-    pub(crate) fn tree_writes(&mut self, metadata: &Metadata<'_>, value: Result<Datum<'_>>) -> Writes {
-        let writes = value.and_then(|value| match &mut self.debezium {
+    pub(crate) fn tree_writes(&self, metadata: &Metadata<'_>, value: Result<Datum<'_>>) -> Writes {
+        let writes = value.and_then(|value| match &self.debezium {
             Some(debezium) => debezium.writes(&self.mapping, metadata, &value),
             None => self.row_writes(metadata, &value).map_err(|error| debezium::explain(error, &value)),
         });

@@ -8,7 +8,7 @@
 //! - An **update** needs the key and the affinity, and sets the columns whose fields the record has.
 //! - A **plain map** stores the bytes of the record unchanged. They are parsed only if the key or `where` reads their fields.
 //! - A key is a string or an integer, and never empty. `@key` is decoded, unless its key or column is of type `bytes`.
-//! - A **tombstone** removes the row of `@key`. If the row's key is a field and `@key` is a JSON object, that object gives
+//! - A **tombstone** is a delete of the row of `@key`. If the row's key is a field and `@key` is a JSON object, that object gives
 //!   the key and the affinity; a binary `@key` is refused then, unless keys are of type `bytes`.
 //!
 //! | encoding | record |

@@ -43,6 +43,7 @@ impl SourceDefinition {
             seek: None,
             skips_expired_rows: false,
             filled_columns: 0,
+            labels: Default::default(),
             splits: Default::default(),
             finished: Arc::default(),
             generations: Vec::new(),

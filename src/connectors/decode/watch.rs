@@ -22,6 +22,8 @@ pub(crate) struct FieldWatch {
     fields: Mutex<BTreeMap<Watched, Arc<Gaps>>>,
     /// Whether the key of a record has named another row than its value.
     pub(crate) has_key_mismatch: AtomicBool,
+    /// The deletes and truncations that have had no effect. They are not sent, so no partition counts them.
+    pub(crate) ignored: AtomicU64,
 }
 
 /// A field, as one expression reads it.
@@ -48,6 +50,14 @@ impl FieldWatch {
                 gaps.was_present.store(true, Relaxed);
             }
         }
+    }
+
+    /// The columns of which a record has had a field, if only as a null.
+    pub(crate) fn seen_columns(&self) -> Vec<usize> {
+        let fields = self.fields.lock();
+        let seen =
+            fields.iter().filter(|(_, gaps)| gaps.values.load(Relaxed) > 0 || gaps.was_present.load(Relaxed));
+        seen.filter_map(|(field, _)| field.column).collect()
     }
 
     pub(crate) fn warnings(&self) -> Vec<Warning> {

@@ -12,7 +12,7 @@
 //!   oldest record that is kept.
 //! - A record that cannot be decoded, exceeds 4 MiB, or has an unknown schema id is a dead letter. The letter's offset is the
 //!   position after the record: its Kafka offset plus one.
-//! - Tombstones are ignored unless `tombstones = "remove"`, or there is an `envelope`. `@id` is `TOPIC/TOPIC_ID/PARTITION/OFFSET`.
+//! - Tombstones are no deletes unless `tombstones = "remove"`, or there is an `envelope`. `@id` is `TOPIC/TOPIC_ID/PARTITION/OFFSET`.
 //! - Avro is read by the writer's schema, whose id is in the header `__value_schema_id` or in the record's prefix. JSON and
 //!   Protobuf may have that prefix too. Protobuf's message indexes, in the prefix or the header, must be those of `message`.
 //!

@@ -17,7 +17,7 @@ use super::{
     registry::{Registry, SchemaId},
 };
 use crate::{
-    decode::{Decoder, FieldWatch, Fields, Metadata, Writes},
+    decode::{Change, Decoder, FieldWatch, Fields, Metadata, Old, Writes},
     definition::SourceDefinition,
     source::{
         Context, Item,
@@ -29,6 +29,7 @@ use embergrid_api::resource::{
     source::{Encoding, Tombstones, WriteMode},
 };
 use embergrid_base::types::{Error, Offset, Result};
+use embergrid_core::catalog::DeleteEffect;
 
 /// The header that has the schema id of a value without a prefix.
 const SCHEMA_HEADER: &str = "__value_schema_id";
@@ -45,12 +46,12 @@ pub(super) struct RecordDecoder {
     /// The subject whose defaults complete old values. An update has none: it sets only the fields that its record has.
     subject: Option<String>,
     tombstones: TombstoneRule,
-    /// None unless tombstones remove rows whose keys come from the values.
+    /// None unless tombstones change rows whose keys come from the values.
     pub(super) key_check: Option<KeyCheck>,
     watch: Arc<FieldWatch>,
 }
 
-/// The tombstones that remove a row.
+/// The tombstones that are deletes.
 enum TombstoneRule {
     Never,
     Always,
@@ -70,12 +71,13 @@ impl RecordDecoder {
             _ => None,
         };
         let tombstones = match (spec.envelope, spec.tombstones) {
-            (Some(_), _) if spec.write == WriteMode::Update => TombstoneRule::Never,
             (Some(_), _) => TombstoneRule::UnlessDeleted(HashMap::new()),
             (None, Tombstones::Remove) => TombstoneRule::Always,
             (None, Tombstones::Ignore) => TombstoneRule::Never,
         };
-        let checks_keys = !matches!(tombstones, TombstoneRule::Never) && decoder.mapping().is_key_a_field();
+        let mapping = decoder.mapping();
+        let checks_keys =
+            spec.has_deletes() && mapping.deletes != DeleteEffect::Ignored && mapping.is_key_a_field();
         Ok(RecordDecoder {
             key_check: checks_keys.then(KeyCheck::default),
             topic: spec.location().to_owned(),
@@ -161,7 +163,7 @@ impl RecordDecoder {
                 }
                 _ => decoder.writes(&metadata, value),
             },
-            (None, None) => Writes::of_removal(decoder.tombstone(&metadata)),
+            (None, None) => decoder.mapping().change(&metadata, Change::Delete(Old::Unknown)),
         };
         let Some(check) = self.key_check.as_mut().filter(|_| checks_key || value.is_none()) else {
             return Ok(writes);

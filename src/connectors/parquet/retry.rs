@@ -21,6 +21,8 @@ struct Rereader<'a> {
     source: &'a SourceDefinition,
     store: Store,
     open: Option<OpenFile>,
+    /// Whether any file so far was written by a sink.
+    has_read_change_log: bool,
 }
 
 /// The file of the last letter, which the next one probably shares.
@@ -32,7 +34,12 @@ struct OpenFile {
 }
 
 pub(crate) fn retry_decoder(source: &SourceDefinition) -> Result<Box<dyn RetryDecoder + '_>> {
-    Ok(Box::new(Rereader { source, store: Store::open(&source.options, &source.connection)?, open: None }))
+    Ok(Box::new(Rereader {
+        source,
+        store: Store::open(&source.options, &source.connection)?,
+        open: None,
+        has_read_change_log: false,
+    }))
 }
 
 impl RetryDecoder for Rereader<'_> {
@@ -46,6 +53,10 @@ impl RetryDecoder for Rereader<'_> {
             }
         })
     }
+
+    fn has_met_deletes(&self) -> bool {
+        self.has_read_change_log
+    }
 }
 
 impl Rereader<'_> {
@@ -58,6 +69,7 @@ impl Rereader<'_> {
                 rows: VecDeque::new(),
             },
         };
+        self.has_read_change_log |= open.file.is_change_log();
         let OpenFile { file, rows, .. } = self.open.insert(open);
         while rows.pop_front_if(|row| row.offset != Offset::new(number)).is_some() {}
         if rows.is_empty() {

@@ -104,14 +104,14 @@ impl Resend {
             resend.letters.push((letter.id.clone(), key));
         }
         let (map, keys) = (&sink.map.map, Vec::from_iter(refused.keys().cloned()));
-        let states = calls::read(grid, map.id, &keys).await?;
+        let rows = calls::read(grid, map.id, &keys).await?;
         let filter = RowFilter::compile(map, sink.entry.spec.condition.as_deref())?;
-        for ((key, former), state) in refused.into_iter().zip(states) {
-            if let Some((schema, row)) = map.schema().zip(state.row.as_ref()) {
+        for ((key, former), stored) in refused.into_iter().zip(rows) {
+            if let Some((schema, row)) = map.schema().zip(stored.as_ref()) {
                 // A row of a newer schema needs a new task.
                 RowRef::trusted(schema, row.value())?;
             }
-            match choose(sink, &filter, state.row, former, force) {
+            match choose(sink, &filter, stored, former, force) {
                 Ok((Op::Snapshot, _)) if rivals == Some(Rivals::Distinct) && !force => {
                     resend.unsent.insert(key.packed().to_vec(), held_for_rival(&sink.entry.connector.name));
                 }

@@ -14,11 +14,11 @@ use tokio::sync::Notify;
 use super::{
     calls::{self, Batches},
     context::Original,
-    held::HeldDeletes,
     rate::RateLimit,
 };
 use crate::{
     dead_letters::DeadLetters,
+    decode::FieldWatch,
     definition::SourceDefinition,
     fault::{Fallible, Fault},
     status::TaskStatus,
@@ -26,9 +26,10 @@ use crate::{
 use embergrid_api::resource::source::Order;
 use embergrid_base::{
     row::{RowRef, to_json},
-    types::{ConnectorId, Error, NodeId, Offset, PartitionId, Result, SplitId, codec},
+    types::{Error, NodeId, Offset, PartitionId, Result, SplitId, codec},
 };
 use embergrid_core::{
+    catalog::Source,
     ingest::{DeadLetter, Place, Progress, Refused, SourceReader},
     partition::{BatchReply, MapView, RecordOp, SourceBatch, redact_error},
 };
@@ -46,7 +47,8 @@ type Replies = Vec<(PartitionId, Result<BatchReply>)>;
 
 /// The state that the writers of a source's splits share with the task that sends their records.
 pub(super) struct Driver {
-    source: ConnectorId,
+    pub(super) source: Arc<Source>,
+    pub(super) watch: Arc<FieldWatch>,
     pub(super) grid: Grid,
     pub(super) state: Mutex<State>,
     /// Wakes the sending task.
@@ -62,7 +64,6 @@ pub(super) struct Driver {
 
 pub(super) struct State {
     pub(super) reader: SourceReader<Original>,
-    pub(super) held: HeldDeletes,
     pub(super) rate: Option<RateLimit>,
     pub(super) names: BTreeMap<SplitId, String>,
     /// Whether the minor part of an offset is a checksum, which tells a user nothing.
@@ -80,11 +81,6 @@ impl State {
     /// Whether a writer may queue another record.
     pub(super) fn has_capacity(&self) -> bool {
         self.reader.bytes() < BUFFER_BYTES && self.letter_bytes < LETTER_BYTES && self.failure.is_none()
-    }
-
-    /// The offset of a split's first record that is queued or held.
-    pub(super) fn first_pending(&self, split: SplitId) -> Option<Offset> {
-        self.reader.first_pending(split).or_else(|| self.held.offset(split))
     }
 
     /// The failure, once all records and letters are committed.
@@ -134,11 +130,11 @@ impl Driver {
             fastrand::u64(..),
         );
         Driver {
-            source: definition.entry.connector.id,
+            source: definition.entry.clone(),
+            watch: definition.watch.clone(),
             grid: grid.clone(),
             state: Mutex::new(State {
                 reader,
-                held: HeldDeletes::default(),
                 rate,
                 names: BTreeMap::new(),
                 hides_minor: definition.entry.spec.path.is_some(),
@@ -165,7 +161,6 @@ impl Driver {
         let mut failure = None;
         loop {
             let now_us = self.grid.mono_us();
-            self.release_deletes(&mut self.state.lock(), now_us);
             if failure.is_none()
                 && let Some(due) = self.state.lock().due_failure()
             {
@@ -189,8 +184,7 @@ impl Driver {
             if let Some(failure) = failure.take_if(|_| calls.is_empty() && retry_us.is_none()) {
                 return Err(Fault::Fatal(failure));
             }
-            let wake_us =
-                retry_us.into_iter().chain(self.state.lock().held.deadline_us()).fold(catch_up_us, u64::min);
+            let wake_us = retry_us.map_or(catch_up_us, |retry_us| retry_us.min(catch_up_us));
             tokio::select! {
                 Some(replies) = calls.next() => {
                     if !self.handle_replies(replies) {
@@ -228,7 +222,7 @@ impl Driver {
         let others = catalog
             .sources()
             .values()
-            .filter(|other| other.connector.map == map.id && other.connector.id != self.source);
+            .filter(|other| other.connector.map == map.id && other.connector.id != self.source.connector.id);
         let mut names = others.flat_map(|other| other.spec.set.iter().flatten());
         map.schema().is_some_and(|schema| names.any(|name| schema.column(name) == Some(column)))
     }
@@ -240,12 +234,16 @@ impl Driver {
                 let Ok(BatchReply::Taken { too_late, counts, .. }) = reply else { continue };
                 observed.has_too_late_event |= too_late;
                 observed.late += u64::from(counts.late);
-                observed.has_recreated_row |= counts.recreated > 0;
+                observed.repeats += u64::from(counts.redelivered);
                 observed.has_skipped_row |= counts.skipped > 0;
                 observed.has_untraced_update |= counts.untraced > 0;
                 observed.removals += u64::from(counts.removals + counts.replacements);
                 observed.unmatched += u64::from(counts.unmatched);
                 observed.overwrites += u64::from(counts.overwrites);
+                observed.differing += u64::from(counts.differing);
+                if let Some(column) = counts.differing_column {
+                    observed.note_differing_column(&self.map.map, usize::from(column));
+                }
             }
         });
     }

@@ -147,7 +147,6 @@ impl MergeWriter {
 
 /// The sort key of `map load`. An event from the future has none: the map refuses or replaces its time.
 fn sort_key(map: &MapView, decoded: &Decoded, now: Timestamp) -> Option<SortKey> {
-    // The second half of an update directly follows the first.
-    decoded.op.event_row().filter(|_| decoded.half.is_none())?;
+    decoded.op.event_row()?;
     decoded.sort_key(map).filter(|key| !is_future(key.time, now))
 }

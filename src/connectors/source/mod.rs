@@ -6,7 +6,7 @@
 mod calls;
 pub(crate) mod context;
 mod driver;
-mod held;
+mod labels;
 mod merge;
 mod rate;
 pub(crate) mod retry;
@@ -17,7 +17,6 @@ use std::sync::Arc;
 pub(crate) use self::{
     calls::serve,
     context::Context,
-    held::Half,
     merge::MergeWriter,
     writer::{Decoded, Item, SplitWriter},
 };
@@ -137,6 +136,12 @@ impl SourceTask {
         }
         let task = self.definition.entry.connector.task_on(self.grid.me());
         self.grid.propose(Command::Connector(ConnectorCommand::Filled(task, columns))).await.map(drop)
+    }
+
+    /// Makes the source the owner of these labels, for which its table has columns, and of no others.
+    #[cfg(feature = "postgres")]
+    pub(crate) async fn report_labels(&self, labels: std::collections::BTreeSet<String>) -> Result<()> {
+        self.driver.report_labels(labels).await
     }
 
     /// For [`Seek::Skip`]: the watermarks of a split, without opening it.

@@ -18,13 +18,12 @@ use crate::{
     definition::SourceDefinition,
     status::TaskStatus,
 };
-use embergrid_base::types::{Class, Error, Key, Result, SplitId, codec};
+use embergrid_base::types::{Class, Error, Key, Result, RowVersion, SplitId, codec};
 use embergrid_core::{
-    catalog::RunState,
+    catalog::{DeleteEffect, RunState},
     ingest::{DeadLetter, Place, Retry, Ruling, holds},
-    partition::{
-        BatchReply, KeyState, KeyVersion, RecordOp, SourceBatch, SourceRecord, is_refusal, redact_error,
-    },
+    partition::{BatchReply, RecordOp, SourceBatch, SourceRecord, is_refusal, redact_error},
+    store::Record,
 };
 use embergrid_node::runtime::{Grid, RetryBudget};
 
@@ -40,6 +39,11 @@ pub(crate) trait RetryDecoder: Send {
 
     /// Whether the decoder gives the present state of the record's row at the origin.
     fn is_current(&self) -> bool {
+        false
+    }
+
+    /// Whether the decoder has met deletes that the source's spec does not announce, as in the files of a sink.
+    fn has_met_deletes(&self) -> bool {
         false
     }
 }
@@ -90,14 +94,14 @@ impl<'a> SourceRetry<'a> {
         let mut effects = BTreeMap::<_, Vec<_>>::new();
         for letter in letters {
             for record in self.decode(&letter).await?.unwrap_or_default() {
-                let state = self.read(&record.key).await?;
-                effects.entry(letter.id.clone()).or_default().push(self.effect(record, &state));
+                let stored = self.read(&record.key).await?;
+                effects.entry(letter.id.clone()).or_default().push(self.effect(record, stored.as_ref()));
             }
         }
         Ok(effects)
     }
 
-    fn effect(&self, record: Decoded, state: &KeyState) -> RowEffect {
+    fn effect(&self, record: Decoded, stored: Option<&Record>) -> RowEffect {
         let map = &self.source.map;
         let (event, Decoded { key, op, .. }) = (record.sort_key(map), record);
         let columns = match (&op, map.map.schema()) {
@@ -106,8 +110,8 @@ impl<'a> SourceRetry<'a> {
             }
             _ => Vec::new(),
         };
-        // Removals are remembered for groups of keys, so an absent row proves nothing.
-        let is_present = state.row.as_ref().is_some_and(|row| holds(map, &op, row));
+        // Removals leave no trace, so an absent row proves nothing.
+        let is_present = stored.is_some_and(|row| holds(map, &op, row));
         RowEffect { key, event, columns, is_present }
     }
 
@@ -177,7 +181,7 @@ impl<'a> SourceRetry<'a> {
 
     async fn attempt(&self, letter: &Letter, mut record: Decoded) -> Result<Outcome> {
         let (map, place, own) = (&self.source.map, letter.envelope.place, &self.status.retries.own_writes);
-        let state = self.read(&record.key).await?;
+        let stored = self.read(&record.key).await?;
         if self.is_current {
             // The origin is read after the key, so that the guard notices any later change that the stream applies.
             record = match self.decode(letter).await?.map(|mut records| records.pop()) {
@@ -186,34 +190,42 @@ impl<'a> SourceRetry<'a> {
                 Err(error) => return Ok(Outcome::Failed(error)),
             };
         }
-        if state.row.as_ref().is_some_and(|row| holds(map, &record.op, row)) {
+        if stored.as_ref().is_some_and(|row| holds(map, &record.op, row)) {
             return Ok(Outcome::Sent);
         }
-        let before = own.state_before(&record.key, place, &state);
+        let before = own.row_before(&record.key, place, stored.as_ref());
         let retry = Retry {
             stored: letter.envelope.postmark,
             now: self.letters.postmark()?,
             is_current: self.is_current,
             is_reread: letter.envelope.is_reread,
+            removes_rows: self.removes_rows().await,
         };
         if !self.force
-            && let Ruling::Hold(hold) = retry.judge(map, &record.op, &before)
+            && let Ruling::Hold(hold) = retry.judge(map, &record.op, before.as_ref())
         {
             return Ok(Outcome::Held(hold.error(&self.source.entry.connector.name)));
         }
-        let outcome = match self.write(place, record.clone(), state.version()).await {
+        let outcome = match self.write(place, record.clone(), stored.as_ref().map(Record::row_version)).await
+        {
             // The readers of dead letters need no grant on the source's map.
             Err(error) if is_refusal(&error) => return Ok(Outcome::Failed(redact_error(error))),
             written => written?,
         };
         let after = self.read(&record.key).await?;
-        if after.row.as_ref().map_or(record.op.is_removal(), |row| holds(map, &record.op, row)) {
-            own.note(record.key, OwnWrite { place, before, after: after.version() });
+        if after.as_ref().map_or(record.op == RecordOp::Remove, |row| holds(map, &record.op, row)) {
+            own.note(record.key, OwnWrite { place, before, after: after.as_ref().map(Record::row_version) });
         }
         Ok(outcome)
     }
 
-    async fn read(&self, key: &Key) -> Result<KeyState> {
+    async fn removes_rows(&self) -> bool {
+        let spec = &self.source.entry.spec;
+        let has_deletes = spec.has_deletes() || self.decoder.lock().await.has_met_deletes();
+        has_deletes && DeleteEffect::of(spec, &self.source.map.map) == DeleteEffect::RemovesRow
+    }
+
+    async fn read(&self, key: &Key) -> Result<Option<Record>> {
         let map = self.source.entry.connector.map;
         Ok(dead_letters::calls::read(self.grid, map, std::slice::from_ref(key))
             .await?
@@ -224,13 +236,14 @@ impl<'a> SourceRetry<'a> {
     async fn write(
         &self,
         place: Place,
-        Decoded { key, op, absent, enters_filter, .. }: Decoded,
-        expected: KeyVersion,
+        Decoded { key, op, absent, is_filtered, position, .. }: Decoded,
+        expected: Option<RowVersion>,
     ) -> Result<Outcome> {
         let partition = self.grid.partition_of(&key);
         let record = SourceRecord {
             absent,
-            enters_filter,
+            is_filtered,
+            position,
             ..SourceRecord::new(SplitId(place.split), place.offset, key, op)
         };
         // The source may have failed or opened splits since the call began.
@@ -248,6 +261,12 @@ impl<'a> SourceRetry<'a> {
             if counts.skipped > 0 {
                 let error = Error::conflict("rows of its age have expired, so it could count twice");
                 return Ok(Outcome::Failed(error.hint("if it is new, write it with `embergrid map load`")));
+            }
+            if counts.unmatched > 0 && counts.replacements > 0 {
+                let error = Error::not_found("it is an update, and the map has no event of its key");
+                return Ok(Outcome::Failed(
+                    error.hint("if the row was never counted, write it with `embergrid map load`"),
+                ));
             }
             is_late |= too_late || counts.late > 0;
             self.status.update(|observed| {
@@ -282,22 +301,23 @@ pub(crate) struct OwnWrites(Mutex<(BTreeMap<Key, OwnWrite>, usize)>);
 #[derive(Debug)]
 struct OwnWrite {
     place: Place,
-    /// The state of the key before the first of its letters.
-    before: KeyState,
-    after: KeyVersion,
+    /// The row of the key before the first of its letters.
+    before: Option<Record>,
+    after: Option<RowVersion>,
 }
 
 impl OwnWrites {
-    /// The state by which the letter at a place is judged: the present one, without the writes of earlier letters.
-    fn state_before(&self, key: &Key, place: Place, present: &KeyState) -> KeyState {
+    /// The row by which the letter at a place is judged: the present one, without the writes of earlier letters.
+    fn row_before(&self, key: &Key, place: Place, present: Option<&Record>) -> Option<Record> {
         let (writes, _) = &*self.0.lock();
-        let own = writes.get(key).filter(|own| own.place < place && own.after == present.version());
-        own.map_or(present, |own| &own.before).clone()
+        let own =
+            writes.get(key).filter(|own| own.place < place && own.after == present.map(Record::row_version));
+        own.map_or(present, |own| own.before.as_ref()).cloned()
     }
 
     fn note(&self, key: Key, write: OwnWrite) {
         let (writes, bytes) = &mut *self.0.lock();
-        *bytes += size_of::<(Key, OwnWrite)>() + write.before.row.as_ref().map_or(0, |row| row.size());
+        *bytes += size_of::<(Key, OwnWrite)>() + write.before.as_ref().map_or(0, Record::size);
         if *bytes as u64 <= DeadLetter::MAX_BYTES {
             writes.insert(key, write);
         }

@@ -8,7 +8,6 @@ use xxhash_rust::xxh3::xxh3_64;
 use super::{
     context::{Context, Original},
     driver::{Driver, State},
-    held::{Half, HeldDelete},
 };
 use crate::status::Observed;
 use embergrid_base::{
@@ -35,23 +34,14 @@ pub(crate) struct Decoded {
     pub(crate) has_time_in_1970: bool,
     /// See [`SourceRecord::is_filtered`].
     pub(crate) is_filtered: bool,
-    /// See [`SourceRecord::enters_filter`].
-    pub(crate) enters_filter: bool,
-    pub(crate) half: Option<Half>,
+    /// See [`SourceRecord::position`].
+    pub(crate) position: Option<u64>,
 }
 
 impl Decoded {
     #[inline]
     pub(crate) fn new(key: Key, op: RecordOp) -> Self {
-        Decoded {
-            key,
-            op,
-            absent: Vec::new(),
-            has_time_in_1970: false,
-            is_filtered: false,
-            enters_filter: false,
-            half: None,
-        }
+        Decoded { key, op, absent: Vec::new(), has_time_in_1970: false, is_filtered: false, position: None }
     }
 
     /// The place of the written row in the order of `map load`; none unless the map has rolling features.
@@ -116,12 +106,6 @@ impl SplitWriter {
         self.id
     }
 
-    /// Notes that the split reaches an offset, so that a delete before it waits for the next record.
-    #[cfg(feature = "kafka")]
-    pub(crate) fn note_end(&self, end: Offset) {
-        self.driver.state.lock().held.ends.insert(self.id, end);
-    }
-
     /// The offset up to which records were queued.
     #[cfg(feature = "kafka")]
     pub(crate) fn queued(&self) -> Offset {
@@ -133,6 +117,7 @@ impl Driver {
     /// [`SplitWriter::send`] for the records of any open splits.
     pub(super) async fn send(&self, mut items: impl ExactSizeIterator<Item = (SplitId, Item)>) {
         let grid = &self.grid;
+        self.report_seen_labels().await;
         while items.len() > 0 {
             self.until(State::has_capacity).await;
             let next_us = self.queue(&mut items);
@@ -154,49 +139,10 @@ impl Driver {
                 && state.has_capacity()
                 && let Some((split, item)) = items.next()
             {
-                if !state.held.is_empty() {
-                    queued += self.release_before(&mut state, observed, split, &item);
-                }
-                match item.write().and_then(|write| write.half) {
-                    Some(Half::Delete) => state.held.hold(split, item, now_us),
-                    _ => queued += usize::from(self.push(&mut state, observed, split, item)),
-                }
+                queued += usize::from(self.push(&mut state, observed, split, item));
             }
         });
-        state.held.has_waiting_records = items.len() > 0;
-        self.release_deletes(&mut state, now_us);
         state.rate.as_mut().map(|rate| rate.spend(queued, now_us))
-    }
-
-    /// Queues the held deletes that a record must not overtake. Returns the number of them that its own split will send.
-    #[cold]
-    fn release_before(
-        &self,
-        state: &mut State,
-        observed: &mut Observed,
-        split: SplitId,
-        next: &Item,
-    ) -> usize {
-        let own = state.held.release_before(split, next);
-        let is_sent = own.is_some_and(|delete| self.push(state, observed, split, delete.item));
-        if let Some((other, delete)) = state.held.release_key_of(next) {
-            self.release(state, observed, other, delete);
-        }
-        usize::from(is_sent)
-    }
-
-    /// Queues the held deletes that no record has followed in time.
-    pub(super) fn release_deletes(&self, state: &mut State, now_us: u64) {
-        for (split, delete) in state.held.release_due(now_us) {
-            self.status.update(|observed| self.release(state, observed, split, delete));
-        }
-    }
-
-    fn release(&self, state: &mut State, observed: &mut Observed, split: SplitId, delete: HeldDelete) {
-        self.push(state, observed, split, delete.item);
-        state.reader.advance(split, delete.upto);
-        // A repeat gets no reply that would wake the writers.
-        self.committed.notify_waiters();
     }
 
     /// Passes a record to the reader. Returns whether it will be sent to a partition.
@@ -205,16 +151,16 @@ impl Driver {
         let Item { offset, decoded, payload, context } = item;
         let original = Original { record: payload, context };
         match decoded {
-            Ok(Some(Decoded { key, op, absent, has_time_in_1970, is_filtered, enters_filter, .. })) => {
+            Ok(Some(Decoded { key, op, absent, has_time_in_1970, is_filtered, position })) => {
                 observed.has_time_in_1970 |= has_time_in_1970;
-                observed.has_row |= !op.is_removal() && !op.is_marker();
+                observed.has_row |= !is_filtered && !matches!(op, RecordOp::Remove | RecordOp::Keep);
                 if let Some(entity) = key.affinity().filter(|_| self.samples_entities) {
                     observed.sample_entity(xxh3_64(entity), split);
                 }
                 let record = SourceRecord {
                     absent,
                     is_filtered,
-                    enters_filter,
+                    position,
                     ..SourceRecord::new(split, offset, key, op)
                 };
                 let (partition, event) =
@@ -257,32 +203,21 @@ impl SplitWriter {
 
     /// Notes that the split has no further records up to an offset: transaction markers, changes of other tables, blank lines.
     pub(crate) fn advance(&self, to: Offset) {
-        let mut state = self.driver.state.lock();
-        match state.held.get_mut(self.id) {
-            Some(held) => {
-                held.upto = held.upto.max(to);
-                self.driver.pushed.notify_one();
-            }
-            None => state.reader.advance(self.id, to),
-        }
+        self.driver.state.lock().reader.advance(self.id, to);
     }
 
     /// The offset of the first record that was queued and is not committed, as a row or as a dead letter.
     pub(crate) fn first_pending(&self) -> Option<Offset> {
-        self.driver.state.lock().first_pending(self.id)
+        self.driver.state.lock().reader.first_pending(self.id)
     }
 
     /// Waits until the queued records up to an offset are committed. It is cancel-safe.
     pub(crate) async fn committed(&self, upto: Offset) {
-        self.driver.until(|state| state.first_pending(self.id).is_none_or(|first| first > upto)).await;
+        self.driver.until(|state| state.reader.first_pending(self.id).is_none_or(|first| first > upto)).await;
     }
 
     /// Waits until all records are committed, when no further one is about to follow.
     pub(crate) async fn drain(&self) {
-        if let Some(held) = self.driver.state.lock().held.get_mut(self.id) {
-            held.due_us = 0;
-            self.driver.pushed.notify_one();
-        }
         self.committed(Offset::new(u64::MAX)).await;
     }
 
@@ -307,8 +242,6 @@ impl Drop for SplitWriter {
     fn drop(&mut self) {
         let mut state = self.driver.state.lock();
         state.reader.close(self.id);
-        state.held.take(self.id);
-        state.held.ends.remove(&self.id);
         state.names.remove(&self.id);
     }
 }

@@ -13,7 +13,7 @@ use crate::{
     expr::Program,
 };
 use embergrid_base::{
-    row::{CREATED, Column, Schema, rolling_file::Aggregate},
+    row::{Column, Schema, rolling_file::Aggregate},
     types::{Error, KeyKind, Result, nearest},
 };
 
@@ -79,7 +79,6 @@ fn compile_binding(binding: &Binding, map: &Map, model: &ModelVersion, purpose: 
             .collect(),
         inputs,
         reasons: None,
-        created: schema.column(CREATED),
     };
     let reasons =
         spec.reasons.as_ref().map(|spec| ReasonsPlan::compile(spec, binding, &compiled, map, schema, model));

@@ -49,8 +49,6 @@ pub struct Compiled {
     pub(super) reads: ReadSet,
     /// The definitions that it has replaced.
     pub(super) former: Vec<Former>,
-    /// The column that flags a [windowless](super::windowless) row, in a map with rolling features.
-    pub(super) created: Option<usize>,
 }
 
 /// Identifies one version of a model.

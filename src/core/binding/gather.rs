@@ -9,7 +9,6 @@ use super::{
     cast::{Element, is_nan},
     codes::Codes,
     compiled::{FeaturePlan, InputPlan, Source},
-    is_windowless,
 };
 use crate::{
     catalog::{ElementKind, Nan, NullPolicy},
@@ -73,15 +72,6 @@ impl Compiled {
                 self.name, self.schema
             ));
             return (0..rows.len()).for_each(|lane| refusals.add(lane, error.clone()));
-        }
-        if let Some(created) = self.created {
-            for (lane, (row, _)) in rows.iter().enumerate() {
-                if is_windowless(*row, created)
-                    && let Some(error) = self.windowless_refusal(*row)
-                {
-                    refusals.add(lane, error);
-                }
-            }
         }
         if !self.score_inputs.is_empty() {
             for (lane, (row, _)) in rows.iter().enumerate() {

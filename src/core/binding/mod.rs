@@ -34,7 +34,6 @@ mod split;
 mod tests;
 mod unbound;
 mod vectors;
-mod windowless;
 
 pub use admit::{admit, compile_all, preview};
 pub use codes::Codes;
@@ -51,6 +50,5 @@ pub use rollback::{LostRollback, lost_rollbacks, rollbacks_lost_by_deletion};
 pub use scores::{Score, ScoreValue, Scores};
 pub use split::TrafficSplit;
 pub use vectors::{MixedVectors, mixed_vectors};
-pub(crate) use windowless::{is_windowless, set_created};
 
 pub use crate::catalog::{Mode, Nan, OnDeadline};

@@ -76,7 +76,6 @@ impl Compiled {
             reads: ReadSet::default(),
             reasons: None,
             former: Vec::new(),
-            created: None,
             inputs,
         }
     }

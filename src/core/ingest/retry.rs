@@ -4,6 +4,7 @@
 //! nothing, and is otherwise held for its user.
 
 use embergrid_base::{
+    mutant::Mutant,
     row::{Patch, RowRef},
     types::{Error, Timestamp},
 };
@@ -11,7 +12,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::{
     catalog::{Catalog, JobStage, Map, WhenFull},
-    partition::{KeyState, MapView, RecordOp},
+    partition::{MapView, RecordOp},
     store::Record,
 };
 
@@ -57,6 +58,8 @@ pub struct Retry {
     pub is_current: bool,
     /// See [`DeadLetter::is_reread`](super::DeadLetter::is_reread).
     pub is_reread: bool,
+    /// Whether the source removes rows from its map. A removal leaves no trace.
+    pub removes_rows: bool,
 }
 
 /// The decision about a record.
@@ -73,24 +76,24 @@ pub enum Ruling {
 pub enum Hold {
     /// The letter's row has other values.
     Overwritten,
-    /// A key of its bucket was removed after it.
+    /// The letter has no row, and a later record may have removed that.
     Removed,
     /// An erasure began after it.
     Erased,
     /// The letter is older than the lifetime of rows.
     Expired,
-    /// The letter comes from a backup, which has no removal times.
+    /// The letter comes from a backup, and its row may have come and gone in between.
     Restored,
     /// The letter's record may have been applied before it became a letter, so its postmark is too recent.
     Reread,
 }
 
 impl Retry {
-    /// Judges a record by the state of its key.
-    pub fn judge(&self, map: &MapView, op: &RecordOp, state: &KeyState) -> Ruling {
-        match (&state.row, op) {
+    /// Judges a record by the stored row of its key.
+    pub fn judge(&self, map: &MapView, op: &RecordOp, row: Option<&Record>) -> Ruling {
+        match (row, op) {
             (None, _) if op.row().is_none() => Ruling::Write,
-            (None, _) => self.doubt(state.removed_at).map_or(Ruling::Write, Ruling::Hold),
+            (None, _) => self.doubt().map_or(Ruling::Write, Ruling::Hold),
             (Some(_), _) if self.is_current => Ruling::Write,
             (Some(row), RecordOp::Update(patch)) if undoes_nothing(map, patch, row) => Ruling::Write,
             (Some(_), _) => Ruling::Hold(Hold::Overwritten),
@@ -98,7 +101,7 @@ impl Retry {
     }
 
     /// The way in which an absent row may have existed, or been deleted, since the letter was stored.
-    fn doubt(&self, removed_at: Option<Timestamp>) -> Option<Hold> {
+    fn doubt(&self) -> Option<Hold> {
         let Retry { stored, now, .. } = self;
         let since = Timestamp(stored.time.0.saturating_sub(SKEW_MS));
         let mut lifetimes = stored.lifetime_ms.into_iter().chain(now.lifetime_ms);
@@ -108,7 +111,7 @@ impl Retry {
             Some(Hold::Restored)
         } else if self.is_reread {
             Some(Hold::Reread)
-        } else if removed_at >= Some(since) {
+        } else if self.removes_rows && !self.is_current && !Mutant::RetriesRemovedRows.is_on() {
             Some(Hold::Removed)
         } else {
             lifetimes.any(|ms| now.time.0.abs_diff(since.0) >= ms).then_some(Hold::Expired)
@@ -121,7 +124,7 @@ impl Hold {
     pub fn error(self, connector: &str) -> Error {
         let reason = match self {
             Hold::Overwritten => "its row has other values, which may be newer",
-            Hold::Removed => "its row may have been deleted or changed since",
+            Hold::Removed => "the map lacks its row, which the origin may have deleted since",
             Hold::Erased => "the map has had an erasure since, which may concern this record",
             Hold::Expired => "it is older than the map's rows get, so its row may have come and gone since",
             Hold::Reread => "its record had been read before, so its row may have come and gone",
@@ -174,21 +177,18 @@ mod tests {
     fn an_absent_row_is_in_doubt_if_it_can_have_vanished_since_the_letter() {
         let stored = Postmark { time: Timestamp(100_000), cluster: 1, erasures: 0, lifetime_ms: None };
         let later = Postmark { time: Timestamp(160_000), ..stored };
-        for (now, removed_ms, hold) in [
-            (later, None, None),
-            (later, Some(94_000), None),
-            (later, Some(96_000), Some(Hold::Removed)),
-            (Postmark { erasures: 1, ..later }, None, Some(Hold::Erased)),
-            (Postmark { cluster: 2, ..later }, None, Some(Hold::Restored)),
-            (Postmark { lifetime_ms: Some(70_000), ..later }, None, None),
-            (Postmark { lifetime_ms: Some(62_000), ..later }, None, Some(Hold::Expired)),
+        let retry = Retry { stored, now: later, is_current: false, is_reread: false, removes_rows: false };
+        for (retry, hold) in [
+            (retry, None),
+            (Retry { removes_rows: true, ..retry }, Some(Hold::Removed)),
+            (Retry { removes_rows: true, is_current: true, ..retry }, None),
+            (Retry { is_reread: true, ..retry }, Some(Hold::Reread)),
+            (Retry { now: Postmark { erasures: 1, ..later }, ..retry }, Some(Hold::Erased)),
+            (Retry { now: Postmark { cluster: 2, ..later }, ..retry }, Some(Hold::Restored)),
+            (Retry { now: Postmark { lifetime_ms: Some(70_000), ..later }, ..retry }, None),
+            (Retry { now: Postmark { lifetime_ms: Some(62_000), ..later }, ..retry }, Some(Hold::Expired)),
         ] {
-            assert_eq!(
-                Retry { stored, now, is_current: false, is_reread: false }.doubt(removed_ms.map(Timestamp)),
-                hold
-            );
+            assert_eq!(retry.doubt(), hold);
         }
-        let reread = Retry { stored, now: later, is_current: false, is_reread: true };
-        assert_eq!(reread.doubt(Some(Timestamp(94_000))), Some(Hold::Reread));
     }
 }

@@ -13,9 +13,9 @@ use crate::{
     catalog::{Erasure, JobPart},
     erasure::Eraser,
     expr::StepBudget,
-    partition::{Amendment, Barrier, EraseStep, JobWork, LatestPlan, MapView, Mark, Rebase, retained_row},
+    partition::{Amendment, Barrier, EraseStep, JobWork, LatestPlan, MapView, Mark, Rebase},
     rolling::WindowState,
-    store::{NotServing, Record},
+    store::Record,
 };
 
 /// The delays between two questions about a purge, each of which goes to all nodes.
@@ -24,7 +24,6 @@ const PURGE_POLL: Backoff = Backoff::new(Duration::from_millis(250), Duration::f
 /// Removes the rows of the entities, and waits until their events have left the outbox.
 pub(super) async fn rows(target: &Target<'_>) -> Result<JobPart> {
     let (eraser, mut part) = (begin(target).await?, JobPart::new(target.partition));
-    retained_rows(target, &eraser).await?;
     let mut rows = target.rows()?.into_iter();
     let mut select = |row: Record, _: &StepBudget| {
         let is_erased = target.map.is_erased(&eraser, &row)?;
@@ -42,26 +41,6 @@ pub(super) async fn rows(target: &Target<'_>) -> Result<JobPart> {
         target.pass.retry(|| ready(check_trimmed(target, upto.version))).await?;
     }
     Ok(part)
-}
-
-/// Drops the retained rows (protocol rule 97) that belong to the entities, or have any of their values.
-async fn retained_rows(target: &Target<'_>, eraser: &Arc<Eraser>) -> Result<()> {
-    let (map, table) = (target.map, target.map.map.id.marks());
-    if target.reader.len(table) == Err(NotServing::NoMap) {
-        return Ok(());
-    }
-    let mut marks = target.records(table)?.into_iter();
-    let select = |mark: Record, _: &StepBudget| {
-        let Some(row) = retained_row(&mark) else { return Ok(None) };
-        let is_affected = map.is_erased(eraser, &row)? || map.without_copies(eraser, &row)?.is_some();
-        Ok(is_affected.then_some((row.size(), Key::from_packed(row.key())?)))
-    };
-    while let Some(keys) = next_batch(&mut marks, target.pass.batch_rows, &select).await? {
-        target.store(JobWork::Erase(eraser.clone(), EraseStep::RetainedRows(keys))).await?;
-        // A write in flight may be restoring one of them.
-        await_writes(target).await?;
-    }
-    Ok(())
 }
 
 /// Removes the latest rows of the entities (protocol rule 101). The rows of their events may have expired before.
@@ -162,7 +141,7 @@ async fn begin(target: &Target<'_>) -> Result<Arc<Eraser>> {
 }
 
 async fn await_writes(target: &Target<'_>) -> Result<()> {
-    let mark = target.barrier(Barrier::Erasing(target.pass.job.id)).await?;
+    let mark = target.barrier(Barrier::Committed).await?;
     target
         .barrier(Barrier::Finished(if Mutant::ErasesBeforeWrites.is_on() { Mark::default() } else { mark }))
         .await?;

@@ -62,12 +62,10 @@ pub use jobs::{
 pub use limits::{KeyAdmission, KeyLimit, Limits};
 pub use lookup_memory::{LookupMemory, MemoryPermit};
 pub use producers::{
-    removals::{KeyState, KeyVersion},
     source_batch::{
         BatchReply, RecordCounts, RecordOp, Replacement, ReplacementKind, RetryGuard, SourceBatch,
-        SourceRecord, SplitRange, SplitView, Successor, Watermark, is_refusal,
+        SourceRecord, SplitRange, SplitView, Watermark, is_refusal,
     },
-    tombstones::{retained_row, stays_with_entity},
     update_job::{JobPosition, UpdateJob, UpdatePlan},
 };
 pub use replica::{
@@ -102,4 +100,7 @@ pub(crate) use scores::{
     backfilled::{ReplayMode, with_features},
     kept::{is_blank, is_settled},
 };
-pub(crate) use view::{latest::LatestPlan, sources::SourceRules};
+pub(crate) use view::{
+    latest::LatestPlan,
+    sources::{OnDelete, SourceRules},
+};

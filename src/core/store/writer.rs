@@ -202,7 +202,7 @@ impl Writer {
     pub fn clear(&mut self) {
         let all: Vec<MapId> = self.tables().collect();
         self.change_maps(&[], &all);
-        self.change_maps(&[MapId::WATERMARKS, MapId::JOB_POSITIONS, MapId::REMOVALS], &[]);
+        self.change_maps(&[MapId::WATERMARKS, MapId::JOB_POSITIONS], &[]);
     }
 
     /// Stores a row. Does nothing if the map was dropped.
@@ -233,15 +233,7 @@ impl Writer {
     }
 
     fn change(&mut self, map: MapId, change: impl FnOnce(&Table)) {
-        let table = match self.tables.get(&map) {
-            Some(table) => table,
-            // A map without rolling features gets its table of marks with its first tombstone.
-            None if map == map.marks() && self.has(map.owner()) => {
-                self.create(&[map], false);
-                &self.tables[&map]
-            }
-            None => return,
-        };
+        let Some(table) = self.tables.get(&map) else { return };
         let before = table.bytes();
         change(table);
         self.bytes = self.bytes.wrapping_add(table.bytes()).wrapping_sub(before);

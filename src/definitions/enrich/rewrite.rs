@@ -2,7 +2,7 @@
 
 use embergrid_base::{
     row::{
-        RowRef,
+        Kind, RowRef,
         label::{BoolLabel, Changes, check_stated},
     },
     types::{Error, Result, Timestamp},
@@ -51,7 +51,9 @@ impl<'a> Rewrite<'a> {
 
     /// Whether it is a put that leaves a stored label as it is, by a null.
     pub(super) fn omits(&self, column: usize) -> bool {
-        self.is_blind() && self.new.is_null(column)
+        // The record of a source already has the stored values of the undated labels that it omits. Its null clears such a label.
+        let is_cleared = self.is_source && self.new.schema().columns()[column].kind != Kind::Bool;
+        self.is_blind() && self.new.is_null(column) && !is_cleared
     }
 
     /// Whether it gives a stored label another value.

@@ -13,7 +13,7 @@ use embergrid_base::{
 };
 use embergrid_core::{
     catalog::{Catalog, Command},
-    partition::{JobWork, Part, Snapshot, View, Watermark, is_saved, retained_row},
+    partition::{JobWork, Part, Snapshot, View, Watermark, is_saved},
     store::Record,
 };
 use parking_lot::Mutex;
@@ -180,13 +180,10 @@ impl Grid {
         let work = if table == MapId::WATERMARKS {
             JobWork::RestoreRows(table, rows)
         } else if table == owner || table == owner.marks() {
-            if let Some(schema) = map.map.schema() {
-                let row_of = |record: &Record| {
-                    if table == owner { Some(record.clone()) } else { retained_row(record) }
-                };
-                rows.iter()
-                    .filter_map(row_of)
-                    .try_for_each(|row| RowRef::trusted(schema, row.value()).map(drop))?;
+            if table == owner
+                && let Some(schema) = map.map.schema()
+            {
+                rows.iter().try_for_each(|row| RowRef::trusted(schema, row.value()).map(drop))?;
             }
             JobWork::RestoreRows(table, rows)
         } else {

@@ -37,11 +37,6 @@ impl Grid {
         })
     }
 
-    /// Whether a partition that this node leads has a map or a hidden table.
-    pub fn has_table(&self, table: MapId, partition: PartitionId) -> Result<bool> {
-        self.inner.shared.read(partition, |reader| reader.begun().map(|()| reader.len(table).is_ok()))
-    }
-
     /// Runs `read` on the committed rows of a map in a partition that this node leads.
     pub fn read_table<T>(
         &self,

@@ -83,6 +83,10 @@ pub struct TaskReport {
     pub filtered: u64,
     /// Removals that matched no row.
     pub unmatched: u64,
+    /// Deletes and truncations that were not applied.
+    pub ignored: u64,
+    /// Records that differed from their stored event in a fixed column.
+    pub differing: u64,
     /// Dead letters written.
     pub dead_letters: u64,
     /// Overruns of a sink's subscription.

@@ -183,6 +183,8 @@ fn merge(status: &mut ConnectorStatus, name: &str, reports: &[(&str, &TaskReport
         status.repeats += report.repeats;
         status.filtered += report.filtered;
         status.unmatched += report.unmatched;
+        status.ignored += report.ignored;
+        status.differing += report.differing;
         status.overruns += report.overruns;
     }
     let tasks: Vec<_> = reports.iter().filter(|(_, report)| report.is_assigned).collect();

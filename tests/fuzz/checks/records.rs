@@ -58,11 +58,7 @@ where
                 }
                 RecordOp::Update(patch) => patch.check(schema),
                 RecordOp::Replace(replacement) => RowRef::new(schema, &replacement.row).map(drop),
-                RecordOp::Remove
-                | RecordOp::Withdraw(_)
-                | RecordOp::Track(_)
-                | RecordOp::Keep
-                | RecordOp::Sweep => Ok(()),
+                RecordOp::Remove | RecordOp::Keep | RecordOp::Sweep => Ok(()),
             };
             assert_eq!(checked.and(require_affinity(schema, &key)), Ok(()));
             count += 1;

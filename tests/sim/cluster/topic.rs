@@ -9,7 +9,7 @@ use embergrid_base::row::Schema;
 use embergrid_base::topology::partition_of;
 use embergrid_base::types::{Key, Offset, PartitionId};
 use embergrid_core::catalog::Split;
-use embergrid_core::partition::{RecordOp, Successor};
+use embergrid_core::partition::RecordOp;
 
 use super::clock;
 use super::world::PARTITIONS;
@@ -137,8 +137,6 @@ impl Topic {
             let reading = Reading::any(dice, ids, now_us, clock::elapsed(0));
             match dice.below(100) {
                 0..15 => log.replace(schema, reading, now_us),
-                15..22 => log.withdraw(dice, now_us),
-                22..26 => log.forget(reading, now_us),
                 _ => log.append(dice, schema, reading, now_us),
             }
         }
@@ -226,21 +224,6 @@ impl Log {
         self.records.push(Record { offset, content, produced_us });
     }
 
-    /// A recent row leaves `where`, and may get another key. A later write of that key is its return.
-    fn withdraw(&mut self, dice: &mut Dice, produced_us: u64) {
-        let Some(&old) = self.recent.last() else { return };
-        self.recent.retain(|other| other.key() != old.key());
-        let (offset, to) = (self.next_offset(), Reading { id: old.id ^ dice.below(2) as i64, ..old }.key());
-        let content = self.valid(offset, old, |_| RecordOp::Withdraw(Successor::at(to.clone())));
-        self.records.push(Record { offset, content, produced_us });
-    }
-
-    /// A row outside of `where` is deleted. That changes no row, so it is no link of the chain.
-    fn forget(&mut self, reading: Reading, produced_us: u64) {
-        let content = Content::Valid(Write::new(reading.key(), RecordOp::Track(None)));
-        self.records.push(Record { offset: self.next_offset(), content, produced_us });
-    }
-
     /// The split after this one: a snapshot that lacks most rows, and its sweep.
     fn resync(&self, dice: &mut Dice, schema: &Schema, produced_us: u64) -> Log {
         let mut next = Log::default();
@@ -268,7 +251,7 @@ impl Log {
         let previous = std::mem::replace(&mut self.last_valid[usize::from(partition.0)], serial);
         let op = op(&Reading { serial, previous, ..reading });
         match op {
-            RecordOp::Remove | RecordOp::Withdraw(_) => self.rows.remove(&key),
+            RecordOp::Remove => self.rows.remove(&key),
             _ => self.rows.insert(key.clone(), reading),
         };
         Content::Valid(Write { partition, key, op })

@@ -5,7 +5,6 @@ use std::sync::LazyLock;
 use super::{DELETED, is_true};
 use crate::decode::{Input, Metadata, tree::Datum};
 use embergrid_base::types::{Error, Result, shown_name};
-use xxhash_rust::xxh3::xxh3_64;
 
 static OP_HEADER: LazyLock<Input> = LazyLock::new(|| Input::named("__op"));
 static OLD_KEY_HEADER: LazyLock<Input> = LazyLock::new(|| Input::named("__debezium.oldkey"));
@@ -60,14 +59,12 @@ impl<'a> Event<'a> {
         Ok(Event { op, before, after, envelope: None })
     }
 
-    /// A number that identifies its transaction, if it names one.
-    pub(super) fn transaction(&self) -> Option<u64> {
-        ["__source_txId", "__txId", "__source_gtid"].into_iter().find_map(|name| {
-            match self.added_field(name).or_else(|| self.before.or(self.after)?.member(name))? {
-                Datum::Scalar(number) => number.as_f64().map(f64::to_bits),
-                other => other.text().map(|text| xxh3_64(text.as_bytes())),
-            }
-        })
+    /// A number that does not fall from one change of a row to the next: PostgreSQL's LSN, or for other databases the time of the
+    /// commit. A flattened record has one only by `add.fields`.
+    pub(super) fn position(&self) -> Option<u64> {
+        let field = |name: &str| self.added_field(name).or_else(|| self.before.or(self.after)?.member(name));
+        let position = ["__source_lsn", "__lsn", "__source_ts_ms"].into_iter().find_map(field)?;
+        u64::try_from(position.integer()?).ok()
     }
 
     /// A field of the envelope, by the name that `add.fields` would give it: `__op`, `__table`, `__source_ts_ms`.

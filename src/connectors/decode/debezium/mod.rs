@@ -5,12 +5,10 @@
 //! | `event` | finds the operation and the rows in either shape |
 //! | `image` | the fields of a row before or after a change |
 //! | `deleted` | tells the real values of a deleted row from dummies |
-//! | `reinserts` | pairs a delete and an insert of one transaction |
 
 mod deleted;
 mod event;
 mod image;
-mod reinserts;
 #[cfg(test)]
 mod tests;
 
@@ -18,20 +16,18 @@ use self::{
     deleted::Deleted,
     event::{Event, Op},
     image::Image,
-    reinserts::Reinserts,
 };
-use super::{
-    Change, Field, Mapping, Metadata, Old, Writes,
-    changes::NEW_KEY,
-    tree::{Datum, connect},
-};
+use super::{Change, Field, Mapping, Metadata, Old, Writes, tree::Datum};
 use crate::definition::SourceDefinition;
 use embergrid_api::resource::source::WriteMode;
 use embergrid_base::{
     row::Scalar,
     types::{Error, Result},
 };
-use embergrid_core::partition::{RecordOp, ReplacementKind, Successor};
+use embergrid_core::{
+    catalog::DeleteEffect,
+    partition::{RecordOp, ReplacementKind},
+};
 
 /// The field by which a flattened record says that its row was deleted.
 pub(super) const DELETED: &str = "__deleted";
@@ -40,25 +36,18 @@ const ENVELOPE_HINT: &str =
 
 /// Turns the change events of one source into writes.
 pub(super) struct Debezium {
-    /// Whether the source puts and removes rows, and does not only set columns.
+    /// Whether the source puts rows, and does not only set columns.
     owns_rows: bool,
-    /// Whether several nodes may read the source's splits.
-    is_spread: bool,
-    reinserts: Reinserts,
 }
 
 impl Debezium {
     pub(super) fn new(source: &SourceDefinition) -> Self {
-        Debezium {
-            owns_rows: source.entry.spec.write == WriteMode::Put,
-            is_spread: source.connection.spreads_splits() && !source.merges(),
-            reinserts: Reinserts::default(),
-        }
+        Debezium { owns_rows: source.entry.spec.write == WriteMode::Put }
     }
 
     /// The writes that make the map follow the event in a record's value.
     pub(super) fn writes(
-        &mut self,
+        &self,
         mapping: &Mapping,
         metadata: &Metadata<'_>,
         value: &Datum<'_>,
@@ -67,45 +56,32 @@ impl Debezium {
         let [before, after] =
             [event.before, event.after].map(|row| row.map(|row| Image::new(mapping, &event, row)));
         let change = |change: Change<'_>| mapping.change(metadata, change);
-        let take_back = |labels: &[u16], op: &mut RecordOp| {
-            after.iter().for_each(|new| _ = mapping.take_back(metadata, labels, new, op))
-        };
         let mut writes = match (event.op, &before, &after) {
-            (Op::Truncate, ..) if self.owns_rows => {
+            (Op::Truncate, ..) if mapping.deletes == DeleteEffect::RemovesRow => {
                 return Err(Error::invalid("the table was truncated, and the map still has its rows")
                     .hint("remove the earlier rows from the map; at the origin, prefer DELETE to TRUNCATE"));
             }
-            (Op::Truncate | Op::Message, ..) => Writes { removal: None, write: None },
+            (Op::Truncate, ..) => {
+                mapping.count_ignored();
+                Writes::NONE
+            }
+            (Op::Message, ..) => Writes::NONE,
             // A file has the tombstone after a delete as a line without its key.
-            (Op::Tombstone, ..) if metadata.key.is_none() => Writes { removal: None, write: None },
+            (Op::Tombstone, ..) if metadata.key.is_none() => Writes::NONE,
             (Op::Delete, Some(image), _) => change(Change::Delete(Deleted::new(metadata, image).old())),
             (Op::Delete | Op::Tombstone, ..) => with_delete_hint(change(Change::Delete(Old::Unknown))),
             (_, _, None) => {
                 return Err(Error::invalid("the change has no row in `after`")
                     .hint("for MongoDB, add Debezium's transformation `ExtractNewDocumentState`"));
             }
-            (Op::Insert, _, Some(new)) => match change(Change::Insert(new)) {
-                Writes { write: Some(Ok(None)), .. } => {
-                    let as_update = || change(Change::Update { old: Old::Unknown, new });
-                    Writes::of_removal(Ok(self.reinserts.match_dropped(&event, as_update, take_back)))
-                }
-                writes => writes,
-            },
-            (Op::Read, _, Some(new)) => match change(Change::Insert(new)) {
-                Writes { write: Some(Ok(None)), .. } => {
-                    Writes::of_removal(Ok(mapping.superseded(metadata, new)))
-                }
-                writes => writes,
-            },
+            (Op::Insert, _, Some(new)) => change(Change::Insert(new)),
+            (Op::Read, _, Some(new)) => snapshot_row(mapping, metadata, new),
             (Op::Update, Some(old), Some(new)) if old.width() >= new.width() => {
                 change(Change::Update { old: Old::Row(old), new })
             }
             (Op::Update, _, Some(new)) => update_without_before(mapping, metadata, new),
-            (Op::NewKey, _, Some(new)) => match change(Change::Update { old: Old::Row(new), new }) {
-                // The delete of the old primary key may have been skipped.
-                Writes { write: Some(Ok(None)), .. } => change(Change::Update { old: Old::Unknown, new }),
-                writes => writes,
-            },
+            // The row had another primary key, so it is no new event.
+            (Op::NewKey, _, Some(new)) => change(Change::Update { old: Old::Unknown, new }),
             (Op::Upsert, ..) if self.owns_rows && mapping.events_outlive_rows => {
                 return Err(Error::invalid("the record has no `__op`, so an update of an expired row would count as a new event")
                     .hint("set `add.fields=op` in Debezium's transformation; a table with only inserts needs no `envelope`"));
@@ -116,44 +92,27 @@ impl Debezium {
                 writes => writes,
             },
         };
-        follow_new_key(mapping, metadata, &event, &mut writes);
-        match event.op {
-            Op::Delete => {
-                let labels = before.as_ref().map(|old| mapping.true_labels(metadata, old));
-                self.reinserts.note_delete(&event, &mut writes, labels.unwrap_or_default());
-            }
-            Op::Insert => self.reinserts.match_insert(&event, &mut writes, take_back),
-            _ => relate_to_earlier(mapping, &event, &mut writes),
+
+        let position = event.position();
+        if let Some(Ok(removal)) = &mut writes.removal {
+            removal.position = position;
         }
-        if self.is_spread
-            && let (Some(Ok(removal)), Some(old)) = (&mut writes.removal, &before)
-            && mapping.id_inputs().any(|id| old.is_outside_key(metadata, id))
-        {
-            // Another node may read the next row of this key, which would overtake a held delete.
-            removal.half = None;
+        if let Some(Ok(Some(written))) = &mut writes.write {
+            written.position = position;
         }
         Ok(writes)
     }
 }
 
-/// Marks a write whose row the map may have had before.
-fn relate_to_earlier(mapping: &Mapping, event: &Event<'_>, writes: &mut Writes) {
-    let Some(Ok(Some(new))) = &mut writes.write else { return };
-    match event.op {
-        Op::NewKey if new.op.replacement_kind().is_some() => new.op.mark_as(ReplacementKind::Move),
-        Op::Read if mapping.events_outlive_rows => new.op.mark_as(ReplacementKind::Upsert),
-        _ => {}
-    }
-}
-
-/// Lets the delete that announces a new primary key hand its row's values to the insert of that key.
-fn follow_new_key(mapping: &Mapping, metadata: &Metadata<'_>, event: &Event<'_>, writes: &mut Writes) {
-    if let Some(Ok(removal)) = &mut writes.removal
-        && let Some(Ok(primary)) = metadata.header(&NEW_KEY).map(connect::parse)
-        && let Some(to) = mapping.rekeyed(metadata, &removal.key, &Image::new(mapping, event, &primary))
-    {
-        let to = Successor::at(to);
-        removal.op = if removal.op.is_removal() { RecordOp::Withdraw(to) } else { RecordOp::Track(Some(to)) };
+/// The writes for a row of a snapshot. The snapshot need not be the first, so the map may have had the row before.
+fn snapshot_row(mapping: &Mapping, metadata: &Metadata<'_>, row: &Image<'_>) -> Writes {
+    match mapping.insert(metadata, row) {
+        Ok(None) => Writes::of_removal(Ok(mapping.superseded(metadata, row))),
+        Ok(Some(mut written)) if mapping.puts_events && !written.is_filtered => {
+            written.op.mark_as(ReplacementKind::Upsert);
+            Writes::of_write(Ok(Some(written)))
+        }
+        write => Writes::of_write(write),
     }
 }
 

@@ -32,7 +32,9 @@ fn the_filter_judges_a_deleted_row_only_if_the_map_has_another_key() {
     let event =
         json!({"op": "d", "before": {"serial": 9, "id": 1, "shop": 2, "n": 0}, "source": {"table": "a"}});
     let removes = |spec, key| {
-        writes(spec, key, event.clone()).removal.is_some_and(|removal| removal.unwrap().op.is_removal())
+        writes(spec, key, event.clone())
+            .removal
+            .is_some_and(|removal| removal.unwrap().op == RecordOp::Remove)
     };
     assert!(removes("where = 'n > 0'", json!({"id": 1})));
     assert!(!removes("where = 'n > 0'", json!({"serial": 9})));
@@ -45,7 +47,7 @@ fn a_new_affinity_moves_the_row() {
     let moved = writes("", json!({"id": 1}), event);
     let (old, new) = (moved.removal.unwrap().unwrap(), moved.write.unwrap().unwrap().unwrap());
     assert!(
-        matches!((&old.op, &new.op), (RecordOp::Withdraw(_), RecordOp::Replace(row)) if row.kind == ReplacementKind::Move)
+        matches!((&old.op, &new.op), (RecordOp::Remove, RecordOp::Replace(row)) if row.kind == ReplacementKind::Update)
     );
 }
 
@@ -123,14 +125,13 @@ fn a_member_that_a_document_lacks_is_null() {
 }
 
 #[test]
-fn a_reinsert_outside_the_filter_withdraws_its_row() {
-    let source = SourceDefinition::from_toml(MAP, "envelope = 'debezium'\nwhere = 'n > 0'");
-    let mut decoder = Decoder::new(&source).unwrap();
-    let events = [
-        json!({"op": "d", "before": {"id": 1, "shop": 2, "n": 1}, "source": {"txId": 1}}),
-        json!({"op": "c", "after": {"id": 1, "shop": 2, "n": 0}, "source": {"txId": 1}}),
-    ];
-    let [_, insert] = events
-        .map(|event| decoder.writes(&Metadata::of("t"), event.to_string().as_bytes()).single().unwrap());
-    assert!(matches!(insert.unwrap().op, RecordOp::Withdraw(_)));
+fn a_change_has_the_lsn_as_its_position_or_else_the_time_of_its_commit() {
+    for (source, expected) in [
+        (json!({"lsn": 7, "ts_ms": 9}), Some(7)),
+        (json!({"lsn": null, "ts_ms": 9}), None),
+        (json!({"ts_ms": 9}), Some(9)),
+    ] {
+        let event = json!({"op": "c", "after": {"id": 1, "shop": 2}, "source": source});
+        assert_eq!(writes("", json!({"id": 1}), event).single().unwrap().unwrap().position, expected);
+    }
 }

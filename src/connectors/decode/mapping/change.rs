@@ -1,17 +1,22 @@
 //! The writes that follow a change at the origin.
 //!
-//! The map has the origin's rows that pass `where`. So an update can make a row enter or leave the map, as it does under a row
-//! filter of PostgreSQL's publications.
+//! A state map has the origin's rows that pass `where`. So an update can make a row enter or leave the map, as it does under a row
+//! filter of PostgreSQL's publications. An event map keeps every row that has entered it, and only its labels follow the origin.
+
+use std::sync::atomic::Ordering::Relaxed;
 
 use bytes::Bytes;
 
-use super::{Mapping, Target, origin::Record};
+use super::{Mapping, origin::Record};
 use crate::{
     decode::{Field, Fields, Input, Metadata, NoFields, Part, check_size},
     source::{Context, Decoded, Item},
 };
-use embergrid_base::types::{Error, Key, KeyKind, Offset, Result};
-use embergrid_core::partition::{RecordOp, Successor};
+use embergrid_base::{
+    mutant::Mutant,
+    types::{Error, KeyKind, Offset, Result},
+};
+use embergrid_core::catalog::DeleteEffect;
 
 const TOMBSTONE_HINT: &str =
     "the key of a tombstone must identify its row: write a JSON object or an Avro record of key and affinity";
@@ -34,8 +39,7 @@ pub(crate) enum Old<'a> {
     Row(&'a dyn Fields),
 }
 
-/// The records that a change stands for, the removal first. It has both only if the row's key has changed, or the
-/// row loses a label as it enters `where`.
+/// The records that a change stands for, the removal first. It has both only if the row's key has changed.
 pub(crate) struct Writes {
     pub(crate) removal: Option<Result<Decoded>>,
     /// `Ok(None)` if `where` has dropped the change.
@@ -43,6 +47,9 @@ pub(crate) struct Writes {
 }
 
 impl Writes {
+    /// The writes of a change that has no effect.
+    pub(crate) const NONE: Writes = Writes { removal: None, write: None };
+
     /// The write, or else the removal.
     pub(crate) fn single(self) -> Result<Option<Decoded>> {
         self.write.unwrap_or_else(|| self.removal.transpose())
@@ -90,58 +97,48 @@ impl From<Error> for Writes {
 }
 
 impl Mapping {
-    /// The writes that make the map follow a change. A source that only sets columns does not own the rows, and removes none.
+    /// The writes that make the map follow a change.
     pub(crate) fn change(&self, metadata: &Metadata<'_>, change: Change<'_>) -> Writes {
-        let owns_rows = !matches!(self.target, Target::Update(..));
-        // With `@id` in the key, each change is a row of its own.
-        let has_stable_key = || self.key.operands().iter().all(|operand| operand.part() != Part::Id);
         match change {
-            Change::Insert(new) => Writes::of_write(self.write(metadata, new)),
-            Change::Update { old, new } if owns_rows && has_stable_key() => {
-                self.update(metadata, old, &Completed { old, new })
-            }
-            Change::Update { old, new } => Writes::of_write(self.write(metadata, &Completed { old, new })),
-            Change::Delete(_) if !owns_rows => Writes { removal: None, write: None },
-            Change::Delete(Old::Unknown) => Writes::of_removal(self.tombstone(metadata)),
-            Change::Delete(Old::Key(key)) => {
-                self.delete(metadata, key, &Record::partial(self, metadata, key))
-            }
-            Change::Delete(Old::Row(row)) => self.delete(metadata, row, &Record::new(self, metadata, row)),
+            Change::Insert(new) => Writes::of_write(self.insert(metadata, new)),
+            Change::Update { old, new } => self.update(metadata, old, &Completed { old, new }),
+            Change::Delete(old) => self.delete(metadata, old),
         }
     }
 
-    /// A deleted row that is outside of `where` may have left its values in a tombstone.
-    fn delete(&self, metadata: &Metadata<'_>, fields: &dyn Fields, old: &Record<'_>) -> Writes {
-        Writes::of_removal(
-            old.delete()
-                .map(|removal| removal.or_else(|| self.track(metadata, fields, old.removal().ok()?, None))),
-        )
+    /// The write of an inserted row. Its key may be stored already: PostgreSQL reports a row that changes its partition as a delete
+    /// and an insert.
+    #[inline]
+    pub(crate) fn insert(&self, metadata: &Metadata<'_>, new: &dyn Fields) -> Result<Option<Decoded>> {
+        match self.write(metadata, new)? {
+            Some(written) => Ok(Some(written)),
+            None => self.labels_of_dropped(metadata, new),
+        }
     }
 
-    /// The record that follows a row outside of `where` to its successor; none if the change may be about another table.
-    pub(super) fn track(
-        &self,
-        metadata: &Metadata<'_>,
-        old: &dyn Fields,
-        removal: Decoded,
-        to: Option<Box<Successor>>,
-    ) -> Option<Decoded> {
-        self.excludes(metadata, old).then(|| Decoded {
-            op: RecordOp::Track(to),
-            is_filtered: true,
-            ..removal
-        })
+    /// Counts a delete or a truncation that leaves the map as it is.
+    pub(crate) fn count_ignored(&self) {
+        self.watch.ignored.fetch_add(1, Relaxed);
     }
 
-    /// The map's key for a new primary key, with the affinity of the `old` one; none if it is unknown or the same.
-    pub(in crate::decode) fn rekeyed(
-        &self,
-        metadata: &Metadata<'_>,
-        old: &Key,
-        primary: &dyn Fields,
-    ) -> Option<Key> {
-        let new = Record::partial(self, metadata, primary).key().ok()?;
-        Key::new(new.payload(), old.affinity()).ok().filter(|new| new != old)
+    /// The partition gives a removal its [effect](DeleteEffect). One that has none is not sent, and so needs no valid key.
+    fn delete(&self, metadata: &Metadata<'_>, old: Old<'_>) -> Writes {
+        if self.deletes == DeleteEffect::Ignored && !Mutant::SourceRemovesEvents.is_on() {
+            self.count_ignored();
+            return Writes::NONE;
+        }
+
+        let deleted = match old {
+            Old::Unknown => return Writes::of_removal(self.tombstone(metadata)),
+            Old::Key(key) => Record::partial(self, metadata, key),
+            Old::Row(row) => Record::new(self, metadata, row),
+        };
+
+        // An event that has stopped passing `where` is still in the map.
+        if self.puts_events && self.excludes(metadata, deleted.fields) {
+            return Writes::of_removal(deleted.removal().map(Some));
+        }
+        Writes::of_removal(deleted.delete())
     }
 
     /// The removal of the row that `@key` identifies, for a record without a value. None if its metadata alone fails `where`.
@@ -173,13 +170,6 @@ impl Mapping {
     pub(crate) fn undecodable(&self, metadata: &Metadata<'_>, error: Error) -> Writes {
         let may_pass = Record::partial(self, metadata, &NoFields).passes().unwrap_or(true);
         Writes::of_write(if may_pass { Err(error) } else { Ok(None) })
-    }
-}
-
-impl Decoded {
-    /// Turns a removal into that of a row which the origin still has, if its key there is valid.
-    pub(in crate::decode) fn withdrawn(self, to: Option<Box<Successor>>) -> Self {
-        Decoded { op: to.map_or(RecordOp::Remove, RecordOp::Withdraw), ..self }
     }
 }
 

@@ -1,7 +1,8 @@
-//! Whether a record that `where` drops removes the earlier version of its row.
+//! The effect of a record that `where` drops on the earlier version of its row: a state map removes that row, and an event takes
+//! the record's labels.
 
 use super::{
-    Mapping, Stream, Target,
+    Mapping, Stream,
     origin::{Record, Role},
 };
 use crate::{
@@ -9,7 +10,7 @@ use crate::{
     source::Decoded,
 };
 use embergrid_base::types::Result;
-use embergrid_core::partition::Successor;
+use embergrid_core::catalog::DeleteEffect;
 
 impl Mapping {
     /// Whether `where` has dropped a record for the values of its row. If it was for the event's fields, the record may be about
@@ -28,13 +29,25 @@ impl Mapping {
         metadata: &Metadata<'_>,
         fields: &dyn Fields,
     ) -> Option<Decoded> {
-        if matches!(self.target, Target::Update(..)) || !self.excludes(metadata, fields) {
+        if self.deletes != DeleteEffect::RemovesRow || !self.is_put() || !self.excludes(metadata, fields) {
             return None;
         }
         let key = self.read_key(metadata, |key| key.key()).ok()?;
         let removal = Record::new(self, metadata, fields).removal().ok()?;
-        let own = Some(removal.key.clone()).filter(|own| own.payload() == key.payload())?;
-        Some(Decoded { is_filtered: true, ..removal.withdrawn(Some(Successor::at(own))) })
+        (removal.key.payload() == key.payload()).then_some(Decoded { is_filtered: true, ..removal })
+    }
+
+    /// The record that makes the labels of an event follow a row that `where` drops. It never creates a row. None in a state map,
+    /// and if the row has no label or no valid key.
+    pub(crate) fn labels_of_dropped(
+        &self,
+        metadata: &Metadata<'_>,
+        fields: &dyn Fields,
+    ) -> Result<Option<Decoded>> {
+        if !self.puts_events || self.labels.is_empty() || !self.excludes(metadata, fields) {
+            return Ok(None);
+        }
+        Record::new(self, metadata, fields).labels()
     }
 }
 

@@ -7,7 +7,7 @@
 //! | `write` | from those values to a put, an update or a removal |
 //! | `change` | the writes that follow an insert, an update or a delete at the origin |
 //! | `update` | those of an update, by which a row may enter `where`, leave it, or get another key |
-//! | `dropped` | whether a record that `where` drops removes its row |
+//! | `dropped` | the effect that a record which `where` drops has on its stored row |
 //! | `time_hint` | the expression that would read a refused time |
 
 mod change;
@@ -24,11 +24,12 @@ use std::sync::Arc;
 
 pub(crate) use self::change::{Change, Old, Writes};
 use self::origin::{Formula, Operand, Origin};
-use super::{Field, Input, Part, hive};
+use super::{Field, FieldWatch, Input, Part, hive};
 use embergrid_base::{
     row::{Kind, Patcher, Scalar, Schema},
     types::{Error, KeyKind, Result, shown_name},
 };
+use embergrid_core::catalog::DeleteEffect;
 
 /// The filter of a source, and the origins of the key and of each column of its map.
 pub(crate) struct Mapping {
@@ -42,15 +43,20 @@ pub(crate) struct Mapping {
     /// For each of `columns`, whether the status should warn when no record has its fields.
     is_expected: Vec<bool>,
     model_inputs: Vec<usize>,
+    /// The columns of the labels and of their times.
     labels: Vec<usize>,
+    /// The column of the source's `delete_label`.
+    delete_label: Option<usize>,
     /// The columns of times that expressions compute, perhaps with the wrong unit.
     computed_times: Vec<usize>,
     /// The glob pattern of a source of files, if they can be in directories, and so in hive partitions.
     nested_files: Option<String>,
     /// Whether the windows may count rows that have expired.
     pub(super) events_outlive_rows: bool,
-    /// Whether the map has rolling features.
-    has_events: bool,
+    /// Whether the source puts the rows of an event map.
+    pub(crate) puts_events: bool,
+    pub(crate) deletes: DeleteEffect,
+    watch: Arc<FieldWatch>,
     stream: Stream,
     target: Target,
 }
@@ -135,8 +141,14 @@ impl Mapping {
     /// The fields that decide which rows the map has: those of key, affinity and `where`.
     #[cfg(feature = "postgres")]
     pub(crate) fn selecting_inputs(&self) -> impl Iterator<Item = &Input> {
+        self.key_inputs().chain(self.filter_inputs())
+    }
+
+    /// The fields of `where`.
+    #[cfg(feature = "postgres")]
+    pub(crate) fn filter_inputs(&self) -> impl Iterator<Item = &Input> {
         let operands = self.filter.iter().flat_map(|filter| &filter.operands);
-        self.key_inputs().chain(operands.filter_map(|operand| Some(&self.inputs[operand.input()?])))
+        operands.filter_map(|operand| Some(&self.inputs[operand.input()?]))
     }
 
     /// The fields of the column of this name.
@@ -144,6 +156,10 @@ impl Mapping {
     pub(crate) fn column_inputs<'m>(&'m self, name: &str) -> impl Iterator<Item = &'m Input> + use<'m> {
         let origin = self.schema().and_then(|schema| self.columns.get(schema.column(name)?)?.as_ref());
         origin.into_iter().flat_map(|origin| self.inputs_of(origin))
+    }
+
+    fn is_put(&self) -> bool {
+        !matches!(self.target, Target::Update(..))
     }
 
     pub(super) fn is_plain(&self) -> bool {
@@ -167,7 +183,7 @@ impl Mapping {
 
     /// The value of an optional field that is not set, in an encoding without null: an update leaves its column alone.
     pub(super) fn unset(&self) -> Option<Field<'static>> {
-        (!matches!(self.target, Target::Update(..))).then_some(Field::Scalar(Scalar::Null))
+        self.is_put().then_some(Field::Scalar(Scalar::Null))
     }
 
     /// Whether a table, a pattern or a message type must have an input: it is required, and no hive partition can give it.

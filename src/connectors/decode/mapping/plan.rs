@@ -14,7 +14,7 @@ use embergrid_base::{
     types::{Error, KeyKind, Result, nearest, shown_name},
 };
 use embergrid_core::{
-    catalog::Map,
+    catalog::{DeleteEffect, Map},
     expr::{FieldPath, RecordExpr},
 };
 
@@ -70,12 +70,13 @@ impl Mapping {
             computed_times: (0..columns.len()).filter(is_computed_time).collect(),
             columns,
             model_inputs,
-            labels: (0..written.len())
-                .filter(|at| map.enrichment.labels.contains(&written[*at].name))
-                .collect(),
+            labels: (0..written.len()).filter(|at| is_label(map, &written[*at].name)).collect(),
+            delete_label: spec.delete_label.as_ref().and_then(|label| map.schema()?.column(label)),
             nested_files: spec.path.clone().filter(|pattern| pattern.contains('/') || pattern.contains("**")),
             events_outlive_rows: map.rolling.is_some() && map.may_have_lost_rows(),
-            has_events: map.rolling.is_some(),
+            puts_events: map.is_event_map() && spec.write == WriteMode::Put,
+            deletes: DeleteEffect::of(spec, map),
+            watch: source.watch.clone(),
             target: Target::new(map, spec.write)?,
         };
         mapping.watch(source);
@@ -130,10 +131,9 @@ impl Planner<'_> {
 
     /// Whether the status should warn when no record has the fields of a column.
     fn is_expected(&self, map: &Map, column: &str) -> bool {
-        let is_label = map.schema().is_some_and(|schema| map.enrichment.label_of(schema, column).is_some());
         self.spec.columns.contains_key(column)
             || self.is_set(column)
-            || (self.spec.write == WriteMode::Put && !is_label)
+            || (self.spec.write == WriteMode::Put && !is_label(map, column))
     }
 
     /// The entry of `columns` for a column or the key, or else the field of its name.
@@ -210,6 +210,11 @@ impl Target {
             }
         }
     }
+}
+
+/// Whether a column is a label, or holds the times of one.
+fn is_label(map: &Map, column: &str) -> bool {
+    map.schema().is_some_and(|schema| map.enrichment.label_of(schema, column).is_some())
 }
 
 fn check_key(key: &Origin, name: &str, kind: Option<KeyKind>) -> Result<()> {

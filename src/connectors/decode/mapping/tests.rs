@@ -112,25 +112,23 @@ fn a_model_takes_only_a_stated_default_for_an_absent_field() {
     }
 }
 
+const EVENTS: &str = "events = true
+key = { name = 'id', type = 'i64' }
+columns = [{ name = 'n', type = 'i64', nullable = true }, { name = 'void', type = 'bool', label = true }]";
+
 /// The kinds of the writes for a change under a filter.
-fn writes(map: &str, change: Change<'_>) -> String {
-    let source = SourceDefinition::from_toml(map, "where = 'paid AND id < 100'\ncolumns.n = 'length(note)'");
+fn writes(map: &str, spec: &str, change: Change<'_>) -> String {
+    let spec = format!("table = 't'\nwhere = 'paid AND id < 100'\ncolumns.n = 'length(note)'\n{spec}");
+    let source = SourceDefinition::from_toml(map, &spec);
     let Writes { removal, write } = Mapping::new(&source).unwrap().change(&Metadata::of("t"), change);
     let kind =
         |decoded: Result<Option<Decoded>>| match decoded.map(|decoded| decoded.map(|decoded| decoded.op)) {
             Err(_) => "letter",
             Ok(None) => "drop",
             Ok(Some(RecordOp::Put(_))) => "put",
+            Ok(Some(RecordOp::Update(_))) => "patch",
             Ok(Some(RecordOp::Remove)) => "remove",
-            Ok(Some(RecordOp::Withdraw(_))) => "withdraw",
-            Ok(Some(RecordOp::Track(Some(_)))) => "track",
-            Ok(Some(RecordOp::Track(None))) => "forget",
-            Ok(Some(RecordOp::Replace(new))) if new.kind == ReplacementKind::Move => "move",
-            Ok(Some(RecordOp::Replace(new)))
-                if new.kind == ReplacementKind::Upsert && new.unchanged.is_empty() =>
-            {
-                "upsert"
-            }
+            Ok(Some(RecordOp::Replace(new))) if new.kind == ReplacementKind::Refresh => "labels",
             Ok(Some(RecordOp::Replace(new))) if new.unchanged.is_empty() => "replace",
             Ok(Some(RecordOp::Replace(_))) => "merge",
             Ok(Some(other)) => panic!("unexpected {other:?}"),
@@ -138,30 +136,69 @@ fn writes(map: &str, change: Change<'_>) -> String {
     Vec::from_iter(removal.map(|removal| removal.map(Some)).into_iter().chain(write).map(kind)).join(" ")
 }
 
+fn payment(id: i64, paid: Value, note: &str) -> Row {
+    Row(json!({"id": id, "paid": paid, "note": note, "void": false}))
+}
+
 #[test]
-fn rows_enter_and_leave_the_filter() {
-    let row = |id: i64, paid: Value, note: &str| Row(json!({"id": id, "paid": paid, "note": note}));
-    let (paid, open, other) = (row(1, json!(true), "a"), row(1, json!(false), "a"), row(2, json!(true), "a"));
-    let (toasted, undecided) = (row(1, json!(true), "="), row(1, json!("="), "a"));
-    for (old, new, expected) in [
-        (Old::Row(&open), &paid, "put"),
-        (Old::Row(&paid), &paid, "replace"),
-        (Old::Row(&paid), &open, "withdraw"),
-        (Old::Row(&open), &other, "track put"),
-        (Old::Row(&open), &row(2, json!(false), "a"), "track"),
-        (Old::Row(&open), &open, "drop"),
-        (Old::Row(&paid), &other, "withdraw move"),
-        (Old::Row(&paid), &toasted, "replace"),
-        (Old::Unknown, &paid, "upsert"),
-        (Old::Unknown, &open, "withdraw"),
-        (Old::Unknown, &toasted, "merge"),
-        (Old::Unknown, &undecided, "letter"),
+fn rows_leave_a_state_map_with_the_filter_and_events_stay() {
+    let paid = payment(1, json!(true), "a");
+    let open = payment(1, json!(false), "a");
+    let other = payment(2, json!(true), "a");
+    let toasted = payment(1, json!(true), "=");
+    let undecided = payment(1, json!("="), "a");
+    let unlabelled = Row(json!({"id": 1, "paid": false}));
+
+    for (old, new, of_state, of_events) in [
+        (Old::Row(&open), &paid, "put", "put"),
+        (Old::Row(&paid), &paid, "replace", "replace"),
+        (Old::Row(&paid), &open, "remove", "labels"),
+        (Old::Row(&paid), &unlabelled, "remove", "drop"),
+        (Old::Row(&open), &other, "put", "put"),
+        (Old::Row(&open), &open, "drop", "labels"),
+        (Old::Row(&paid), &other, "remove replace", "replace"),
+        (Old::Row(&paid), &toasted, "replace", "replace"),
+        (Old::Unknown, &paid, "replace", "replace"),
+        (Old::Unknown, &open, "remove", "labels"),
+        (Old::Unknown, &toasted, "merge", "merge"),
+        (Old::Unknown, &undecided, "letter", "letter"),
     ] {
-        assert_eq!(writes(MAP, Change::Update { old, new }), expected, "{}", new.0);
+        let kinds = [MAP, EVENTS].map(|map| writes(map, "", Change::Update { old, new }));
+        assert_eq!(kinds, [of_state, of_events], "{}", new.0);
     }
-    assert_eq!(writes(MAP, Change::Delete(Old::Row(&open))), "forget");
-    assert_eq!(writes(MAP, Change::Delete(Old::Key(&Row(json!({"id": 1}))))), "remove");
-    assert_eq!(writes(MAP, Change::Delete(Old::Key(&Row(json!({"id": 100}))))), "forget");
+}
+
+#[test]
+fn a_delete_is_sent_only_if_it_can_have_an_effect() {
+    let paid = payment(1, json!(true), "a");
+    let open = payment(1, json!(false), "a");
+    for (map, spec, expected) in [
+        (MAP, "", ["remove", "drop"]),
+        (MAP, "write = 'update'", ["", ""]),
+        (EVENTS, "", ["", ""]),
+        (EVENTS, "delete_label = 'void'", ["remove", "remove"]),
+        (EVENTS, "write = 'update'", ["remove", "drop"]),
+    ] {
+        assert_eq!(
+            [&paid, &open].map(|row| writes(map, spec, Change::Delete(Old::Row(row)))),
+            expected,
+            "{spec}"
+        );
+    }
+}
+
+#[test]
+fn an_updating_source_takes_labels_back_only_from_a_known_old_row() {
+    let paid = payment(1, json!(true), "a");
+    let open = payment(1, json!(false), "a");
+    let other = payment(2, json!(true), "a");
+    for (old, new, expected) in [
+        (Old::Row(&paid), &open, "remove"),
+        (Old::Row(&paid), &other, "remove patch"),
+        (Old::Unknown, &open, "drop"),
+    ] {
+        assert_eq!(writes(EVENTS, "write = 'update'", Change::Update { old, new }), expected, "{}", new.0);
+    }
 }
 
 #[test]

@@ -2,144 +2,92 @@
 
 use super::{Mapping, Old, Writes, change::KeyFields, origin::Record};
 use crate::{
-    decode::{Fields, Metadata},
+    decode::{Fields, Metadata, Part},
     source::Decoded,
 };
-use embergrid_base::types::{Key, Result};
-use embergrid_core::partition::{RecordOp, ReplacementKind, Successor, stays_with_entity};
-
-/// An update, as far as its old row is known.
-struct Update<'a> {
-    old: Old<'a>,
-    before: Record<'a>,
-    after: Record<'a>,
-    /// Whether the old row has passed `where`; none if that is unknown.
-    had_passed: Option<bool>,
-    /// The removal of the old row. One without a valid key never was in the map.
-    removal: Option<Decoded>,
-    /// The key of the new row, if it is valid.
-    next_key: Option<Key>,
-    /// The labels that the update takes back.
-    revoked: Vec<u16>,
-}
+use embergrid_base::types::Result;
+use embergrid_core::{catalog::DeleteEffect, partition::ReplacementKind};
 
 impl Mapping {
     pub(super) fn update(&self, metadata: &Metadata<'_>, old: Old<'_>, new: &dyn Fields) -> Writes {
-        let (after, key) = (Record::new(self, metadata, new), KeyFields(metadata));
+        // With `@id` in the key, each change is a row of its own.
+        let has_stable_key = self.key.operands().iter().all(|operand| operand.part() != Part::Id);
+        let only_sets_columns = !self.is_put() && self.deletes != DeleteEffect::TakesLabelsBack;
+        if !has_stable_key || only_sets_columns {
+            return Writes::of_write(self.write(metadata, new));
+        }
+
+        let key = KeyFields(metadata);
         let before = match old {
             Old::Unknown => Record::partial(self, metadata, &key),
             Old::Key(key) => Record::partial(self, metadata, key),
             Old::Row(row) => Record::new(self, metadata, row),
         };
-        let write = self.write(metadata, new);
-        let update = Update {
-            old,
-            had_passed: before.passes().ok(),
-            removal: if matches!(old, Old::Unknown) { None } else { before.removal().ok() },
-            next_key: match &write {
-                Ok(Some(written)) => Some(written.key.clone()),
-                _ => after.removal().ok().map(|new| new.key),
-            },
-            revoked: if matches!(old, Old::Row(_)) {
-                after.untrue(&before.true_labels())
-            } else {
-                Vec::new()
-            },
-            before,
-            after,
-        };
-        match (update.had_passed, write.transpose()) {
-            (Some(false), None) => update.stay_outside(),
-            (Some(false), Some(write)) => update.enter(write),
-            (None, None) if !self.excludes(metadata, new) => Writes::of_write(Ok(None)),
-            (_, None) => update.leave(),
-            (_, Some(write)) => update.stay_within(write),
+        let had_passed = before.passes().ok();
+        if self.puts_events {
+            return Writes::of_write(self.update_event(metadata, had_passed, new));
         }
+
+        // An old row that has failed `where`, or has no valid key, never was in the map.
+        let old_row = match old {
+            Old::Key(_) | Old::Row(_) if had_passed != Some(false) => before.removal().ok(),
+            _ => None,
+        };
+        self.update_state(metadata, had_passed, old_row, new)
     }
 
-    /// The labels that are true in a deleted row, for [`take_back`](Self::take_back).
-    pub(crate) fn true_labels(&self, metadata: &Metadata<'_>, deleted: &dyn Fields) -> Vec<u16> {
-        Record::new(self, metadata, deleted).true_labels()
-    }
-
-    /// For an update that comes as a delete and an insert: makes its replacement, withdrawal or track take back those of the
-    /// deleted row's `labels` that the `inserted` one lacks. Returns whether there are any.
-    pub(crate) fn take_back(
+    /// The write for an event map. `had_passed` says whether the old row has passed `where`, if that is known.
+    fn update_event(
         &self,
         metadata: &Metadata<'_>,
-        labels: &[u16],
-        inserted: &dyn Fields,
-        op: &mut RecordOp,
-    ) -> bool {
-        let after = Record::new(self, metadata, inserted);
-        let revoked = after.untrue(labels);
-        let has_reversal = !revoked.is_empty();
-        match op {
-            RecordOp::Replace(replacement) => replacement.revoked = revoked,
-            RecordOp::Withdraw(next) | RecordOp::Track(Some(next)) => {
-                *next = after.successor(next.key.clone(), &revoked)
-            }
-            _ => {}
-        }
-        has_reversal
-    }
-}
-
-impl Update<'_> {
-    fn stay_outside(mut self) -> Writes {
-        Writes::of_removal(Ok(self.track()))
-    }
-
-    fn enter(mut self, write: Result<Decoded>) -> Writes {
-        let track = self.track().map(|track| Ok(Decoded { is_filtered: false, ..track }));
-        Writes { removal: track, write: Some(write.map(|put| Some(Decoded { enters_filter: true, ..put }))) }
-    }
-
-    fn leave(mut self) -> Writes {
-        let removal = self.removal.take().or_else(|| self.after.removal().ok());
-        Writes::of_removal(Ok(
-            removal.map(|old| Decoded { is_filtered: true, ..old.withdrawn(self.successor()) })
-        ))
-    }
-
-    fn stay_within(mut self, mut write: Result<Decoded>) -> Writes {
-        let removal = self.removal.take().filter(|old| self.next_key.as_ref() != Some(&old.key));
-        let removal = removal.map(|old| old.withdrawn(self.successor()));
-        if let Ok(written) = &mut write {
-            written.op.mark_as(self.kind(removal.as_ref(), written));
-            if let RecordOp::Replace(replacement) = &mut written.op {
-                replacement.revoked = self.revoked;
-            }
-        }
-        Writes { removal: removal.map(Ok), write: Some(write.map(Some)) }
-    }
-
-    fn kind(&self, removal: Option<&Decoded>, written: &Decoded) -> ReplacementKind {
-        let has_events = self.before.mapping.has_events;
-        // The update may mend a row that was a dead letter.
-        let was_invalid = || has_events && matches!(self.old, Old::Row(_)) && self.before.write().is_err();
-        // The tombstone that follows a row to its new key tells whether it was counted.
-        let is_traced = |old: &Decoded| {
-            has_events && matches!(written.op, RecordOp::Put(_)) && stays_with_entity(&old.key, &written.key)
+        had_passed: Option<bool>,
+        new: &dyn Fields,
+    ) -> Result<Option<Decoded>> {
+        let Some(mut written) = self.write(metadata, new)? else {
+            return self.labels_of_dropped(metadata, new);
         };
-        match removal {
-            _ if removal.is_none_or(is_traced) && (self.had_passed.is_none() || was_invalid()) => {
-                ReplacementKind::Upsert
-            }
-            Some(_) => ReplacementKind::Move,
-            None => ReplacementKind::Update,
+
+        if had_passed != Some(false) {
+            written.op.mark_as(ReplacementKind::Update);
+        } else if written.op.replacement_kind().is_some() {
+            // The row enters `where`, but leaves out a large value. Without a stored row it must be refused, and not skipped.
+            written.op.mark_as(ReplacementKind::Upsert);
         }
+        Ok(Some(written))
     }
 
-    /// The record that follows a row outside of `where`; none unless the update changes its key or takes a label back.
-    fn track(&mut self) -> Option<Decoded> {
-        let is_changed = |old: &Decoded| self.next_key.as_ref() != Some(&old.key) || !self.revoked.is_empty();
-        let old = self.removal.take().filter(is_changed)?;
-        let Record { mapping, metadata, fields, .. } = self.before;
-        mapping.track(metadata, fields, old, Some(self.successor()?))
-    }
+    /// The writes that mirror an update: in the rows of a state map, or in the labels that an updating source sets. `old_row` is
+    /// the removal of the old row, if its key is known.
+    fn update_state(
+        &self,
+        metadata: &Metadata<'_>,
+        had_passed: Option<bool>,
+        old_row: Option<Decoded>,
+        new: &dyn Fields,
+    ) -> Writes {
+        let new_row = || Record::new(self, metadata, new).removal().ok();
+        let Some(mut write) = self.write(metadata, new).transpose() else {
+            // Without its old row, an updating source cannot tell whether the labels are from this row of its table.
+            let leaves = had_passed
+                .unwrap_or_else(|| self.deletes == DeleteEffect::RemovesRow && self.excludes(metadata, new));
+            if !leaves {
+                return Writes::of_write(Ok(None));
+            }
+            let removal = old_row.or_else(new_row).map(|removal| Decoded { is_filtered: true, ..removal });
+            return Writes::of_removal(Ok(removal));
+        };
 
-    fn successor(&self) -> Option<Box<Successor>> {
-        Some(self.after.successor(self.next_key.clone()?, &self.revoked))
+        if let Ok(written) = &mut write
+            && had_passed != Some(false)
+        {
+            written.op.mark_as(ReplacementKind::Update);
+        }
+
+        // A row that gets another key leaves its old one, even if its new values are a dead letter.
+        let removal = old_row.filter(|old| match &write {
+            Ok(written) => written.key != old.key,
+            Err(_) => new_row().is_none_or(|new| new.key != old.key),
+        });
+        Writes { removal: removal.map(Ok), write: Some(write.map(Some)) }
     }
 }

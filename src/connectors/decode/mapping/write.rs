@@ -16,22 +16,14 @@ use crate::{
 };
 use embergrid_base::{
     row::{
-        Builder, Kind, MAX_ROW_BYTES, Patcher, RowRef, Scalar, Schema, SortKey, label::BoolLabel,
-        require_affinity, require_inputs, text::set_elements, with_affinity,
+        Builder, Kind, MAX_ROW_BYTES, Patcher, RowRef, Scalar, Schema, SortKey, require_affinity,
+        require_inputs, text::set_elements, with_affinity,
     },
-    types::{Error, Key, KeyKind, Result, Timestamp, shown_name},
+    types::{Error, Key, KeyKind, Result, shown_name},
 };
-use embergrid_core::partition::{RecordOp, Replacement, Successor};
+use embergrid_core::partition::{RecordOp, Replacement, ReplacementKind};
 
 impl Mapping {
-    /// Whether a column of a row that this mapping has packed is true.
-    #[cfg(feature = "postgres")]
-    pub(crate) fn is_true(&self, row: &[u8], at: usize) -> bool {
-        self.schema().is_some_and(|schema| {
-            RowRef::trusted(schema, row).is_ok_and(|row| row.value(at) == Scalar::Bool(true))
-        })
-    }
-
     /// The put or the update, as the source says, that a record stands for; none if `where` drops it. It has passed all checks of
     /// a client's write.
     pub(crate) fn write(&self, metadata: &Metadata<'_>, fields: &dyn Fields) -> Result<Option<Decoded>> {
@@ -39,7 +31,7 @@ impl Mapping {
         record.passes()?.then(|| record.write()).transpose()
     }
 
-    /// As [`Mapping::write`]; the value in a plain map is `bytes`, the record itself. A dropped upsert removes its row.
+    /// As [`Mapping::write`]; the value in a plain map is `bytes`, the record itself. A dropped upsert still concerns its row.
     pub(in crate::decode) fn write_record(
         &self,
         metadata: &Metadata<'_>,
@@ -48,7 +40,11 @@ impl Mapping {
     ) -> Result<Option<Decoded>> {
         let record = Record::new(self, metadata, fields).with_role(Role::Written);
         if !record.passes()? {
-            return Ok((self.stream == Stream::Upserts).then(|| self.superseded(metadata, fields)).flatten());
+            return match self.stream {
+                Stream::Upserts if self.puts_events => self.labels_of_dropped(metadata, fields),
+                Stream::Upserts => Ok(self.superseded(metadata, fields)),
+                _ => Ok(None),
+            };
         }
         if self.is_plain() { record.plain(bytes) } else { record.write() }.map(Some)
     }
@@ -100,43 +96,40 @@ impl<'a> Record<'a> {
         Ok(Decoded::new(key, RecordOp::Remove))
     }
 
-    /// The `bool` labels that are true.
-    pub(super) fn true_labels(&self) -> Vec<u16> {
-        self.mapping
-            .labels
-            .iter()
-            .filter(|at| self.is_true(**at) == Some(true))
-            .map(|at| *at as u16)
-            .collect()
-    }
+    /// A replacement of only the labels of a stored row; none if the record has no label, or no valid key. Its other columns
+    /// are not read, because they need not be valid outside of `where`.
+    pub(super) fn labels(&self) -> Result<Option<Decoded>> {
+        let mapping = self.mapping;
+        let (Some(schema), Ok(removal)) = (mapping.schema(), self.removal()) else { return Ok(None) };
 
-    /// The given labels that are false, null or absent in this record.
-    pub(super) fn untrue(&self, labels: &[u16]) -> Vec<u16> {
-        labels.iter().copied().filter(|at| self.is_true(usize::from(*at)) == Some(false)).collect()
-    }
-
-    /// The version of this record under a key, which takes these labels back.
-    pub(super) fn successor(&self, key: Key, revoked: &[u16]) -> Box<Successor> {
-        let with_time = |at: &u16| {
-            let schema = self.mapping.schema()?;
-            let name = &schema.columns()[usize::from(*at)].name;
-            let time = self.read(BoolLabel::of(schema, name)?.time, |row, at| row.i64(at));
-            Some((name.clone(), time.flatten().map(Timestamp)))
-        };
-        Box::new(Successor { key, revoked: revoked.iter().filter_map(with_time).collect() })
-    }
-
-    /// Whether the value of a column is true; none if it is invalid.
-    fn is_true(&self, at: usize) -> Option<bool> {
-        self.read(at, |row, at| row.value(at) == Scalar::Bool(true))
-    }
-
-    /// Reads a row that has only the column `at`; none if its value is invalid, or the source does not set it.
-    fn read<T>(&self, at: usize, read: impl FnOnce(RowRef<'_>, usize) -> T) -> Option<T> {
-        let (schema, origin) = self.mapping.schema().zip(self.mapping.columns.get(at)?.as_ref())?;
         let mut builder = Builder::new(schema);
-        self.set(&mut builder, at, origin).ok()?;
-        Some(read(RowRef::trusted(schema, &builder.finish_partial().ok()?).ok()?, at))
+        let mut unchanged = Vec::new();
+        let mut has_label = false;
+        for (at, origin) in self.origins() {
+            if !mapping.labels.contains(&at) {
+                unchanged.push(at as u16);
+                continue;
+            }
+            let is_stated = match self.set(&mut builder, at, origin)? {
+                Basis::Given => true,
+                Basis::Unchanged => false,
+                Basis::Default(lacked) | Basis::Absent(lacked) => {
+                    mapping.delete_label == Some(at) || self.is_in_document(lacked)
+                }
+            };
+            if is_stated {
+                has_label = true;
+            } else {
+                unchanged.push(at as u16);
+            }
+        }
+        if !has_label {
+            return Ok(None);
+        }
+
+        let row = builder.finish_partial()?.into();
+        let labels = Replacement { row, unchanged, kind: ReplacementKind::Refresh, ..Replacement::default() };
+        Ok(Some(Decoded { op: RecordOp::Replace(Box::new(labels)), is_filtered: true, ..removal }))
     }
 
     fn plain(&self, bytes: &[u8]) -> Result<Decoded> {
@@ -160,7 +153,7 @@ impl<'a> Record<'a> {
                 Basis::Unchanged => unchanged.push(at as u16),
                 basis @ (Basis::Default(lacked) | Basis::Absent(lacked)) => {
                     self.check_lack(schema, at, basis)?;
-                    if self.mapping.is_expected[at] && !self.is_in_document(lacked) {
+                    if self.is_reported_absent(at, lacked) {
                         absent.push(at as u16);
                     }
                 }
@@ -233,10 +226,24 @@ impl<'a> Record<'a> {
         self.mapping.columns.iter().enumerate().filter_map(|(at, origin)| Some((at, origin.as_ref()?)))
     }
 
+    /// Whether the partition has to know that the column `at` is null only because the record lacks a field.
+    fn is_reported_absent(&self, at: usize, lacked: &Operand) -> bool {
+        let mapping = self.mapping;
+
+        // Every record of a row says that the row is not deleted, whether it has a field for that or not.
+        if mapping.delete_label == Some(at) || self.is_in_document(lacked) {
+            return false;
+        }
+        mapping.is_expected[at] || (self.is_of_table() && mapping.labels.contains(&at))
+    }
+
+    fn is_of_table(&self) -> bool {
+        matches!(self.mapping.stream, Stream::Table | Stream::Changes)
+    }
+
     /// Whether a field lies within a table's column. The table then has the value, and its absence means null.
     fn is_in_document(&self, operand: &Operand) -> bool {
-        matches!(self.mapping.stream, Stream::Table | Stream::Changes)
-            && operand.input().is_some_and(|index| self.mapping.inputs[index].path.len() > 1)
+        self.is_of_table() && operand.input().is_some_and(|index| self.mapping.inputs[index].path.len() > 1)
     }
 
     /// A unit that is too fine moves present times into January 1970. Zero is a common placeholder.

@@ -313,9 +313,6 @@ impl Forwarder<'_> {
                 .progress
                 .lock()
                 .received(last.offset + 1, first.time.unwrap_or_else(|| self.source.task.now()));
-            if let Some(end) = self.reader.high_watermark(last.partition) {
-                partition.writer.note_end(Offset::new(end));
-            }
         }
         Ok(self.decoder.decode(&partition.identity, records).await?)
     }

@@ -11,7 +11,6 @@ use super::{
     relations::{Relations, Role, Scope},
     replication::Event,
     row_change::RowChange,
-    snapshot,
 };
 use crate::{
     decode::too_long,
@@ -20,6 +19,7 @@ use crate::{
     source::{Context, Item},
 };
 use embergrid_base::types::{Offset, Result, Timestamp};
+use embergrid_core::catalog::DeleteEffect;
 
 /// PostgreSQL counts microseconds from the year 2000.
 const EPOCH_MS: i64 = 946_684_800_000;
@@ -33,8 +33,6 @@ pub(super) struct Changes<'a> {
     /// See [`Scope::limit`].
     limit: Option<Overlap>,
     pub(super) reconciler: Reconciler,
-    /// The tables that the transaction has truncated, if refilling them is an [`Obstacle::Reload`].
-    truncated: Vec<u32>,
     /// The ids of the transactions that have begun and were not yet taken.
     pub(super) begun: Vec<u32>,
     /// The commit time of the latest transaction.
@@ -51,8 +49,6 @@ pub(super) struct Changes<'a> {
 pub(super) enum Obstacle {
     /// This table has no [role](Relations::set_role) yet.
     UnknownTable(u32),
-    /// A transaction inserts after a `TRUNCATE`, and its rows may be events that were counted and have expired.
-    Reload,
     /// The column of this field was renamed or dropped.
     LostField(String),
     /// An update or a delete lacks the old key.
@@ -100,7 +96,6 @@ impl<'a> Changes<'a> {
             limit: scope.limit.clone(),
             relations: Relations::new(reading, scope),
             transaction: None,
-            truncated: Vec::new(),
             begun: Vec::new(),
             time: None,
             is_stale: false,
@@ -172,7 +167,6 @@ impl<'a> Changes<'a> {
                     Some(Transaction { id: xid, commit_lsn: final_lsn, ..Transaction::default() });
                 self.time = Some(Timestamp(timestamp.div_euclid(1_000) + EPOCH_MS));
                 self.begun.push(xid);
-                self.truncated.clear();
             }
             Message::Commit { end_lsn, .. } => {
                 self.release_versions();
@@ -210,16 +204,18 @@ impl<'a> Changes<'a> {
     }
 
     fn release_versions(&mut self) {
-        self.reconciler.queue.release_versions(&self.reading.mapping);
+        self.reconciler.queue.release_versions();
     }
 
     fn truncate(&mut self, tables: &[u32]) -> Result<()> {
         let at = self.next_change()?;
-        for &table in tables {
-            if self.reading.owns_rows() && self.role(table, at).is_applied() {
-                self.is_stale |= self.is_new(at, Step::Write);
-                self.truncated.extend((!snapshot::may_repeat(self.reading.source)).then_some(table));
-            }
+        if !self.is_new(at) || !tables.iter().any(|table| self.role(*table, at).is_applied()) {
+            return Ok(());
+        }
+        if self.reading.removes_rows() {
+            self.is_stale = true;
+        } else {
+            self.reading.mapping.count_ignored();
         }
         Ok(())
     }
@@ -230,13 +226,21 @@ impl<'a> Changes<'a> {
         if role == Role::Foreign || (role.is_applied() && !self.admit(table, at, tuples)?) {
             return Ok(());
         }
-        self.is_stale |= matches!(role, Role::Unread | Role::Dropped) && self.is_new(at, Step::Write);
+        let is_new = self.is_new(at);
+        self.is_stale |=
+            is_new && (role == Role::Unread || (role == Role::Dropped && self.reading.removes_rows()));
+
+        // A delete that is only counted must not count again when the log is read again.
+        let ignores_deletes = self.reading.mapping.deletes == DeleteEffect::Ignored;
+        if matches!(tuples, Tuples::Delete(_)) && ignores_deletes && !is_new {
+            return Ok(());
+        }
+
         let change = RowChange {
             reading: self.reading,
             relation: self.relations.get(table)?,
             table,
             role,
-            is_copied: self.relations.is_copied(table, at.id, at.commit_lsn),
             commit_lsn: at.commit_lsn,
             number: at.change,
             time: self.time,
@@ -253,14 +257,8 @@ impl<'a> Changes<'a> {
     /// Whether a change can be applied. If not, it is an obstacle, or is left to a resync.
     fn admit(&mut self, table: u32, at: Transaction, tuples: Tuples<'_>) -> Result<bool> {
         match tuples {
-            Tuples::Insert(_) if self.truncated.contains(&table) => {
-                self.truncated.clear();
-                self.obstacle = self.is_new(at, Step::Reload).then_some(Obstacle::Reload);
-                self.reconciler.queue.reach(at.offset(Step::BeforeReload));
-                Ok(self.obstacle.is_none())
-            }
             Tuples::Update { .. } | Tuples::Delete(_) if !self.relations.get(table)?.has_old_key => {
-                if self.is_new(at, Step::Write) {
+                if self.is_new(at) {
                     self.is_stale = true;
                     self.has_missed_rows |= matches!(tuples, Tuples::Update { .. });
                     self.obstacle = (!self.relations.identifies_rows).then_some(Obstacle::NoIdentity);
@@ -283,8 +281,8 @@ impl<'a> Changes<'a> {
         Ok(at)
     }
 
-    /// Whether a step of a change is read for the first time.
-    fn is_new(&self, at: Transaction, step: Step) -> bool {
-        at.offset(step) > self.reconciler.queue.reached
+    /// Whether a change is read for the first time.
+    fn is_new(&self, at: Transaction) -> bool {
+        at.offset(Step::Write) > self.reconciler.queue.reached
     }
 }

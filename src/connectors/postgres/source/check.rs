@@ -4,7 +4,6 @@ use super::{
     members::{self, Member},
     publication,
     reading::Reading,
-    snapshot,
 };
 use crate::decode::Part;
 use crate::postgres::{
@@ -12,10 +11,8 @@ use crate::postgres::{
     table::quote,
 };
 use embergrid_api::resource::source::Start;
-use embergrid_base::{
-    row::label::BoolLabel,
-    types::{Error, Result},
-};
+use embergrid_base::types::{Error, Result};
+use embergrid_core::catalog::DeleteEffect;
 
 /// Refuses a server or a role with which no slot can be made.
 pub(super) async fn server(session: &Session, reading: &Reading<'_>, user: &str) -> Result<()> {
@@ -172,33 +169,33 @@ fn without_old_rows<'r>(reading: &'r Reading<'_>) -> impl Iterator<Item = &'r Me
     })
 }
 
-/// Warns if the update of an expired row cannot be told from one that makes a row pass `where`.
+/// Warns if an update that makes a row pass `where` cannot be told from the update of an event that has expired or was erased.
 fn ambiguous_updates(reading: &Reading<'_>) -> Option<String> {
-    let can_occur = reading.source.entry.spec.filter.is_some()
-        && reading.owns_rows()
-        && reading.mapping.is_key_a_field()
-        && !reading.publication.omits("update")
-        && !snapshot::may_repeat(reading.source);
-    let member = without_old_rows(reading).next().filter(|_| can_occur)?;
+    let mapping = &reading.mapping;
+    if !mapping.puts_events || !mapping.is_key_a_field() || reading.publication.omits("update") {
+        return None;
+    }
+    let member = without_old_rows(reading)
+        .find(|member| reading.filter_columns().any(|column| !member.identity.contains(&column.name)))?;
     Some(format!(
-        "the updates of {} do not tell whether the old row passed `where`, so an expired row counts again if an update advances \
-         its time: {}",
+        "the updates of {} do not tell whether the old row passed `where`, so one that makes a row pass it is skipped, and is no \
+         event: {}",
         subject(reading, member),
         member.full_identity_hint()
     ))
 }
 
-/// Warns if an update that takes a label back cannot be told from one of a row that never had the label.
-pub(super) fn blind_reversals(reading: &Reading<'_>) -> Option<String> {
-    let (map, layout) = (&reading.source.map.map, reading.table_layout());
-    let is_read = |label: &&String| {
-        map.schema().is_some_and(|schema| BoolLabel::of(schema, label).is_some())
-            && reading.mapping.column_inputs(label).any(|input| layout.has(input))
-    };
-    let label = map.enrichment.labels.iter().find(is_read).filter(|_| reading.owns_rows())?;
-    let member = without_old_rows(reading).next()?;
+/// Warns if a delete would not identify the row whose labels it takes back.
+pub(super) fn unidentified_deletes(reading: &Reading<'_>) -> Option<String> {
+    if reading.mapping.deletes != DeleteEffect::TakesLabelsBack || reading.publication.omits("delete") {
+        return None;
+    }
+    let layout = reading.table_layout();
+    let keys: Vec<usize> = reading.mapping.key_inputs().filter_map(|input| layout.column(input)).collect();
+    let member = without_old_rows(reading)
+        .find(|member| keys.iter().any(|at| !member.identity.contains(&reading.table.columns[*at].name)))?;
     Some(format!(
-        "the updates of {} lack the old `{label}`, so one that takes this label back is ignored unless it states the time: {}",
+        "the deletes of {} lack the map's key or affinity, so each is a dead letter, and its label stays: {}",
         subject(reading, member),
         member.full_identity_hint()
     ))
@@ -209,8 +206,11 @@ pub(super) async fn setup(session: &Session, reading: &Reading<'_>) -> Result<Ve
     const STANDBY: &str =
         r"SELECT 1 WHERE current_setting('synchronous_standby_names') ~* ('\*|\m' || $1 || '\M')";
     let name = publication::name(reading.source);
-    let omitted =
-        ["insert", "update", "delete"].into_iter().filter(|operation| reading.publication.omits(operation));
+    let is_needed =
+        |operation: &str| operation != "delete" || reading.mapping.deletes != DeleteEffect::Ignored;
+    let omitted = ["insert", "update", "delete"]
+        .into_iter()
+        .filter(|operation| is_needed(operation) && reading.publication.omits(operation));
     let mut warnings: Vec<_> = omitted
         .map(|operation| format!("the publication `{name}` omits {operation}s, so the map misses them: add `{operation}` to its `publish`"))
         .chain(ambiguous_updates(reading))
@@ -228,15 +228,27 @@ pub(super) async fn unique_key(session: &Session, reading: &Reading<'_>) -> Resu
     const UNIQUE: &str = "SELECT 1 FROM pg_index WHERE indrelid = to_regclass($1) AND indisunique AND indimmediate \
          AND indpred IS NULL AND (indkey::int2[])[0:indnkeyatts - 1] \
          <@ ARRAY(SELECT attnum FROM pg_attribute WHERE attrelid = indrelid AND $2::jsonb ? attname::text)";
-    if !reading.owns_rows() || !reading.mapping.is_key_a_field() {
+    let takes_labels_back = reading.mapping.deletes == DeleteEffect::TakesLabelsBack;
+    if !(reading.owns_rows() || takes_labels_back) || !reading.mapping.is_key_a_field() {
         return Ok(None);
     }
     let fields: Vec<_> = reading.mapping.key_inputs().map(|input| input.name.as_str()).collect();
     let (key, all) = (fields.first().copied().unwrap_or_default(), serde_json::json!(fields).to_string());
     let is_unique = session.exists(UNIQUE, &[&reading.table.name, &all]).await?;
-    Ok((!is_unique).then(|| format!(
-        "`{key}` has no unique index, or only a deferrable one: rows with one key overwrite, and can remove, each other in the map. \
-         Ignore this if the application keeps keys unique, as it must across partitions"
+    if is_unique {
+        return Ok(None);
+    }
+
+    let effect = if takes_labels_back {
+        "the delete of one row takes back the labels that another row with its key has set"
+    } else if reading.mapping.puts_events {
+        "rows with one key are one event in the map"
+    } else {
+        "rows with one key overwrite, and can remove, each other in the map"
+    };
+    Ok(Some(format!(
+        "`{key}` has no unique index, or only a deferrable one: {effect}. Ignore this if the application keeps keys unique, as it must \
+         across partitions"
     )))
 }
 

@@ -37,19 +37,10 @@ pub(super) enum Removal {
     Delete,
     /// The row has left `where`, and the table still has it.
     Filter,
-    /// The delete of a row outside `where`.
-    HiddenDelete,
-    /// Such a row was inserted again, still outside `where`: nothing is removed.
-    HiddenUpdate,
 }
 
 impl Removal {
-    const ALL: [Self; 4] = [Removal::Delete, Removal::Filter, Removal::HiddenDelete, Removal::HiddenUpdate];
-
-    /// Whether the row was within `where` before its removal.
-    pub(super) fn is_of_stored_row(self) -> bool {
-        matches!(self, Removal::Delete | Removal::Filter)
-    }
+    const ALL: [Self; 2] = [Removal::Delete, Removal::Filter];
 }
 
 /// The keys that one transaction has deleted.
@@ -113,47 +104,15 @@ impl Deletes {
         Ok(Some(removal))
     }
 
-    /// Holds back a [`Removal::HiddenDelete`], unless the transaction has touched the key within `where`. Returns whether it is held.
-    pub(super) fn hold_hidden(&mut self, key: &Key, change: u64) -> io::Result<bool> {
-        let removal = Removal::HiddenDelete;
-        match self.find(key)? {
-            Lookup::Vacant { link } => self.add(link, key, None, Cause { change, removal }).map(|()| true),
-            Lookup::Found { at, row: None, removal: Removal::HiddenUpdate } => {
-                self.set_removal(at, removal).map(|()| true)
-            }
-            Lookup::Found { .. } => Ok(false),
-        }
-    }
-
-    /// Notes the insert of a row outside `where`. Returns whether that turns a held delete into a [`Removal::Filter`].
-    pub(super) fn hide(&mut self, key: &Key) -> io::Result<bool> {
-        match self.find(key)? {
-            Lookup::Found { at, row: None, removal: Removal::Delete } => {
-                self.set_removal(at, Removal::Filter).map(|()| true)
-            }
-            Lookup::Found { at, row: None, removal: Removal::HiddenDelete } => {
-                self.set_removal(at, Removal::HiddenUpdate).map(|()| false)
-            }
-            _ => Ok(false),
-        }
-    }
-
-    /// Cancels and returns the held removal of a key that is written. With the number of its `change`, the write is also remembered
-    /// for a later delete of the key's former row.
-    pub(super) fn cancel(
-        &mut self,
-        key: &Key,
-        new: RowId,
-        change: Option<u64>,
-    ) -> io::Result<Option<Removal>> {
+    /// Cancels the held removal of a key that is written. With the number of its `change`, the write is also remembered for a later
+    /// delete of the key's former row.
+    pub(super) fn cancel(&mut self, key: &Key, new: RowId, change: Option<u64>) -> io::Result<()> {
         match (self.find(key)?, change) {
-            (Lookup::Found { at, row, removal }, _) => {
-                self.set_row(at, Some(new)).map(|()| row.is_none().then_some(removal))
-            }
+            (Lookup::Found { at, .. }, _) => self.set_row(at, Some(new)),
             (Lookup::Vacant { link }, Some(change)) => {
-                self.add(link, key, Some(new), Cause { change, removal: Removal::Delete }).map(|()| None)
+                self.add(link, key, Some(new), Cause { change, removal: Removal::Delete })
             }
-            (Lookup::Vacant { .. }, None) => Ok(None),
+            (Lookup::Vacant { .. }, None) => Ok(()),
         }
     }
 
@@ -255,23 +214,13 @@ mod tests {
             deletes.vacate(&Key::from(number), RowId::MIN, Some(cause(number as u64))).unwrap();
         }
         for number in (0..51_000_i64).step_by(7) {
-            assert_eq!(
-                deletes.cancel(&Key::from(number), RowId::MIN, None).unwrap().is_some(),
-                numbers.contains(&number)
-            );
+            let key = Key::from(number);
+            assert_eq!(deletes.held(&key).unwrap().is_some(), numbers.contains(&number));
+            deletes.cancel(&key, RowId::MIN, None).unwrap();
         }
         let left =
             numbers.filter(|number| number % 7 != 0).map(|number| (cause(number as u64), Key::from(number)));
         assert!(drain(deletes).into_iter().eq(left));
-    }
-
-    #[test]
-    fn a_hidden_row_can_be_reinserted_twice() {
-        let (mut deletes, key) = (empty(), Key::from(1_i64));
-        for change in 0..2 {
-            assert!(deletes.hold_hidden(&key, change).unwrap() && !deletes.hide(&key).unwrap());
-        }
-        assert_eq!(deletes.held(&key).unwrap(), Some(Removal::HiddenUpdate));
     }
 
     #[test]
@@ -282,10 +231,8 @@ mod tests {
         assert_eq!([old, new].map(|row| deletes.vacate(&moved, row, None).unwrap()), [false, true]);
         deletes.vacate(&moved, old, Some(cause(1))).unwrap();
         deletes.vacate(&gone, old, Some(cause(2))).unwrap();
-        assert_eq!(
-            [(); 2].map(|()| deletes.cancel(&gone, new, None).unwrap()),
-            [Some(Removal::Delete), None]
-        );
+        deletes.cancel(&gone, new, None).unwrap();
+        assert_eq!(deletes.held(&gone).unwrap(), None);
         deletes.vacate(&gone, new, Some(cause(5))).unwrap();
         assert_eq!(drain(deletes), [(Cause { change: 2, ..cause(5) }, gone)]);
     }

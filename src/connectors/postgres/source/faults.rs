@@ -38,17 +38,6 @@ pub(super) fn lost_field(source: &SourceDefinition, field: &str) -> Fault {
     )))
 }
 
-pub(super) fn reloaded(source: &SourceDefinition) -> Fault {
-    let (name, table) = (&source.entry.connector.name, source.entry.spec.location());
-    let problem = format!(
-        "one transaction has truncated and refilled `{table}`, and rows that have expired would count twice in rolling features"
-    );
-    Fault::Fatal(Error::conflict(problem).hint(format!(
-        "`embergrid connector resume {name} --skip` takes the rows that the map lacks as new events; \
-         `embergrid connector reset {name} --to earliest` takes only those newer than all expired rows. Reload with DELETE to avoid this"
-    )))
-}
-
 pub(super) fn interrupted(source: &SourceDefinition) -> Fault {
     let name = &source.entry.connector.name;
     let problem = "the snapshot was interrupted, and its expired rows would count twice in rolling features";

@@ -84,6 +84,7 @@ impl Follower<'_> {
             .ok_or_else(|| faults::slot_lost(source))?;
         self.track_fields(baseline, &reading).await?;
         check::table(self.session, &reading).await?;
+        self.task.report_labels(reading.labels()).await?;
         let identity = match check::identity(&reading) {
             // Each further change without its old key would cause another resync.
             Err(error) if baseline.is_stale => return Err(error.into()),
@@ -173,7 +174,7 @@ impl Follower<'_> {
             }
         }
         let has_unread = occupied.iter().any(|member| before.is_unread(member));
-        let drift = before.drift(&fingerprint, &occupied, reading.owns_rows());
+        let drift = before.drift(&fingerprint, &occupied, reading.removes_rows());
         let has_erasures = reading.owns_rows() && self.task.has_erasures();
         let (inserts, divergence) = drift.remedy(before.policy(reading), has_erasures);
         let unfinished =

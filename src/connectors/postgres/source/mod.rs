@@ -14,7 +14,6 @@ mod publication;
 mod queue;
 mod reading;
 mod reconciler;
-mod recount;
 mod relations;
 mod replication;
 pub(super) mod retry;
@@ -55,7 +54,7 @@ pub(crate) async fn check_source(
     check::identity(&reading)?;
     let mut warnings = check::setup(&session, &reading).await?;
     warnings.extend(check::unique_key(&session, &reading).await?);
-    warnings.extend(check::blind_reversals(&reading));
+    warnings.extend(check::unidentified_deletes(&reading));
     let scan = Scan::begin(&server, &session, &reading, Some(preview)).await?;
     let items = snapshot::preview(&reading, scan).await?;
     Ok(Checked { items, warning: (!warnings.is_empty()).then(|| warnings.join("; ")) })

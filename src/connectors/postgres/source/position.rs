@@ -8,14 +8,10 @@ use embergrid_base::types::Offset;
 /// The steps of one change, each with an index of its own.
 #[derive(Clone, Copy)]
 pub(super) enum Step {
-    /// The source has come to the first insert after a `TRUNCATE`. A watermark here tells `resume --skip` what to accept.
-    BeforeReload = 1,
-    /// The user has accepted that reload.
-    Reload = 2,
     /// The removal of the old row.
-    Remove = 3,
+    Remove = 1,
     /// The write of the new row.
-    Write = 4,
+    Write = 2,
 }
 
 const STEPS: u64 = Step::Write as u64;
@@ -32,20 +28,14 @@ pub(super) fn held_offset(commit_lsn: u64, change: u64) -> Offset {
     offset(commit_lsn, CHANGES + change, Step::Remove)
 }
 
-/// The offset that accepts the reload at which a source has stopped; any other offset as it is.
-pub(super) fn past_reload(at: Offset) -> Offset {
-    Offset { minor: at.minor + u64::from(at.minor % STEPS == Step::BeforeReload as u64), ..at }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
 
     #[test]
-    fn a_skip_accepts_a_reload_and_passes_no_record() {
-        assert_eq!(past_reload(offset(9, 2, Step::BeforeReload)), offset(9, 2, Step::Reload));
-        let steps = [Step::Reload, Step::Remove, Step::Write].map(|step| offset(9, 2, step));
-        let offsets = [&[Offset::new(9)][..], &steps, &[held_offset(9, 0)]].concat();
-        assert!(offsets.is_sorted() && offsets.iter().all(|at| past_reload(*at) == *at));
+    fn a_held_delete_follows_the_other_changes_of_its_transaction() {
+        let steps = [offset(9, 0, Step::Remove), offset(9, 0, Step::Write), offset(9, 1, Step::Remove)];
+        let offsets = [&[Offset::new(9)][..], &steps, &[held_offset(9, 0), Offset::new(10)]].concat();
+        assert!(offsets.is_sorted_by(|earlier, later| earlier < later));
     }
 }

@@ -1,12 +1,8 @@
 //! The output queue of a replication stream. It skips the records that were read before, and keeps those of held [`Versions`].
 
 use super::versions::Versions;
-use crate::{
-    decode::Mapping,
-    source::{Decoded, Item},
-};
+use crate::source::Item;
 use embergrid_base::types::Offset;
-use embergrid_core::partition::RecordOp;
 
 /// The records that were decoded and not yet taken.
 pub(super) struct Queue {
@@ -35,17 +31,9 @@ impl Queue {
         self.reached = self.reached.max(offset);
     }
 
-    /// Makes the held versions final. A label that is true in its row's last version was never taken back.
-    pub(super) fn release_versions(&mut self, mapping: &Mapping) {
-        let Some(first) = self.versions.first() else { return };
+    /// Makes the held versions final.
+    pub(super) fn release_versions(&mut self) {
         self.versions.release(&mut self.items);
-        for item in self.items.iter_mut().rev().take_while(|item| item.offset >= first) {
-            if let Ok(Some(Decoded { op: RecordOp::Replace(new), .. })) = &mut item.decoded {
-                let new = &mut **new;
-                let row = &new.row;
-                new.revoked.retain(|at| !mapping.is_true(row, usize::from(*at)));
-            }
-        }
     }
 
     /// Takes the records that are final, and the offset up to which there are no others.

@@ -17,6 +17,7 @@ use crate::{
 };
 use embergrid_api::resource::source::WriteMode;
 use embergrid_base::types::Result;
+use embergrid_core::catalog::DeleteEffect;
 
 /// A source with its table: all that is needed to decode rows.
 pub(super) struct Reading<'a> {
@@ -69,7 +70,19 @@ impl<'a> Reading<'a> {
         self.source.entry.spec.location()
     }
 
-    /// A source that only sets columns does not own the rows, and removes none.
+    /// Whether the map mirrors the table, and so loses the rows that the table loses.
+    pub(super) fn removes_rows(&self) -> bool {
+        self.mapping.deletes == DeleteEffect::RemovesRow
+    }
+
+    /// The labels that read columns of the table.
+    pub(super) fn labels(&self) -> BTreeSet<String> {
+        let layout = self.table_layout();
+        let is_read = |label: &&String| self.mapping.column_inputs(label).any(|input| layout.has(input));
+        self.source.map.map.enrichment.labels.iter().filter(is_read).cloned().collect()
+    }
+
+    /// A source that only sets columns does not own the rows.
     pub(super) fn owns_rows(&self) -> bool {
         self.source.entry.spec.write == WriteMode::Put
     }
@@ -97,13 +110,21 @@ impl<'a> Reading<'a> {
             .filter_map(move |input| Some(&self.table.columns[layout.column(input)?]))
     }
 
-    /// The columns that a change must identify its old row by: those of the map's key and affinity.
+    /// The columns that `where` reads.
+    pub(super) fn filter_columns(&self) -> impl Iterator<Item = &TableColumn> {
+        let layout = self.table_layout();
+        self.mapping.filter_inputs().filter_map(move |input| Some(&self.table.columns[layout.column(input)?]))
+    }
+
+    /// The columns that a change must identify its old row by: those of the map's key and affinity, unless the source never looks for
+    /// an old row in the map, or can do without.
     pub(super) fn key_columns(&self, layout: &Layout) -> Vec<usize> {
-        self.mapping
-            .key_inputs()
-            .filter(|_| self.owns_rows())
-            .filter_map(|input| layout.column(input))
-            .collect()
+        match self.mapping.deletes {
+            DeleteEffect::RemovesRow | DeleteEffect::SetsLabel => {
+                self.mapping.key_inputs().filter_map(|input| layout.column(input)).collect()
+            }
+            DeleteEffect::TakesLabelsBack | DeleteEffect::Ignored => Vec::new(),
+        }
     }
 
     /// The names of the mapping's inputs that the table has.

@@ -122,7 +122,7 @@ impl<'a> Relations<'a> {
     }
 
     /// Whether the last snapshot has inserted the rows that a transaction wrote to a table.
-    pub(super) fn is_copied(&self, table: u32, transaction: u32, commit_lsn: u64) -> bool {
+    fn is_copied(&self, table: u32, transaction: u32, commit_lsn: u64) -> bool {
         self.snapshot.as_ref().is_some_and(|Snapshot { overlap, inserts, .. }| {
             overlap.as_ref().is_some_and(|overlap| overlap.contains(transaction, commit_lsn))
                 && inserts.contains(table)

@@ -14,7 +14,6 @@ use crate::{
     source::{Decoded, Item, context::Operation},
 };
 use embergrid_base::types::{Error, Key, Offset, Result, Timestamp};
-use embergrid_core::partition::RecordOp;
 
 /// An insert, an update or a delete in the stream.
 pub(super) struct RowChange<'a> {
@@ -22,8 +21,6 @@ pub(super) struct RowChange<'a> {
     pub(super) relation: &'a Relation,
     pub(super) table: u32,
     pub(super) role: Role,
-    /// Whether the last snapshot has inserted the result of the change.
-    pub(super) is_copied: bool,
     pub(super) commit_lsn: u64,
     /// The number of the change in its transaction.
     pub(super) number: u64,
@@ -41,7 +38,7 @@ impl RowChange<'_> {
         let row = self.relation.layout.tuple(new, None);
         let decoded = match &self.relation.renamed {
             Some(field) => Err(predates(field)),
-            None => self.reading.mapping.write(&self.metadata(&self.id()), &row),
+            None => self.reading.mapping.insert(&self.metadata(&self.id()), &row),
         };
         row.item(Operation::Insert, self.time, self.offset(Step::Write), decoded)
     }
@@ -67,25 +64,6 @@ impl RowChange<'_> {
         self.records(writes, &row, &row)
     }
 
-    /// The labels that are true in the row of a delete.
-    pub(super) fn true_labels(&self, old: &TupleData) -> Vec<u16> {
-        self.reading.mapping.true_labels(&self.metadata(&self.id()), &self.relation.layout.tuple(old, None))
-    }
-
-    /// See [`Mapping::take_back`](crate::decode::Mapping::take_back).
-    pub(super) fn take_back(&self, labels: &[u16], new: &TupleData, op: &mut RecordOp) -> bool {
-        let row = self.relation.layout.tuple(new, None);
-        self.reading.mapping.take_back(&self.metadata(&self.id()), labels, &row, op)
-    }
-
-    /// The record that precedes an insert to take `labels` back from a row outside of the map; none if the insert has them all.
-    pub(super) fn reversal(&self, labels: &[u16], new: &TupleData, mut removal: Decoded) -> Option<Item> {
-        self.take_back(labels, new, &mut removal.op).then(|| {
-            let row = self.relation.layout.tuple(new, None);
-            row.item(Operation::Update, self.time, self.offset(Step::Remove), Ok(Some(removal)))
-        })
-    }
-
     /// The dead letter of an update.
     pub(super) fn refusal(&self, old: Option<&TupleData>, new: &TupleData, error: Error) -> Item {
         let row = self.relation.layout.tuple(new, old);
@@ -108,11 +86,6 @@ impl RowChange<'_> {
 
     pub(super) fn row_id(&self, tuple: &TupleData, old: Option<&TupleData>) -> RowId {
         self.relation.row_id(self.table, tuple, old)
-    }
-
-    /// Whether the table may be another partition than `other`. Under the name of their root, all partitions look alike.
-    pub(super) fn may_be_sibling_of(&self, other: u32) -> bool {
-        self.reading.table.is_partitioned && (self.table != other || other == self.reading.table.id)
     }
 
     fn records(&self, writes: Writes, old: &Row<'_>, new: &Row<'_>) -> [Option<Item>; 2] {

@@ -2,7 +2,7 @@
 
 use super::{
     baseline::{Baseline, Fingerprint},
-    check, faults, position, publication,
+    check, faults, publication,
     reading::Reading,
     slot::Slot,
     snapshot::{self, Snapshot},
@@ -35,7 +35,7 @@ pub(super) async fn run(task: &SourceTask, session: &Session, seek: Seek) -> Res
     task.change_splits(change).await.map(drop)
 }
 
-/// Gives up the changes that the slot no longer has, and a snapshot that may not be repeated. Accepts a reload, and a divergence.
+/// Gives up the changes that the slot no longer has, and a snapshot that may not be repeated. Accepts a divergence.
 async fn skip(task: &SourceTask, session: &Session, reading: &Reading<'_>) -> Result<SplitChange> {
     let (source, baseline) = (reading.source, splits::baseline(task)?);
     let state = Slot::new(session, source).state().await?;
@@ -44,7 +44,7 @@ async fn skip(task: &SourceTask, session: &Session, reading: &Reading<'_>) -> Re
         .filter(|_| baseline.fingerprint.publication == reading.publication.id);
     let mut change = match &intact {
         Some(((id, split), state)) => {
-            let kept = position::past_reload(task.positions(*id, split).await?.kept);
+            let kept = task.positions(*id, split).await?.kept;
             SplitChange {
                 skip: vec![(*id, kept.max(Offset::new(state.confirmed)))],
                 ..splits::replacement(task, [Identity::Baseline(Baseline { divergence: None, ..baseline })])

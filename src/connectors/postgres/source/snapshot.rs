@@ -40,7 +40,7 @@ pub(super) struct Snapshot {
     pub(super) inserts: Inserts,
     /// Whether the snapshot has events that are older than the stream's next ones. If not, the stream catches up before each attempt.
     precedes_stream: bool,
-    /// Whether the map may retain rows that fail `where`. A first snapshot spares the partitions a record for each.
+    /// Whether the map may have events whose rows fail `where` by now. A first snapshot spares the partitions a record for each.
     is_resync: bool,
     /// None unless the attempt may create rows.
     pub(super) overlap: Option<Overlap>,
@@ -147,7 +147,7 @@ pub(super) async fn run(
         writer.send(items).await;
         items = records.next_batch().await?;
     }
-    if reading.owns_rows() {
+    if reading.removes_rows() {
         writer.sweep(COMPLETE);
     }
     writer.advance(COMPLETE);
@@ -193,8 +193,7 @@ impl Records<'_> {
             bytes += row.size();
             let item = self.decode(&scanned, &row);
             match item.decoded {
-                Err(_) => items.extend([item].into_iter().chain(self.keep(&row, false))),
-                Ok(None) if self.is_resync => items.push(self.keep(&row, true).unwrap_or(item)),
+                Err(_) => items.extend([item].into_iter().chain(self.keep(&row))),
                 Ok(_) => items.push(item),
             }
         }
@@ -205,13 +204,13 @@ impl Records<'_> {
         self.count += 1;
         let mut decoded = if scanned.is_oversized() {
             Err(too_long())
+        } else if self.is_resync {
+            self.reading.mapping.insert(&self.metadata(), row)
         } else {
             self.reading.mapping.write(&self.metadata(), row)
         };
         let is_insert = matches!(self.inserts, Inserts::All) || self.inserts.contains(scanned.member());
-        if let Ok(Some(Decoded { op, enters_filter, .. })) = &mut decoded {
-            // A retained row of this key may have got another time outside of `where`.
-            *enters_filter = self.is_resync;
+        if let Ok(Some(Decoded { op, is_filtered: false, .. })) = &mut decoded {
             if !is_insert {
                 op.mark_as(ReplacementKind::Refresh);
             } else if self.inserts.are_upserts(self.reading.source) {
@@ -226,15 +225,19 @@ impl Records<'_> {
         item
     }
 
-    /// The record that saves the earlier version of an undecodable row from the sweep, or the retained one of a filtered row.
-    fn keep(&self, row: &Row<'_>, is_filtered: bool) -> Option<Item> {
-        let removal =
-            self.reading.mapping.remove(&self.metadata(), row).ok().filter(|_| self.reading.owns_rows())?;
+    /// The record that saves the earlier version of an undecodable row from the sweep.
+    fn keep(&self, row: &Row<'_>) -> Option<Item> {
+        let removal = self
+            .reading
+            .mapping
+            .remove(&self.metadata(), row)
+            .ok()
+            .filter(|_| self.reading.removes_rows())?;
         Some(row.item(
             Operation::Update,
             None,
             Offset { major: self.count, minor: 1 },
-            Ok(Some(Decoded { op: RecordOp::Keep, is_filtered, ..removal })),
+            Ok(Some(Decoded { op: RecordOp::Keep, ..removal })),
         ))
     }
 

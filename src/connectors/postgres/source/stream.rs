@@ -22,7 +22,6 @@ use crate::{
     fault::{Fallible, Fault},
     status::Lag,
 };
-use embergrid_api::resource::warning::WarningKind;
 use embergrid_base::types::{Offset, Result, Timestamp};
 
 /// The interval of status updates, of measuring the lag, and at least of polling the catalog.
@@ -155,7 +154,6 @@ impl Stream<'_> {
                 },
                 Some(Obstacle::NoIdentity) => return Ok(false),
                 Some(Obstacle::Limit) => return Ok(true),
-                Some(Obstacle::Reload) => return Err(faults::reloaded(self.reading.source)),
                 Some(Obstacle::LostField(field)) => {
                     return Err(self.follower.lose_field(&field).await?);
                 }
@@ -173,10 +171,6 @@ impl Stream<'_> {
     async fn forward(&self, changes: &mut Changes<'_>, cursor: &mut Cursor, is_idle: bool) -> Result<()> {
         if std::mem::take(&mut changes.is_stale) {
             self.follower.mark_stale(changes.has_missed_rows).await?;
-        }
-        if let Some(recount) = changes.reconciler.recount.take() {
-            let task = self.follower.task;
-            task.status.warn(WarningKind::RecreatedRows, [recount.warning(&task.definition.map.map.name)]);
         }
         self.progress.lock().time =
             changes.time.filter(|_| !is_idle || !changes.reconciler.queue.items.is_empty());

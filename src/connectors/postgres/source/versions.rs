@@ -115,7 +115,7 @@ fn amended(own: Option<&Decoded>, transition: Transition, last: &Decoded) -> Opt
         (_, Transition::Update) => last.op.clone(),
         _ => return None,
     };
-    Some(Decoded { op, enters_filter: own.is_some_and(|own| own.enters_filter), ..last.clone() })
+    Some(Decoded { op, ..last.clone() })
 }
 
 #[cfg(test)]

@@ -12,7 +12,6 @@ use embergrid_base::{
 };
 
 use crate::{
-    binding::{is_windowless, set_created},
     enrich::{Enricher, Lookup, Progress, Section, SectionKind, Windows},
     expr::{Source, StepBudget},
     partition::{Amendment, MapView, Rebase, ReplayMode, created, with_features},
@@ -144,7 +143,7 @@ fn read<'a>(view: &'a MapView, row: &'a [u8]) -> Result<RowRef<'a>> {
     RowRef::trusted(view.map.schema().ok_or_else(|| Error::internal("cannot replay a plain map"))?, row)
 }
 
-/// A row with what it takes from the packed row `values`. Computed columns follow. A pending or repaired row is owed its scores from now on.
+/// A row with what it takes from the packed row `values`. Computed columns follow. A pending row is owed its scores from now on.
 pub(super) fn amend(
     view: &MapView,
     mode: ReplayMode,
@@ -155,10 +154,8 @@ pub(super) fn amend(
     let (values, status) = (read(view, values)?, gaps.next_status());
     let mut editor = Editor::new(gaps.row.schema(), record.value())?;
     editor.copy(values, gaps.columns())?;
-    let was_windowless = view.rolling.as_ref().is_some_and(|plan| is_windowless(gaps.row, plan.created));
-    let is_repaired = was_windowless && mode == ReplayMode::Recompute;
     if let Some(plan) = &view.rolling {
-        set_created(&mut editor, plan.created, created(plan, record), was_windowless && !is_repaired)?;
+        editor.set(plan.created, Scalar::I64(created(plan, record)))?;
     }
     if let Some(enricher) = &view.enricher
         && let Some(context) = enricher.context
@@ -170,7 +167,7 @@ pub(super) fn amend(
     let (filled, mut incidents) = (editor.finish()?, Vec::new());
     let mut after =
         view.without_untraceable(gaps.row, with_features(view, record, &filled, mode, &mut incidents)?)?;
-    if (gaps.is_pending() || is_repaired) && !view.bindings.is_empty() {
+    if gaps.is_pending() && !view.bindings.is_empty() {
         let lineage = after.lineage().filter(|from| !from.is_refused()).collect();
         let owed = Record::new(&Parts { unscored: true, lineage, ..after.parts() });
         after = owed;

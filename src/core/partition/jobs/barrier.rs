@@ -33,8 +33,6 @@ pub enum Barrier {
     Idle(JobId),
     /// The partition has the job's definition of the map, and the operations on it from before an earlier barrier have ended.
     Finished(Mark),
-    /// The partition knows this erasure, so its tombstones retain no further rows of the map.
-    Erasing(JobId),
 }
 
 impl WritePath<'_> {
@@ -57,9 +55,6 @@ impl WritePath<'_> {
                 self.table.has_parked(self.unchanged(known)?.map.id, OpId(upto.operation)),
                 "earlier writes are still under way",
             ),
-            Barrier::Erasing(job) => {
-                (!self.view.erasures.contains_key(&job), "the partition does not know the erasure yet")
-            }
             Barrier::Idle(job) => (
                 !self.view.updates.contains_key(&job) || self.table.updates.has_batch(job),
                 "the job is not running, or has another batch under way",

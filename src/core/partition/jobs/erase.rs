@@ -9,7 +9,6 @@ use crate::{
     partition::{
         Change, MapView, WindowChange, WorkReply,
         primary::entities::committed,
-        producers::tombstones::Tombstones,
         replica::window_states::{Fold, window_state_in},
         write::{WritePath, key_locks::MapKeyHash},
     },
@@ -19,8 +18,6 @@ use crate::{
 /// A request of an erasure to the primary.
 #[derive(Clone, Debug)]
 pub enum EraseStep {
-    /// Drops the rows that tombstones retain.
-    RetainedRows(Vec<Key>),
     /// Removes rows.
     Rows(Vec<Key>),
     /// Removes the latest rows of entities, which are given by the keys of their window states.
@@ -35,19 +32,6 @@ impl WritePath<'_> {
     pub(super) fn erase(&mut self, known: &MapView, eraser: &Eraser, step: EraseStep) -> Result<Stored> {
         self.unchanged(known)?;
         match step {
-            EraseStep::RetainedRows(keys) => {
-                let tombstones = Tombstones { log: &self.log, map: known };
-                let mut changes = SmallVec::new();
-                for row in keys.iter().filter_map(|key| tombstones.get(key.packed()).row) {
-                    let is_erased = known.is_erased(eraser, &row)?;
-                    changes.extend(if is_erased {
-                        tombstones.erase(row.key())
-                    } else {
-                        tombstones.strip(row.key())
-                    });
-                }
-                Ok(Stored::new(changes))
-            }
             EraseStep::Rows(keys) => self.erase_rows(known, eraser, &keys),
             EraseStep::LatestRows(entities) => Ok(Stored::new(
                 entities.iter().filter_map(|entity| self.log.remove_latest(known, entity)).collect(),

@@ -6,17 +6,15 @@
 use std::collections::HashMap;
 
 use embergrid_base::{
-    row::{CREATED, Editor, RowRef},
+    row::{CREATED, Editor, RowRef, Scalar},
     types::{Error, MapId, Result, RowVersion, Seq, affinity_of},
 };
 
 use super::restore::is_high_water_mark;
 use crate::{
-    binding::{is_windowless, set_created},
     catalog::RestoredMap,
     partition::{
         MapView, View, created,
-        producers::{positions::id_of, tombstones::LAST_REBUILD},
         replica::creation::{Creation, RESTORED},
     },
     store::{Lineage, Parts, Record},
@@ -60,8 +58,7 @@ impl Renumbering {
         let Some(owner) = restored.maps.get(&table.owner()) else { return Ok(None) };
         let map = view.maps.get(owner).ok_or_else(|| Error::unavailable("the restored map is gone"))?;
         if table == table.marks() {
-            // Tombstones and the mark of the last rebuild serve the map's sources, which are not restored.
-            records.retain(|mark| is_high_water_mark(mark) && id_of(mark) != Some(LAST_REBUILD));
+            records.retain(is_high_water_mark);
         }
         if map.map.latest_of.is_some() {
             self.shown.extend(records.iter().map(|latest| (latest.key().into(), latest.row_version())));
@@ -101,7 +98,7 @@ impl Renumbering {
         let (schema, column) =
             own.and_then(|own| Some((own, own.column(CREATED)?))).unwrap_or((&plan.schema, plan.created));
         let edited = Editor::new(schema, record.value()).and_then(|mut editor| {
-            set_created(&mut editor, column, creation, is_windowless(row, plan.created))?;
+            editor.set(column, Scalar::I64(creation))?;
             editor.finish()
         });
         // The column does not fit into a row at the size limit. That row loses its place in the order, but is restored.

@@ -14,10 +14,7 @@ use super::{
 use crate::{
     partition::{
         Change, MapView, WindowChange,
-        producers::{
-            positions::{Monotonic, Positions, id_of},
-            tombstones::{is_tombstone, retained_row},
-        },
+        producers::positions::{Monotonic, Positions, id_of},
         upkeep::expired_events::FIRST_ID,
         write::WritePath,
     },
@@ -27,13 +24,13 @@ use crate::{
 /// Whether a backup has a record of a table that [is backed up](MapId::is_backed_up). The marks of deliveries are positions in
 /// the logs of this cluster, and mean nothing in another.
 pub fn is_saved(table: MapId, record: &Record) -> bool {
-    table != table.marks() || is_tombstone(record) || is_high_water_mark(record)
+    table != table.marks() || is_high_water_mark(record)
 }
 
 /// The numbers of the partitions that get a record of a backup, in a cluster of `count` partitions.
 ///
-/// `origin` is the partition that has saved the record; none if the backup has another number of partitions. Watermarks and
-/// tombstones without a row are then left out, because nothing tells their new partition.
+/// `origin` is the partition that has saved the record; none if the backup has another number of partitions. Watermarks are
+/// then left out, because nothing tells their new partition.
 pub fn restored_partitions(
     table: MapId,
     record: &Record,
@@ -41,23 +38,20 @@ pub fn restored_partitions(
     count: u16,
 ) -> Range<u16> {
     let only = |partition: PartitionId| partition.0..partition.0 + 1;
-    let of_key = |row: &Record| only(partition_of_packed(row.key(), count));
     if table == MapId::WATERMARKS {
         origin.map_or(0..0, only)
     } else if table != table.marks() {
-        of_key(record)
+        only(partition_of_packed(record.key(), count))
     } else if is_high_water_mark(record) {
         origin.map_or(0..count, only)
-    } else if let Some(row) = retained_row(record) {
-        of_key(&row)
     } else {
-        origin.filter(|_| is_tombstone(record)).map_or(0..0, only)
+        0..0
     }
 }
 
-/// Whether a mark has the time of the newest expired row, or the row version at the last rebuild.
+/// Whether a mark has the time of the newest expired row.
 pub(super) fn is_high_water_mark(mark: &Record) -> bool {
-    id_of(mark).is_some_and(|id| id >= FIRST_ID) && !is_tombstone(mark)
+    id_of(mark).is_some_and(|id| id >= FIRST_ID)
 }
 
 impl WritePath<'_> {

@@ -11,8 +11,8 @@ use smallvec::{SmallVec, smallvec};
 use super::{journal::journalled, results::Stored};
 use crate::{
     partition::{
-        Barrier, Change, Definition, MapView, Rebuild, WindowChange, WorkReply,
-        producers::tombstones::Tombstones, replica::window_states::Fold, write::WritePath,
+        Barrier, Change, Definition, MapView, Rebuild, WindowChange, WorkReply, replica::window_states::Fold,
+        write::WritePath,
     },
     rolling::{Event, Layout, WindowState},
     store::Record,
@@ -31,15 +31,12 @@ pub struct RebuiltState {
 
 impl WritePath<'_> {
     pub(super) fn open_journal(&mut self, known: &MapView, rebuild: &Arc<Rebuild>) -> Result<Stored> {
-        let mut reached = self.barrier(known, Barrier::Definition)?;
+        let reached = self.barrier(known, Barrier::Definition)?;
         let definition = self.log.head.definition(known.map.id)?;
         if rebuild.is_backfill && definition.ready == definition.layout.series() {
             return Ok(Stored::default());
         }
         self.log.maintenance.journals.open(rebuild);
-        if !rebuild.is_backfill && self.view.sourced_maps.contains(&known.map.id) {
-            reached.changes.extend(Tombstones { log: &self.log, map: known }.note_rebuild());
-        }
         Ok(reached)
     }
 

@@ -4,11 +4,9 @@
 mod client;
 pub(super) mod positions;
 mod record_counts;
-pub(super) mod removals;
 pub(super) mod source;
 pub(super) mod source_batch;
 pub(super) mod sweep;
-pub(super) mod tombstones;
 pub(super) mod update;
 pub(super) mod update_job;
 

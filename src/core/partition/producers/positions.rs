@@ -5,7 +5,6 @@
 
 use embergrid_base::types::{JobId, Key, KeyRef, MapId, RowVersion, SplitId};
 
-use super::removals::map_of_bucket;
 use crate::{
     partition::{Change, View, primary::log_writer::LogWriter},
     store::Record,
@@ -68,13 +67,8 @@ impl Positions<'_> {
     /// The changes that drop the positions of the splits, sources and jobs that a catalog version does not have.
     pub(crate) fn drop_closed(&self, view: &View) -> Vec<Change> {
         let splits = self.retain(MapId::WATERMARKS, |id| view.splits.contains_key(&SplitId(id)));
-        let removals = self.retain(MapId::REMOVALS, |id| view.sourced_maps.contains(&map_of_bucket(id)));
-        [
-            splits,
-            removals,
-            self.retain(MapId::JOB_POSITIONS, |id| view.updates.contains_key(&JobId(id as u32))),
-        ]
-        .concat()
+        let jobs = self.retain(MapId::JOB_POSITIONS, |id| view.updates.contains_key(&JobId(id as u32)));
+        [splits, jobs].concat()
     }
 
     fn retain(&self, table: MapId, is_open: impl Fn(u64) -> bool) -> Vec<Change> {

@@ -21,9 +21,8 @@ use super::{
     positions::Positions,
     sweep::{Sweep, SweepAction, keep_row},
 };
-use crate::enrich::Incident;
 use crate::partition::{
-    BatchReply, Change, Changes, Effect, KeyState, Origin, RecordCounts, RecordOp, Request, SourceBatch,
+    BatchReply, Changes, Effect, OnDelete, Op, Origin, RecordCounts, RecordOp, Request, SourceBatch,
     SourceRecord, SourceRules, SplitRange, SplitView, View, WorkReply,
     delivery::turns::skip_turns,
     is_refusal,
@@ -35,6 +34,7 @@ use crate::partition::{
         WritePath, append::Completion, key_locks::OpId, operation::Operation, policy::Issuer, wake::Wake,
     },
 };
+use crate::{enrich::Incident, store::Record};
 
 /// The most batches that run or wait. Each reader has one at a time, unless its calls time out.
 const MAX_BATCHES: usize = 256;
@@ -113,10 +113,8 @@ impl Ingestion {
     pub(crate) fn check_guard(&self, op: &Operation, log: &LogWriter<'_>) -> Result<()> {
         let Issuer::Source(0) = op.issuer else { return Ok(()) };
         let Some(guard) = &self.record(op, 0).0.guard else { return Ok(()) };
-        let read = |table, key: &Key| Ok(log.latest_by_key(table, key.packed()));
-        if KeyState::read(op.request.map, &op.request.key, read)?.version() == guard.expected
-            || Mutant::IgnoresRetryGuard.is_on()
-        {
+        let stored = log.latest_by_key(op.request.map, op.request.key.packed());
+        if stored.as_ref().map(Record::row_version) == guard.expected || Mutant::IgnoresRetryGuard.is_on() {
             return Ok(());
         }
         Err(Error::conflict("the row has changed during the retry").hint("retry again"))
@@ -220,7 +218,11 @@ impl Run {
     /// The operation of the next record on a key.
     fn request(&self, key: Key) -> (Box<Request>, Issuer) {
         let record = self.next_record();
-        let mut request = Request::internal(self.origin, self.map, key, record.op.to_op());
+        let op = match (&record.op, &self.rules.on_delete) {
+            (RecordOp::Remove, OnDelete::Update(labels)) => Op::Patch(labels.clone()),
+            (op, _) => op.to_op(),
+        };
+        let mut request = Request::internal(self.origin, self.map, key, op);
         request.turns.clone_from(&record.turns);
         (request, Issuer::Source(self.next))
     }
@@ -394,14 +396,13 @@ impl WritePath<'_> {
         if self.table.ingestion.postpone_if_behind(op) {
             return;
         }
-        let Completion { answer, mut changes, is_late, .. } = completion;
+        let Completion { answer, changes, is_late, differing_column, .. } = completion;
         self.table.ingestion.has_progressed = true;
         let run = self.table.ingestion.run_of(op);
         let successor = op.id.and_then(|id| run.leave(id));
         let record = &run.batch.records[index as usize];
         if matches!(record.op, RecordOp::Sweep) {
-            // A removal fails only if its map was dropped. Its time is not kept: a retry asks the origin.
-            changes.retain(|change| !matches!(change, Change::Put { map: MapId::REMOVALS, .. }));
+            // A removal fails only if its map was dropped.
             if !changes.is_empty() {
                 self.log.append(NewEntry { changes, ..NewEntry::default() }, effects);
             }
@@ -418,9 +419,17 @@ impl WritePath<'_> {
         };
         let Some(error) = refusal.filter(|_| !Mutant::GoesOnAfterRefusal.is_on()) else {
             if let Some(map) = self.view.maps.get(&run.map) {
-                run.counts.note(record, &changes, map, &self.log);
+                run.counts.note(record, &run.rules, &changes, map, &self.log);
             }
             run.counts.late += u32::from(is_late);
+
+            // A delete also clears a label such as `loss`. If windows have counted that, it stays, which is nothing to report.
+            if let Some(column) = differing_column
+                && record.op != RecordOp::Remove
+            {
+                run.counts.differing += 1;
+                run.counts.differing_column = u16::try_from(column).ok();
+            }
             return append_record(&mut self.log, record, changes, effects);
         };
         // The origin still has the row of a dead letter (rule 98).

@@ -8,14 +8,14 @@ use std::sync::Arc;
 use bytes::Bytes;
 use embergrid_base::{
     row::Patch,
-    types::{Class, ConnectorId, Error, Key, MapId, Offset, SplitId, Timestamp, Turn},
+    types::{Class, ConnectorId, Error, Key, MapId, Offset, RowVersion, SplitId, Turn},
 };
 use serde::{Deserialize, Serialize};
 
 use super::positions::{Monotonic, id_of, key_of};
 use crate::{
     catalog::Source,
-    partition::{KeyVersion, Op, PutMode, SourceRules, View},
+    partition::{Op, PutMode, SourceRules, View},
     store::Record,
 };
 
@@ -56,10 +56,12 @@ pub struct SourceRecord {
     pub op: RecordOp,
     /// The columns whose fields it lacks, by their indices in the schema that has packed its row.
     pub absent: Vec<u16>,
-    /// Whether the record is a removal or a marker for a record that the source's `where` has dropped. Most of those have no row.
+    /// Whether the record stands for one that `where` has dropped: it removes the row, or brings only the labels of an event.
+    /// Most of those find no row.
     pub is_filtered: bool,
-    /// Whether the row may have been outside of `where`: the record is for an update or a resync, and not for an insert.
-    pub enters_filter: bool,
+    /// The position of the change in the origin's own log, if the record states one. A change that is delivered again has a new
+    /// offset, but the same position.
+    pub position: Option<u64>,
     /// The record's turns in its round, which the reader fills in (rule 93).
     pub turns: Vec<Turn>,
     /// Set if it is a dead letter that is sent again.
@@ -71,13 +73,13 @@ pub struct SourceRecord {
 pub struct RetryGuard {
     /// The record's source.
     pub source: ConnectorId,
-    /// The record fails with `conflict` unless its key still has this version.
-    pub expected: KeyVersion,
+    /// The record fails with `conflict` unless its row still has this version, or is still absent.
+    pub expected: Option<RowVersion>,
 }
 
 impl SourceBatch {
     /// The batch that retries one record. It has no range and moves no watermark, so the source need not be running.
-    pub fn retry(source: &Source, mut record: SourceRecord, expected: KeyVersion) -> Self {
+    pub fn retry(source: &Source, mut record: SourceRecord, expected: Option<RowVersion>) -> Self {
         // The mark of the newest split saves the row from a resync that is under way.
         record.split = source.splits.keys().next_back().copied().unwrap_or(record.split);
         record.offset = Offset::ZERO;
@@ -108,7 +110,7 @@ impl SourceRecord {
             op,
             absent: Vec::new(),
             is_filtered: false,
-            enters_filter: false,
+            position: None,
             turns: Vec::new(),
             guard: None,
         }
@@ -120,39 +122,16 @@ impl SourceRecord {
 pub enum RecordOp {
     /// Writes this packed row, which was checked against the map's schema; or the bytes of a plain map.
     Put(Bytes),
-    /// Writes a row that the map may have had before. It is an event only if it cannot have been counted (protocol rule 97).
+    /// Writes a row that the map may have had before. Its kind says what happens if the map lacks the row (protocol rule 97).
     Replace(Box<Replacement>),
     /// Sets columns. It is refused if there is no row.
     Update(Box<Patch>),
-    /// Removes the row, if there is one.
+    /// The origin has deleted the row. Only a state map removes it: see [`DeleteEffect`](crate::catalog::DeleteEffect).
     Remove,
-    /// Removes a row that the origin still has: it has left `where`, or has moved. A later write of its successor's key
-    /// gets the row's values back (rule 97).
-    Withdraw(Box<Successor>),
-    /// Follows a row outside of `where` to its successor, or to its deletion. It changes only tombstones: a stored row of the key
-    /// is another row of the origin.
-    Track(Option<Box<Successor>>),
-    /// Saves the stored or retained row from the sweep of this split: the origin still has it, but its values could not be read
-    /// (rule 98). If the record [is filtered](SourceRecord::is_filtered), it saves only a retained row.
+    /// Saves the stored row from the sweep of this split: the origin still has it, but its values could not be read (rule 98).
     Keep,
     /// Removes the rows that the source has put through older splits (rule 98). The record's key is ignored.
     Sweep,
-}
-
-/// The next version of a row at the origin, as far as it concerns a row that is not in the map.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Successor {
-    /// The successor's key in the map.
-    pub key: Key,
-    /// The names of the `bool` labels that were true at the origin before, and no longer are, each with the time that it states.
-    pub revoked: Vec<(String, Option<Timestamp>)>,
-}
-
-impl Successor {
-    /// A successor that keeps the labels.
-    pub fn at(key: Key) -> Box<Self> {
-        Box::new(Successor { key, revoked: Vec::new() })
-    }
 }
 
 /// A row after an `UPDATE` at the origin. Columns are given by their indices in the schema that has packed it.
@@ -162,8 +141,6 @@ pub struct Replacement {
     pub row: Bytes,
     /// The columns that the origin has left out. They keep their stored values.
     pub unchanged: Vec<u16>,
-    /// The `bool` labels that were true at the origin before, and no longer are.
-    pub revoked: Vec<u16>,
     /// Whether the origin may have changed the key or the affinity without telling the old one.
     pub may_have_moved: bool,
     /// The replacement's cause, which decides its effect if the map lacks the row.
@@ -173,14 +150,13 @@ pub struct Replacement {
 /// The cause of a [`Replacement`].
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ReplacementKind {
-    /// The origin has changed a row, and its key is not known to have changed.
+    /// The origin has changed a row. A state map inserts it. An event map skips it, because the event may have expired or been
+    /// erased, or may have counted under another key.
     #[default]
     Update,
-    /// The row had another key or affinity before.
-    Move,
-    /// The source cannot tell whether the row is new to the map.
+    /// A snapshot has read a row that may be new to the map. It is an event only if it is newer than every expired row.
     Upsert,
-    /// A resync has read the row again. It only rewrites a stored or retained row, and keeps its expiry.
+    /// The record only rewrites a stored row, which keeps its expiry.
     Refresh,
 }
 
@@ -213,33 +189,8 @@ impl RecordOp {
         match self {
             RecordOp::Put(row) => Some(row),
             RecordOp::Replace(replacement) => Some(&replacement.row),
-            RecordOp::Update(_)
-            | RecordOp::Remove
-            | RecordOp::Withdraw(_)
-            | RecordOp::Track(_)
-            | RecordOp::Keep
-            | RecordOp::Sweep => None,
+            RecordOp::Update(_) | RecordOp::Remove | RecordOp::Keep | RecordOp::Sweep => None,
         }
-    }
-
-    /// Whether the record removes the stored row.
-    #[inline]
-    pub fn is_removal(&self) -> bool {
-        matches!(self, RecordOp::Remove | RecordOp::Withdraw(_))
-    }
-
-    /// The version that the origin still has of a row that is no longer in the map.
-    pub fn successor(&self) -> Option<&Successor> {
-        match self {
-            RecordOp::Withdraw(next) | RecordOp::Track(Some(next)) => Some(next),
-            _ => None,
-        }
-    }
-
-    /// Whether the record only serves a resync or a tombstone, and so does not count among the source's records.
-    #[inline]
-    pub fn is_marker(&self) -> bool {
-        matches!(self, RecordOp::Track(_) | RecordOp::Keep | RecordOp::Sweep)
     }
 
     /// The bytes of its values.
@@ -290,19 +241,24 @@ pub struct RecordCounts {
     pub late: u32,
     /// The removals.
     pub removals: u32,
-    /// The replacements under the same key, in a map with rolling features.
+    /// The updates at the origin, in an event map.
     pub replacements: u32,
-    /// The removals and replacements that found no row.
+    /// The removals and those updates that found no row.
     pub unmatched: u32,
-    /// The rows that have moved or returned without their features, decisions and the labels of other writers, or after a rebuild.
-    pub recreated: u32,
     /// The upserts that were skipped, because their rows may have expired.
     pub skipped: u32,
     /// The puts over an event of another time, which were therefore not counted.
     pub overwrites: u32,
-    /// The replacements that [may have moved](Replacement::may_have_moved), and found no row.
+    /// The records that differed from their stored event in a column that cannot change.
+    pub differing: u32,
+    /// The index of such a column, for the last of them.
+    pub differing_column: Option<u16>,
+    /// The changes that were skipped, because their row has the labels of a later [position](SourceRecord::position).
+    pub redelivered: u32,
+    /// The replacements that [may have moved](Replacement::may_have_moved) a row of a state map, and found no row.
     pub untraced: u32,
-    /// The [markers](RecordOp::is_marker), and the [filtered](SourceRecord::is_filtered) removals that found no row.
+    /// The records that do not count among those of the source: the ones that only serve a resync, and the
+    /// [filtered](SourceRecord::is_filtered) ones that found no row.
     pub markers: u32,
 }
 

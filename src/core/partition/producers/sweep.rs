@@ -8,7 +8,6 @@ use embergrid_base::{
     types::{Key, MapId, Seq},
 };
 
-use super::tombstones::retained_row;
 use crate::{
     partition::{Change, primary::log_writer::LogWriter},
     store::{Parts, Record, SourceMark},
@@ -23,8 +22,7 @@ const BYTES_PER_WORK: usize = 256;
 /// A scan for stale rows, shard by shard.
 #[derive(Debug)]
 pub(super) struct Sweep {
-    /// The map, and then its marks for the rows that tombstones retain.
-    table: MapId,
+    map: MapId,
     mark: SourceMark,
     /// The last entry that may have put a row of an older split. The store has that row only after the commit.
     barrier: Seq,
@@ -46,7 +44,7 @@ pub(super) enum SweepAction {
 impl Sweep {
     /// Begins a sweep. No record of an older split may be under way.
     pub(super) fn new(map: MapId, mark: SourceMark, log: &LogWriter<'_>) -> Self {
-        Sweep { table: map, mark, barrier: log.head.seq, next_shard: 0, candidates: Vec::new(), work: 0 }
+        Sweep { map, mark, barrier: log.head.seq, next_shard: 0, candidates: Vec::new(), work: 0 }
     }
 
     pub(super) fn next_action(&mut self, log: &LogWriter<'_>) -> SweepAction {
@@ -55,19 +53,10 @@ impl Sweep {
                 self.work += REMOVAL_WORK + row.size() / BYTES_PER_WORK;
                 return SweepAction::Remove(Key::from_packed(row.key()).expect("a stored key is valid"));
             }
-            let scans_marks = self.table == self.table.marks();
-            let mut rows = match log.state.store.shard(self.table, self.next_shard) {
-                Some(rows) => rows,
-                None if scans_marks => return SweepAction::Finish,
-                None => {
-                    (self.table, self.next_shard) = (self.table.marks(), 0);
-                    continue;
-                }
+            let Some(mut rows) = log.state.store.shard(self.map, self.next_shard) else {
+                return SweepAction::Finish;
             };
             self.work += rows.len();
-            if scans_marks {
-                rows = rows.iter().filter_map(retained_row).collect();
-            }
             rows.retain(|row| is_stale(row, self.mark));
             (self.candidates, self.next_shard) = (rows, self.next_shard + 1);
         }
@@ -84,10 +73,6 @@ pub(crate) fn is_stale(row: &Record, mark: SourceMark) -> bool {
 /// The change that saves a stale row from the sweep of `mark`.
 pub(crate) fn keep_row(map: MapId, row: Option<Record>, mark: SourceMark) -> Option<Change> {
     let old = row.filter(|row| is_stale(row, mark))?;
-    Some(Change::Ttl { map, new: with_mark(&old, mark), old })
-}
-
-/// A copy of a row that the sweep of `mark` spares.
-pub(super) fn with_mark(row: &Record, mark: SourceMark) -> Record {
-    Record::new(&Parts { source_mark: Some(mark), ..row.parts() })
+    let new = Record::new(&Parts { source_mark: Some(mark), ..old.parts() });
+    Some(Change::Ttl { map, old, new })
 }

@@ -12,10 +12,7 @@ use crate::{
     partition::{
         Change, Effect, MapView,
         primary::log_writer::{LogWriter, NewEntry},
-        producers::{
-            positions::Positions,
-            tombstones::{Tombstones, retained_row},
-        },
+        producers::positions::Positions,
         write::WritePath,
     },
     store::Record,
@@ -28,16 +25,10 @@ pub(crate) const FIRST_ID: u64 = 1 << 16;
 type Seconds = u64;
 
 impl WritePath<'_> {
-    /// Appends the expiry of a row. A tombstone outlives the row that it retains, and a latest row turns silent first.
+    /// Appends the expiry of a row. A latest row turns silent first.
     pub(crate) fn append_expiry(&mut self, map: MapId, old: Record, effects: &mut Vec<Effect>) {
         if let Some(flagged) = self.log.flag_silent(map, &old) {
             return self.log.append(NewEntry::of(flagged), effects);
-        }
-        if map == map.marks()
-            && let Some((row, view)) = retained_row(&old).zip(self.view.maps.get(&map.owner()))
-            && let Some(stripped) = (Tombstones { log: &self.log, map: view }).strip(row.key())
-        {
-            return self.log.append(NewEntry::of(stripped), effects);
         }
         let marks = self.view.maps.get(&map).and_then(|view| {
             Some(self.raise_expired(view, RowRef::trusted(&view.rolling.as_ref()?.schema, old.value()).ok()?))

@@ -84,7 +84,7 @@ impl ExpiryQueue {
         let mut queue = ExpiryQueue::default();
 
         // Window states have expiry times too, but a sweep of their own drops them.
-        for map in store.tables().filter(|id| *id < MapId::HIDDEN || *id == id.marks()) {
+        for map in store.tables().filter(|id| *id < MapId::HIDDEN) {
             for shard in 0..SHARDS {
                 let horizon = store.earliest_expiry(map, shard);
                 if horizon.is_some() {

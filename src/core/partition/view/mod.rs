@@ -51,14 +51,12 @@ pub struct View {
     pub splits: BTreeMap<SplitId, SplitView>,
     /// For each source, the stand-in for a split through which its dead letters are retried.
     pub retries: BTreeMap<ConnectorId, SplitView>,
-    /// The maps that sources write.
-    pub sourced_maps: BTreeSet<MapId>,
+    /// The labels that belong to sources, for each map that has any.
+    pub owned_labels: BTreeMap<MapId, Vec<sources::OwnedLabel>>,
     /// The entry processors.
     pub processors: Processors,
     /// The update jobs that are not over.
     pub updates: BTreeMap<JobId, UpdateJob>,
-    /// The erasures that have not reached their purge, with their maps.
-    pub erasures: BTreeMap<JobId, MapId>,
     /// The open restore. Decisions and features would rest on a part of its rows.
     pub restoring: Option<Arc<Restoring>>,
     /// The cut-over to this version, or past it, resets partition time (rule 56).
@@ -242,13 +240,12 @@ impl View {
                 .flat_map(|source| sources::split_views(catalog, source))
                 .collect(),
             retries: catalog.sources().values().map(|source| sources::retry_view(catalog, source)).collect(),
-            sourced_maps: catalog.sources().values().map(|source| source.connector.map).collect(),
+            owned_labels: sources::owned_labels(catalog),
             processors: catalog.processors().clone(),
             updates: catalog
                 .jobs()
                 .filter_map(|job| Some((job.id, UpdateJob::compile(catalog, job)?)))
                 .collect(),
-            erasures: catalog.jobs().filter(|job| job.is_erasing()).map(|job| (job.id, job.map)).collect(),
             restoring: catalog.restoring.clone(),
             time_reset: catalog.time_reset,
             purge: catalog.purge.clone(),

@@ -1,62 +1,166 @@
 //! Sources, as partitions know them.
 
-use std::sync::Arc;
+use std::{collections::BTreeMap, sync::Arc};
 
-use embergrid_api::resource::{
-    connection::ConnectionSpec,
-    source::{Start, WriteMode},
+use embergrid_api::resource::source::WriteMode;
+use embergrid_base::{
+    row::{Builder, Kind, Patch, Patcher, Scalar, Schema},
+    types::{ConnectorId, Key, MapId, Result, SplitId},
 };
-use embergrid_base::types::{ConnectorId, SplitId};
 use xxhash_rust::xxh3::xxh3_64;
 
 use crate::{
-    catalog::{Catalog, Connector, RunState, Source},
+    catalog::{Catalog, Connector, DeleteEffect, Map, RunState, Source},
     partition::SplitView,
     store::SourceMark,
 };
 
-/// The treatment of the rows that a source puts.
+/// The treatment of a source's records (protocol rules 97 and 98). The default is that of a topic and a state map.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(crate) struct SourceRules {
-    /// A hash of the source's name and table, if it can resync, and so marks its rows (protocol rule 98). Unlike its id, that
-    /// is the same after it is deleted and applied again.
+    pub(crate) id: ConnectorId,
+    /// A hash of the source's name and table, if it mirrors a table that it can read again, and so marks its rows. Unlike its id,
+    /// that is the same after it is deleted and applied again.
     pub(crate) marks_as: Option<u64>,
-    /// The indices of the columns in the `set` of the map's other sources. As with a label, a null leaves the stored value (rule 97).
+    /// The indices of the columns in the `set` of the map's other sources. A null in one of them leaves the stored value.
     pub(crate) set_by_others: Vec<usize>,
-    /// Whether another source updates the map without `set`. It may set any column, so every absent field leaves the stored value.
+    /// Whether every absent field leaves the stored value: in an event map, and where another source updates the map without
+    /// `set`, and so may set any column.
     pub(crate) keeps_absent: bool,
-    /// Whether the source reads a table from a snapshot on, with every change of a key. Only then does an update without a
-    /// row prove a missed insert.
-    pub(crate) sees_all_rows: bool,
-    /// Whether its rows can neither move nor leave a `where`, which spares its inserts the search for a retained row.
-    pub(crate) never_withdraws: bool,
+    /// The indices of the labels that belong to the source, and follow its origin.
+    pub(crate) labels: Vec<usize>,
+    pub(crate) on_delete: OnDelete,
+}
+
+/// A [`DeleteEffect`], compiled for the schema of the map.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub(crate) enum OnDelete {
+    #[default]
+    Remove,
+    /// The row stays, and these labels change.
+    Update(Patch),
+    Ignore,
+}
+
+/// A label that only its source may change.
+#[derive(Clone, Debug)]
+pub struct OwnedLabel {
+    pub(crate) column: usize,
+    /// The name of the source.
+    pub(crate) source: String,
 }
 
 impl SourceRules {
-    fn compile(catalog: &Catalog, Source { connector, spec, .. }: &Source) -> Self {
+    fn compile(catalog: &Catalog, source: &Source) -> Self {
+        let Source { connector, spec, .. } = source;
+        let mut rules = SourceRules { id: connector.id, ..SourceRules::default() };
+        let Some(map) = catalog.map_by_id(connector.map) else { return rules };
+        let Some(schema) = map.schema() else { return rules };
+
+        rules.labels = labels_of(catalog, source).filter_map(|name| schema.column(name)).collect();
+        rules.on_delete = OnDelete::compile(source, map, schema);
         if spec.write == WriteMode::Update {
-            return SourceRules::default();
+            return rules;
         }
-        let of_map = catalog.sources().values().filter(|other| other.connector.map == connector.map);
-        let mut sets =
-            of_map.filter(|other| other.spec.write == WriteMode::Update).map(|other| &other.spec.set);
-        let schema = catalog.map_by_id(connector.map).and_then(|map| map.schema());
-        let can_resync =
-            catalog.connection(&spec.connection).is_ok_and(|to| matches!(**to, ConnectionSpec::Postgres(_)));
-        SourceRules {
-            marks_as: can_resync
-                .then(|| xxh3_64(format!("{} {}", connector.name, spec.location()).as_bytes())),
-            set_by_others: sets.clone().flatten().flatten().filter_map(|name| schema?.column(name)).collect(),
-            keeps_absent: sets.any(Option::is_none),
-            never_withdraws: !can_resync && spec.envelope.is_none() && spec.filter.is_none(),
-            sees_all_rows: can_resync && spec.start == Start::Earliest,
+
+        if spec.table.is_some() && !map.is_event_map() {
+            rules.marks_as = Some(xxh3_64(format!("{} {}", connector.name, spec.location()).as_bytes()));
         }
+        rules.keeps_absent = map.is_event_map();
+        for other in updaters(catalog, connector.map) {
+            match &other.spec.set {
+                Some(names) => {
+                    rules.set_by_others.extend(names.iter().filter_map(|name| schema.column(name)))
+                }
+                None => rules.keeps_absent = true,
+            }
+        }
+        rules
+    }
+
+    /// Whether the origin's changes, or its deletes, set any label.
+    pub(crate) fn sets_labels(&self) -> bool {
+        !self.labels.is_empty() || matches!(self.on_delete, OnDelete::Update(_))
     }
 
     /// The mark of the rows that are put through a split.
     pub(crate) fn mark(&self, split: SplitId) -> Option<SourceMark> {
         self.marks_as.map(|source| SourceMark::new(source, split))
     }
+}
+
+impl OnDelete {
+    fn compile(source: &Source, map: &Map, schema: &Arc<Schema>) -> Self {
+        let spec = &source.spec;
+        let patch = match DeleteEffect::of(spec, map) {
+            DeleteEffect::RemovesRow => return OnDelete::Remove,
+            DeleteEffect::Ignored => return OnDelete::Ignore,
+            DeleteEffect::SetsLabel => label_patch(schema, spec.delete_label.iter(), true),
+            DeleteEffect::TakesLabelsBack => {
+                let is_set = |label: &&String| match &spec.set {
+                    Some(set) => set.contains(label),
+                    None => source.labels.contains(*label) || spec.columns.contains_key(*label),
+                };
+                label_patch(schema, map.enrichment.labels.iter().filter(is_set), false)
+            }
+        };
+
+        // There is no patch without a column, as for a source that has not met any of the map's labels in its table.
+        patch.map_or(OnDelete::Ignore, OnDelete::Update)
+    }
+}
+
+/// The patch that gives the `bool` ones among these labels a value, and makes the others null.
+fn label_patch<'a>(
+    schema: &Arc<Schema>,
+    labels: impl Iterator<Item = &'a String>,
+    value: bool,
+) -> Result<Patch> {
+    let patcher = Patcher::new(schema.clone())?;
+    let columns: Vec<usize> = labels.filter_map(|name| schema.column(name)).collect();
+
+    let mut values = Builder::new(patcher.schema());
+    for &at in &columns {
+        if schema.columns()[at].kind == Kind::Bool {
+            values.set(at, Scalar::Bool(value))?;
+        }
+    }
+
+    // The patch is the same for every key.
+    let (_, patch) = patcher.patch(Key::from(0), &columns, values.finish()?)?;
+    Ok(patch)
+}
+
+/// The sources that update the rows of a map.
+fn updaters(catalog: &Catalog, map: MapId) -> impl Iterator<Item = &Arc<Source>> {
+    let sources = catalog.sources().values();
+    sources.filter(move |source| source.connector.map == map && source.spec.write == WriteMode::Update)
+}
+
+/// The names of the labels that belong to a source.
+///
+/// A table of payments may have an unused column `is_fraud`, while a second source sets that label from the chargebacks. So the
+/// source that puts the rows leaves a label to one that updates it.
+fn labels_of<'a>(catalog: &'a Catalog, source: &'a Source) -> impl Iterator<Item = &'a String> {
+    let is_left_to_another = move |label: &String| {
+        source.spec.write == WriteMode::Put
+            && updaters(catalog, source.connector.map).any(|other| {
+                other.labels.contains(label) || other.spec.set.iter().flatten().any(|name| name == label)
+            })
+    };
+    source.labels.iter().filter(move |label| !is_left_to_another(label)).chain(&source.spec.delete_label)
+}
+
+pub(super) fn owned_labels(catalog: &Catalog) -> BTreeMap<MapId, Vec<OwnedLabel>> {
+    let mut owned = BTreeMap::<MapId, Vec<OwnedLabel>>::new();
+    for source in catalog.sources().values() {
+        let Connector { map, name, .. } = &source.connector;
+        let Some(schema) = catalog.map_by_id(*map).and_then(|map| map.schema()) else { continue };
+        for column in labels_of(catalog, source).filter_map(|label| schema.column(label)) {
+            owned.entry(*map).or_default().push(OwnedLabel { column, source: name.clone() });
+        }
+    }
+    owned
 }
 
 /// Dead letters are retried in any state of their source.

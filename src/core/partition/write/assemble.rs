@@ -12,15 +12,12 @@ use smallvec::SmallVec;
 use super::{
     Next, WritePath,
     append::{Completion, applied_outcome},
-    novelty::Novelty,
     operation::{Operation, Write},
 };
 use crate::{
-    binding::{is_windowless, set_created},
     partition::{
         Change, Effect, Op, Outcome, RowId, Served, WindowChange, delivery::outbox::outbox_puts,
-        draft::Draft, primary::log_writer::LogWriter, producers::tombstones::Tombstones,
-        scores::requests::ScoreSet,
+        draft::Draft, primary::log_writer::LogWriter, scores::requests::ScoreSet,
     },
     store::{Lineage, Parts, Record},
 };
@@ -102,13 +99,6 @@ impl Assembly<'_> {
         } else {
             write.kept.fill_row(map, row, write.old.as_ref())?;
             scores.fill_row(map, row, &[])?;
-            if write.novelty != Novelty::New
-                && write.old.is_none()
-                && let Some(plan) = &map.rolling
-            {
-                let version = log.next_seq().0.cast_signed();
-                row.edit(&plan.schema, 0, |editor| set_created(editor, plan.created, version, true))?;
-            }
         }
         self.add_decisions(row, effects)?;
         let mut parts = Parts::of(key, row);
@@ -169,14 +159,19 @@ impl Assembly<'_> {
     #[inline]
     fn unchanged_event(&self, new: &Record) -> Option<&Record> {
         let Assembly { op, write, .. } = *self;
-        if !op.meets_stored_event(write) || write.is_restored {
+        if !op.meets_stored_event(write) {
+            return None;
+        }
+
+        // The new version tells a dead letter of the same source that a later record has confirmed the labels (rule 100).
+        if op.policy.is_batched && matches!(op.request.op, Op::Patch(_)) {
             return None;
         }
 
         // The stored row may be packed by an older schema.
         let stored = write.old.as_ref()?;
         let repacked = Editor::new(write.map.map.schema()?, stored.value()).ok()?.finish().ok()?;
-        (repacked == new.value() && stored.source_mark() == new.source_mark()).then_some(stored)
+        (repacked == new.value()).then_some(stored)
     }
 
     /// The stored answer. Nothing is appended, so subscribers and sinks do not get the event a second time.
@@ -207,7 +202,7 @@ impl Assembly<'_> {
     fn put(&self, new: Record) -> Completion {
         let Assembly { log, op, write, .. } = *self;
         let map = op.request.map;
-        let old = if write.is_restored { op.latest_row(log) } else { write.old.clone() };
+        let old = write.old.clone();
         let latest = write.event.as_ref().and_then(|event| log.advance_latest(map, &new, event));
         let put = Change::Put { map, old, new: new.clone() };
         let outcome = self.outcome(&put, new);
@@ -218,8 +213,6 @@ impl Assembly<'_> {
         if let Some(admitted) = &write.event {
             changes.push(Change::Window { map, change: WindowChange::Event(admitted.event.clone()) });
             changes.extend(latest);
-        } else if write.is_restored {
-            changes.extend(Tombstones { log, map: &write.map }.strip(op.request.key.packed()));
         }
         let events = write.outgoing.events.iter().map(|event| (RowId::of(op.request.key.packed()), event));
         outbox_puts(log.next_position(), map, events).for_each(|put| changes.push(put));
@@ -236,8 +229,7 @@ impl Assembly<'_> {
     fn old_was_too_late(&self) -> bool {
         self.write.map.rolling.as_ref().zip(self.write.old.as_ref()).is_some_and(|(plan, old)| {
             let ready = self.log.head.ready_series(self.op.request.map);
-            RowRef::trusted(&plan.schema, old.value())
-                .is_ok_and(|row| plan.was_too_late(row, ready) && !is_windowless(row, plan.created))
+            RowRef::trusted(&plan.schema, old.value()).is_ok_and(|row| plan.was_too_late(row, ready))
         })
     }
 }

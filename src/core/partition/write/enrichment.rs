@@ -10,7 +10,6 @@ use smallvec::SmallVec;
 use super::{
     context::section_names,
     events::report_window_error,
-    novelty::Novelty,
     operation::{Operation, Write},
     policy::Issuer,
     reads::{OpenRead, OpenReads, Reads, announce},
@@ -64,17 +63,12 @@ impl<'a, 'b> Enrichment<'a, 'b> {
             Op::Patch(patch) => patch.assigns(schema, column),
             _ => true,
         })?;
-        let mut unread = match (rewrite.old, refresh) {
+        let unread = match (rewrite.old, refresh) {
             (Some(old), Some(refresh @ Refresh::Columns(_))) => {
                 self.renew_context(&mut editor, old, refresh)?
             }
             _ => self.begin_context(&mut editor, &rewrite)?,
         };
-        let novelty = replaced.is_none().then_some(write.novelty);
-        if matches!(novelty, Some(Novelty::Changed | Novelty::Counted)) {
-            // The windows may hold the row's own event, so their features stay missing (rule 97).
-            unread.retain(|section| section.windows().is_none());
-        }
         let steps = StepBudget::for_row();
         let mut keys = find_keys(
             &mut editor,
@@ -87,14 +81,14 @@ impl<'a, 'b> Enrichment<'a, 'b> {
         let labels = enricher.relabel(&request.key, &rewrite, &mut value, failed)?;
         let row = RowRef::trusted(schema, &value)?;
         let source = Source::row(row, request.key.payload(), &steps);
-        let mut events = match rewrite.time.filter(|_| novelty == Some(Novelty::New)) {
+        let mut events = match rewrite.time.filter(|_| replaced.is_none()) {
             Some(time) => {
                 enricher.events(&source, SchemaId(0)..enricher.progress_of(row).sent, time, failed)?
             }
             None => Vec::new(),
         };
         events.extend(labels);
-        if !op.policy.stores || novelty == Some(Novelty::Counted) {
+        if !op.policy.stores {
             events.clear();
         }
         check_targets(self.log.env, &events)?;

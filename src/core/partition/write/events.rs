@@ -8,12 +8,10 @@ use embergrid_base::{
 };
 
 use super::{
-    novelty::Novelty,
     operation::{Operation, Write},
     refresh::Refresh,
 };
 use crate::{
-    binding::set_created,
     enrich::Incident,
     expr::{Source, StepBudget},
     partition::{
@@ -45,7 +43,7 @@ impl<'a, 'b> Events<'a, 'b> {
         Some(Events { log, view, plan: view.rolling.as_ref()? })
     }
 
-    /// Puts the features into a new row. Unless it is a dry run or was counted before, its event is admitted, and the write must be committed from here on.
+    /// Puts the features into a new row. Unless it is a dry run, its event is admitted, and the write must be committed from here on.
     pub(super) fn add_features(
         &mut self,
         op: &Operation,
@@ -56,25 +54,7 @@ impl<'a, 'b> Events<'a, 'b> {
             write.value = with_known(&self.plan.schema, &write.value, self.plan.columns(), &[])?.into();
             return Ok(());
         }
-        match write.novelty {
-            Novelty::New => self.admit(op, write, false, effects),
-            Novelty::Changed | Novelty::Counted => self.leave_uncounted(write),
-        }
-    }
-
-    /// Checks the time of a new row that is no event. Its features stay missing, since the windows may hold its own event (rule 97).
-    #[cold]
-    fn leave_uncounted(&self, write: &mut Write) -> Result<()> {
-        let plan = self.plan;
-        let stated = plan.stated_time(RowRef::trusted(&plan.schema, &write.value)?);
-        let time = plan.event_time(stated, self.log.partition_time())?;
-        let mut editor = Editor::new(&plan.schema, &write.value)?;
-        editor.mark(plan.columns());
-        editor.set(plan.time, Scalar::Timestamp(time))?;
-        // The stage `Assemble` knows the version.
-        set_created(&mut editor, plan.created, 0, true)?;
-        write.value = editor.finish()?.into();
-        Ok(())
+        self.admit(op, write, false, effects)
     }
 
     /// Reads the features again that a dry run over a stored event renews: `unseen`, if the run tries another value.

@@ -12,7 +12,6 @@ use embergrid_base::{
 use super::{
     action::Lifetime,
     key_locks::{MapKeyHash, OpId},
-    novelty::Novelty,
     policy::{Issuer, Policy},
 };
 use crate::{
@@ -150,9 +149,6 @@ pub(crate) struct Write {
     pub(crate) map: Arc<MapView>,
     /// The row that it replaces.
     pub(super) old: Option<Record>,
-    /// Whether `old` comes from the key's tombstone, and is not in the map (rule 97).
-    pub(super) is_restored: bool,
-    pub(super) novelty: Novelty,
     /// The event, if it creates a row in a map with rolling features.
     pub(crate) event: Option<AdmittedEvent>,
     /// Whether the write's event is older than its entity's newest, but within the lateness.
@@ -188,8 +184,6 @@ impl Write {
             lifetime,
             map,
             old,
-            is_restored: false,
-            novelty: Novelty::New,
             event: None,
             is_late: false,
             is_too_late: false,
@@ -208,8 +202,8 @@ impl Write {
 
     /// Reads the old row again after a wait. A score that it lacked may have been added, and is then kept.
     pub(super) fn refresh_old(&mut self, op: &Operation, log: &LogWriter<'_>) {
-        // An event replaces no row, and a retained row gets no scores.
-        if self.event.is_some() || self.is_restored {
+        // An event replaces no row.
+        if self.event.is_some() {
             return;
         }
         let latest = op.latest_row(log);

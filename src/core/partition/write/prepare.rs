@@ -62,6 +62,7 @@ impl WritePath<'_> {
         };
 
         if let Some(refresh) = refresh {
+            self.check_owned_labels(op, write)?;
             report_ignored(op, write, effects)?;
             if let Some(events) = Events::of(&mut self.log, &map) {
                 events.renew(op, write, &refresh)?;

@@ -1,83 +1,273 @@
-//! The row that a source's put or replacement writes: a pure function of the record and the stored row (protocol rule 97).
+//! Resolves the record of a source against the stored row (protocol rules 97 and 98).
+//!
+//! A state map mirrors the origin. In an event map a source only adds events, and changes their labels:
+//!
+//! | record | the map has the row | the map lacks it |
+//! |---|---|---|
+//! | a put | its labels are taken | an event |
+//! | an update at the origin, a refresh | the same | skipped |
+//! | an upsert | the same | an event if it is newer than every expired row |
+//! | a delete | it changes labels, or nothing | skipped |
 
-use std::borrow::Cow;
+use std::{
+    borrow::Cow,
+    ops::ControlFlow::{self, Break},
+    sync::Arc,
+};
 
 use bytes::Bytes;
 use embergrid_base::{
+    mutant::Mutant,
     row::{Editor, RowRef, Scalar, label::BoolLabel},
     types::{Error, Result},
 };
 
+use super::{
+    Stage, WritePath,
+    action::{Lifetime, patched},
+    append::Completion,
+    operation::Operation,
+    resolve::check_schema,
+};
 use crate::{
-    partition::{MapView, RecordOp, Replacement, SourceRecord, SourceRules},
-    store::Record,
+    partition::{
+        Change, MapView, OnDelete, Op, Outcome, RecordOp, Replacement, ReplacementKind, SourceRecord,
+        SourceRules,
+        producers::sweep::{is_stale, keep_row},
+        upkeep::expired_events::newest_expired,
+    },
+    store::{Record, SourceMark},
 };
 
-/// The record's `row`, with the values that it keeps of the stored one.
+/// An operation is either complete, or goes on to a stage.
+type Resolved = ControlFlow<Completion, Stage>;
+
+impl WritePath<'_> {
+    /// Resolves the record with this index in its batch.
+    #[inline(never)]
+    pub(super) fn take_record(
+        &self,
+        op: &Operation,
+        index: u32,
+        view: &Arc<MapView>,
+        stored: Option<Record>,
+    ) -> Result<Resolved> {
+        let (record, rules) = self.table.ingestion.record(op, index);
+        let Some(stored) = stored else { return self.take_without_row(op, record, rules, view) };
+        if is_redelivered(record, rules, &stored, view) {
+            return Ok(Break(Completion::answer(Ok(Outcome { applied: true, ..Outcome::default() }))));
+        }
+
+        // Both an update and a delete that changes labels come as a patch.
+        if let Op::Patch(patch) = &op.request.op {
+            check_schema(view, &patch.values)?;
+            let value = patched(patch, view, &stored)?;
+            let lifetime = updated_lifetime(record, rules, &stored, view);
+            return self.write_row(op, view, Some(stored), &value, lifetime);
+        }
+        if let Some(row) = record.op.row() {
+            return self.overwrite_row(op, (record, rules), row, view, stored);
+        }
+
+        let map = op.request.map;
+        let change = match (&record.op, rules.mark(record.split)) {
+            (RecordOp::Remove, _)
+                if rules.on_delete != OnDelete::Remove && !Mutant::SourceRemovesEvents.is_on() =>
+            {
+                None
+            }
+            (RecordOp::Remove, Some(mark)) if self.is_taken_over(&stored, mark) => None,
+            (RecordOp::Remove, _) => Some(Change::Remove { map, old: stored }),
+            (RecordOp::Sweep, Some(mark)) if is_stale(&stored, mark) => {
+                Some(Change::Remove { map, old: stored })
+            }
+            (RecordOp::Keep, Some(mark)) => keep_row(map, Some(stored), mark),
+            _ => None,
+        };
+        Ok(complete(op, change))
+    }
+
+    /// Inserts the row of a record, or skips the record.
+    #[inline]
+    fn take_without_row(
+        &self,
+        op: &Operation,
+        record: &SourceRecord,
+        rules: &SourceRules,
+        view: &Arc<MapView>,
+    ) -> Result<Resolved> {
+        let Some(row) = record.op.row() else { return Ok(complete(op, None)) };
+        check_schema(view, row)?;
+        if let RecordOp::Replace(replacement) = &record.op {
+            if !self.inserts(replacement, view) {
+                return Ok(complete(op, None));
+            }
+            check_complete(replacement, view)?;
+        }
+
+        let mark = rules.mark(record.split).or_else(|| position_to_store(record, rules, view));
+        self.write_row(op, view, None, row, Lifetime::of_put(None, mark, view))
+    }
+
+    /// Whether a replacement creates its row if the map lacks it.
+    fn inserts(&self, replacement: &Replacement, view: &MapView) -> bool {
+        match replacement.kind {
+            ReplacementKind::Update => !view.map.is_event_map() || Mutant::UpdateInsertsEvent.is_on(),
+            ReplacementKind::Refresh => false,
+            ReplacementKind::Upsert => match &view.rolling {
+                Some(plan) => {
+                    newest_expired(&self.log, view.map.id, plan.time) < plan.time_in(&replacement.row)
+                }
+                None => true,
+            },
+        }
+    }
+
+    /// Writes the `row` of a put or a replacement over the stored one.
+    fn overwrite_row(
+        &self,
+        op: &Operation,
+        (record, rules): (&SourceRecord, &SourceRules),
+        row: &Bytes,
+        view: &Arc<MapView>,
+        stored: Record,
+    ) -> Result<Resolved> {
+        check_schema(view, row)?;
+        let row = merged(record, rules, row, &stored, view)?;
+        let mark = rules.mark(record.split);
+
+        // A resync reads every row again, and most of them are as they were. Those only have to survive the sweep.
+        let is_refresh = record.op.replacement_kind() == Some(ReplacementKind::Refresh);
+        if is_refresh && is_unchanged(&row, &stored, view)? {
+            return Ok(complete(op, mark.and_then(|mark| keep_row(op.request.map, Some(stored), mark))));
+        }
+
+        let lifetime = if view.map.is_event_map() {
+            updated_lifetime(record, rules, &stored, view)
+        } else if is_refresh {
+            Lifetime::Kept(stored.expires_at(), mark)
+        } else {
+            Lifetime::of_put(None, mark, view)
+        };
+        self.write_row(op, view, Some(stored), &row, lifetime)
+    }
+
+    /// Whether another source than that of `own` has put a row, and still exists. The row is then in that source's table.
+    fn is_taken_over(&self, row: &Record, own: SourceMark) -> bool {
+        let mut marks = self.view.splits.iter().filter_map(|(id, split)| split.rules.mark(*id));
+        row.source_mark()
+            .is_some_and(|mark| !mark.shares_source(own) && marks.any(|open| open.shares_source(mark)))
+    }
+}
+
+/// Completes an operation with one change of its row, or with none.
+fn complete(op: &Operation, change: Option<Change>) -> Resolved {
+    Break(match change {
+        Some(change) => Completion::change(&op.request.op, change),
+        None => Completion::answer(Ok(Outcome::default())),
+    })
+}
+
+/// The position of a record as a mark, if its source changes the labels of events.
+fn position(record: &SourceRecord, rules: &SourceRules, view: &MapView) -> Option<SourceMark> {
+    let position = record.position?;
+    (view.map.is_event_map() && rules.sets_labels()).then(|| SourceMark::at_position(rules.id, position))
+}
+
+/// The position that a record leaves in its row.
 ///
-/// # Errors
-/// `not_found` if it leaves out unchanged columns, and there is no row to take them from.
-#[inline]
-pub(super) fn row_to_write<'a>(
+/// The row of a snapshot leaves none. A transaction that was open when the snapshot began has earlier positions, and still follows it.
+fn position_to_store(record: &SourceRecord, rules: &SourceRules, view: &MapView) -> Option<SourceMark> {
+    match record.op.replacement_kind() {
+        Some(ReplacementKind::Upsert) => None,
+        _ => position(record, rules, view),
+    }
+}
+
+/// Whether a record is older than the labels of its row. After a restart, Debezium delivers its last changes again.
+pub(crate) fn is_redelivered(
     record: &SourceRecord,
-    row: &'a Bytes,
-    stored: Option<&Record>,
     rules: &SourceRules,
-    map: &MapView,
-) -> Result<Cow<'a, Bytes>> {
-    let merged = match (map.map.schema(), stored, &record.op) {
-        (_, _, RecordOp::Put(_)) if rules.set_by_others.is_empty() && !rules.keeps_absent => None,
-        (Some(schema), Some(stored), _) => {
-            let (new, old) = (RowRef::trusted(schema, row)?, RowRef::trusted(schema, stored.value())?);
-            merge(record, new, old, rules, map)?
-        }
-        (Some(schema), None, RecordOp::Replace(replacement)) => {
-            check_complete(replacement, RowRef::trusted(schema, row)?)?;
-            None
-        }
-        _ => None,
-    };
-    Ok(merged.map_or(Cow::Borrowed(row), |merged| Cow::Owned(merged.into())))
+    stored: &Record,
+    view: &MapView,
+) -> bool {
+    match (position(record, rules, view), stored.source_mark()) {
+        (Some(own), Some(stored)) => own.is_earlier_position(stored) && !Mutant::IgnoresLabelPosition.is_on(),
+        _ => false,
+    }
+}
+
+/// The lifetime of a row of which a record changes only a part.
+fn updated_lifetime(record: &SourceRecord, rules: &SourceRules, stored: &Record, view: &MapView) -> Lifetime {
+    match position_to_store(record, rules, view) {
+        Some(position) => Lifetime::Kept(stored.expires_at(), Some(position)),
+        None => Lifetime::of_update(stored),
+    }
 }
 
 /// Whether the stored row has the same values in all columns that clients write.
-pub(super) fn is_unchanged(row: &[u8], stored: &Record, map: &MapView) -> Result<bool> {
-    let Some(schema) = map.map.schema() else { return Ok(row == stored.value()) };
-    let (new, old) = (RowRef::trusted(schema, row)?, RowRef::trusted(schema, stored.value())?);
+fn is_unchanged(row: &[u8], stored: &Record, view: &MapView) -> Result<bool> {
+    let Some(schema) = view.map.schema() else { return Ok(row == stored.value()) };
+    let new = RowRef::trusted(schema, row)?;
+    let old = RowRef::trusted(schema, stored.value())?;
     Ok(!(0..schema.data_columns()).any(|at| old.differs(&new, at)))
 }
 
-/// The new row with the kept values of the old one; none if it keeps nothing but labels, which a later stage settles.
-fn merge(
+/// The `row` of a record, with the values that it keeps of the stored one, and with the reversals of the source's labels.
+fn merged<'a>(
     record: &SourceRecord,
-    new: RowRef<'_>,
-    old: RowRef<'_>,
     rules: &SourceRules,
-    map: &MapView,
-) -> Result<Option<Vec<u8>>> {
-    let schema = new.schema();
-    let (unchanged, revoked): (&[u16], &[u16]) = match &record.op {
-        RecordOp::Replace(replacement) => (&replacement.unchanged, &replacement.revoked),
-        _ => (&[], &[]),
+    row: &'a Bytes,
+    stored: &Record,
+    view: &MapView,
+) -> Result<Cow<'a, Bytes>> {
+    let Some(schema) = view.map.schema() else { return Ok(Cow::Borrowed(row)) };
+    let new = RowRef::trusted(schema, row)?;
+    let old = RowRef::trusted(schema, stored.value())?;
+    let unchanged: Vec<usize> = match &record.op {
+        RecordOp::Replace(replacement) => columns(new, &replacement.unchanged).collect(),
+        _ => Vec::new(),
     };
-    let is_label = |at: usize| map.enricher.as_ref().is_some_and(|enricher| enricher.labels.contains(at));
-    let absent = rules.keeps_absent.then(|| absent_columns(record, new)).into_iter().flatten();
-    let kept = rules.set_by_others.iter().copied().chain(absent).chain(columns(new, unchanged));
-    let mut kept = kept
-        .filter(|at| *at < schema.data_columns() && new.is_null(*at) && !old.is_null(*at) && !is_label(*at))
-        .peekable();
-    if kept.peek().is_none() && revoked.is_empty() {
-        return Ok(None);
+    let absent: Vec<usize> = absent_columns(record, new).collect();
+    let is_label = |at: usize| view.enricher.as_ref().is_some_and(|enricher| enricher.labels.contains(at));
+
+    let mut kept = Vec::new();
+    let mut reversed = Vec::new();
+    for at in 0..schema.data_columns() {
+        let is_stated = !unchanged.contains(&at) && !absent.contains(&at);
+        let follows_origin = is_stated && rules.labels.contains(&at);
+
+        let keeps_stored = if is_label(at) {
+            !follows_origin && is_undated(view, at)
+        } else {
+            unchanged.contains(&at) || rules.set_by_others.contains(&at) || (rules.keeps_absent && !is_stated)
+        };
+        if keeps_stored && new.is_null(at) && (!old.is_null(at) || old.lacks(at)) {
+            kept.push(at);
+        }
+        if follows_origin && old.value(at) == Scalar::Bool(true) && new.value(at) != Scalar::Bool(true) {
+            reversed.extend(BoolLabel::of(schema, &schema.columns()[at].name));
+        }
     }
-    let mut editor = Editor::new(schema, new.bytes())?;
+    if kept.is_empty() && reversed.is_empty() {
+        return Ok(Cow::Borrowed(row));
+    }
+
+    let mut editor = Editor::new(schema, row)?;
     editor.copy(old, kept)?;
-    let labels = columns(new, revoked).filter_map(|at| BoolLabel::of(schema, &schema.columns()[at].name));
-    for label in labels.filter(|label| label.is_true(old)) {
-        // A put of false may be a redelivery. With the stored time it is a row that was read and changed (rule 66).
+    for label in reversed {
+        // A put of false without a time is taken for a repeat of the row as it was first written. With the stored time, it is a row
+        // that was read and changed, and takes the label back now (rule 66).
         editor.set(label.value, Scalar::Bool(false))?;
         editor.copy(old, new.is_null(label.time).then_some(label.time))?;
     }
-    editor.finish().map(Some)
+    Ok(Cow::Owned(editor.finish()?.into()))
+}
+
+/// Whether a column is a label of another type than `bool`. The `bool` ones that a put omits are kept by a later stage, with their times.
+fn is_undated(view: &MapView, column: usize) -> bool {
+    let mut labels = view.enricher.iter().flat_map(|enricher| enricher.labels.iter());
+    labels.any(|label| label.column == column && label.dated.is_none())
 }
 
 /// The columns whose fields a record lacks, and those that the map has gained since it was decoded.
@@ -93,9 +283,11 @@ fn columns(row: RowRef<'_>, indices: &[u16]) -> impl Iterator<Item = usize> {
 }
 
 /// Refuses a replacement that leaves out unchanged columns.
-pub(super) fn check_complete(replacement: &Replacement, row: RowRef<'_>) -> Result<()> {
+fn check_complete(replacement: &Replacement, view: &MapView) -> Result<()> {
+    let Some(schema) = view.map.schema() else { return Ok(()) };
+    let row = RowRef::trusted(schema, &replacement.row)?;
     let Some(at) = columns(row, &replacement.unchanged).next() else { return Ok(()) };
-    let name = &row.schema().columns()[at].name;
+    let name = &schema.columns()[at].name;
     Err(Error::not_found(format!("the update leaves out the unchanged column `{name}`, and the map has no row to take it from"))
         .hint("have the origin send whole rows (in PostgreSQL with `REPLICA IDENTITY FULL`), and update the row again"))
 }

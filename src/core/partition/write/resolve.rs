@@ -16,23 +16,13 @@ use super::{
     action::{Lifetime, RowAction, choose_action, patched, updated},
     append::Completion,
     features::read_features,
-    novelty::Novelty,
     operation::{Operation, Write},
     policy::Issuer,
     process::ProcessorCall,
-    record::{check_complete, is_unchanged, row_to_write},
-    removal::has_own_values,
 };
 use crate::{
-    partition::{
-        Change, Effect, MapView, Op, Outcome, RecordOp, ReplacementKind, SourceRecord, SourceRules,
-        primary::log_writer::memory_limit_error,
-        producers::{
-            sweep::{is_stale, keep_row},
-            tombstones::{Tombstone, Tombstones},
-        },
-    },
-    store::{Parts, Record, SourceMark},
+    partition::{Change, Effect, MapView, Outcome, primary::log_writer::memory_limit_error},
+    store::{Parts, Record},
 };
 
 impl WritePath<'_> {
@@ -45,10 +35,7 @@ impl WritePath<'_> {
         let current = self.current_row(op, effects);
         let completion = match self.take_action(op, current) {
             Ok(Continue(stage)) => return Next::Go(stage),
-            Ok(Break(mut completion)) => {
-                self.trace_removal(op, &mut completion);
-                completion
-            }
+            Ok(Break(completion)) => completion,
             Err(error) => Completion::refusal(error),
         };
         if !completion.is_transient() {
@@ -91,9 +78,7 @@ impl WritePath<'_> {
             // Also a write that is not applied has read the row.
             log.state.store.touch(map, op.hash);
         }
-        if let Issuer::Source(index) = op.issuer
-            && !matches!(request.op, Op::Patch(_))
-        {
+        if let Issuer::Source(index) = op.issuer {
             return self.take_record(op, index, view, current);
         }
         let completion = match choose_action(op, current.as_ref(), view) {
@@ -133,109 +118,8 @@ impl WritePath<'_> {
         Ok(Break(completion))
     }
 
-    /// Resolves a source's record other than an update (protocol rules 97 and 98).
-    #[inline(never)]
-    fn take_record(
-        &self,
-        op: &Operation,
-        index: u32,
-        view: &Arc<MapView>,
-        current: Option<Record>,
-    ) -> Result<ControlFlow<Completion, Stage>> {
-        let (record, rules) = self.table.ingestion.record(op, index);
-        let (map, mark) = (op.request.map, rules.mark(record.split));
-        if let Some(row) = record.op.row()
-            && let Some(next) = self.write_record(op, (record, rules), row, view, current.as_ref())?
-        {
-            return Ok(next);
-        }
-        let remove = |old| Change::Remove { map, old };
-        let change = match (&record.op, mark) {
-            (RecordOp::Remove | RecordOp::Withdraw(_), Some(mark)) => {
-                current.filter(|row| !self.is_taken_over(row, mark)).map(remove)
-            }
-            (RecordOp::Remove | RecordOp::Withdraw(_), None) => current.map(remove),
-            (RecordOp::Sweep, Some(mark)) => current.filter(|row| is_stale(row, mark)).map(remove),
-            (RecordOp::Keep | RecordOp::Replace(_), Some(mark)) if !record.is_filtered => {
-                keep_row(map, current, mark)
-            }
-            _ => None,
-        };
-        Ok(Break(match change {
-            Some(change) => Completion::change(&op.request.op, change),
-            None => Completion::answer(Ok(Outcome::default())),
-        }))
-    }
-
-    /// Writes the `row` of a put or a replacement over the stored or the retained one; none if the record is skipped.
-    #[inline]
-    fn write_record(
-        &self,
-        op: &Operation,
-        (record, rules): (&SourceRecord, &SourceRules),
-        row: &Bytes,
-        view: &Arc<MapView>,
-        current: Option<&Record>,
-    ) -> Result<Option<ControlFlow<Completion, Stage>>> {
-        check_schema(view, row)?;
-        let (kind, mark) = (record.op.replacement_kind(), rules.mark(record.split));
-        let is_refresh = kind == Some(ReplacementKind::Refresh);
-        // A table's deletes come last in their transaction, so a move may find another row at its key. In a log that is read
-        // again, it finds its own.
-        let may_return = current.is_none() || (kind == Some(ReplacementKind::Move) && mark.is_some());
-        let may_have_trace =
-            view.rolling.is_some() || (!rules.never_withdraws && has_own_values(view, rules));
-        let tombstone = match may_return && may_have_trace {
-            true => Tombstones { log: &self.log, map: view }.get_newer(record.key.packed(), current),
-            false => Tombstone::default(),
-        };
-        // An insert with another time uses the key again, for a new event. After a sweep, any write may be of such an event.
-        let time = || view.rolling.as_ref()?.time_in(row);
-        let is_same_row = tombstone.swept_by.is_none() && (kind.is_some() || record.enters_filter);
-        let retained =
-            tombstone.row.filter(|_| is_same_row || tombstone.time.is_none_or(|then| time() == Some(then)));
-        let is_restored = retained.is_some();
-        // A retained row has missed the updates outside of `where`, so its large values may be outdated.
-        if is_restored
-            && kind != Some(ReplacementKind::Move)
-            && let RecordOp::Replace(replacement) = &record.op
-            && let Some(schema) = view.map.schema()
-        {
-            check_complete(replacement, RowRef::trusted(schema, row)?)?;
-        }
-        let old = retained.or_else(|| current.cloned());
-        let novelty = match &old {
-            Some(_) if is_restored => Some(Novelty::Changed),
-            Some(stored) if is_refresh && is_unchanged(row, stored, view)? => None,
-            Some(_) => Some(Novelty::of_overwrite(&record.op)),
-            None => Novelty::of_absent(record, rules, tombstone.time, view, &self.log),
-        };
-        let Some(novelty) = novelty else { return Ok(None) };
-        let row = row_to_write(record, row, old.as_ref(), rules, view)?;
-        let lifetime = match &old {
-            Some(stored) if is_refresh => Lifetime::Kept(stored.expires_at(), mark),
-            _ => Lifetime::of_put(None, mark, view),
-        };
-        // A restored row takes the memory of its tombstone, which the stage `Assemble` strips.
-        let mut next = match is_restored {
-            true => Continue(Stage::Prepare(Write::new(row.into_owned(), lifetime, view.clone(), old))),
-            false => self.write_row(op, view, old, &row, lifetime)?,
-        };
-        if let Continue(Stage::Prepare(write)) = &mut next {
-            (write.novelty, write.is_restored) = (novelty, is_restored);
-        }
-        Ok(Some(next))
-    }
-
-    /// Whether another source than that of `own` has put a row, and still exists. The row is then in that source's table.
-    fn is_taken_over(&self, row: &Record, own: SourceMark) -> bool {
-        let mut marks = self.view.splits.iter().filter_map(|(id, split)| split.rules.mark(*id));
-        row.source_mark()
-            .is_some_and(|mark| !mark.shares_source(own) && marks.any(|open| open.shares_source(mark)))
-    }
-
     /// Writes a row, if memory allows: as it is, unless the map adds values to it.
-    fn write_row(
+    pub(super) fn write_row(
         &self,
         op: &Operation,
         view: &Arc<MapView>,
@@ -270,7 +154,7 @@ fn adds_values(view: &MapView) -> bool {
 }
 
 /// Refuses a row whose schema is not known at this catalog version.
-fn check_schema(view: &MapView, value: &[u8]) -> Result<()> {
+pub(super) fn check_schema(view: &MapView, value: &[u8]) -> Result<()> {
     let Some(schema) = view.map.schema() else { return Ok(()) };
     RowRef::trusted(schema, value).map(drop).map_err(|error| {
         Error::unavailable(error.message)

@@ -44,8 +44,8 @@ impl Differences {
         let mut differences = Differences::default();
 
         for column in 0..stored.schema().data_columns() {
-            // A put has a null for every label that its writer does not know.
-            let is_omitted = is_put && written.is_null(column);
+            // A put has a null for every label that its client does not know. A source's record has the stored value there.
+            let is_omitted = is_client_put && written.is_null(column);
 
             if let Some(enricher) = &map.enricher
                 && enricher.labels.contains(column)
@@ -60,7 +60,7 @@ impl Differences {
                 differences.unstated.push(column);
             } else if stored.lacks(column) {
                 // A client that predates the column sends a null there, which must not use up the one chance to fill it.
-                if is_client_put && is_omitted {
+                if is_omitted {
                     differences.unstated.push(column);
                 }
             } else if stored.differs(&written, column) {

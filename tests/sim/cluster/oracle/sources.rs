@@ -11,7 +11,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use embergrid_base::row::{RowRef, Scalar};
 use embergrid_base::types::{Key, KeyRef, MapId, Offset, PartitionId, SplitId};
 use embergrid_core::catalog::{Catalog, Command, Source, Split};
-use embergrid_core::partition::{Change, Entry, RecordOp, View, Watermark, WindowChange};
+use embergrid_core::partition::{Change, Entry, View, Watermark, WindowChange};
 use embergrid_core::store::{Parts, Record};
 
 use super::{History, Oracles, Timeline, Verdict, ensure};
@@ -94,7 +94,7 @@ impl Ledger {
     }
 
     fn note_tombstones(&mut self, view: &View, entry: &Entry) {
-        let is_marks = |table: MapId| table == table.marks() && view.sourced_maps.contains(&table.owner());
+        let is_marks = |table: MapId| table == table.marks() && view.maps.contains_key(&table.owner());
         for (_, old, new) in
             entry.changes.iter().filter_map(Change::row).filter(|(table, ..)| is_marks(*table))
         {
@@ -107,22 +107,6 @@ impl Ledger {
             }
             self.removed.extend(new.as_ref().map(|row| row.key().to_vec()));
             self.retained.extend(new.map(|row| (row.key().to_vec(), row)));
-        }
-    }
-
-    /// After the entry of a record, a withdrawn row is retained under its next key, and a deleted or restored one is not.
-    fn check_retained(&self, write: &topic::Write, entry: &Entry) -> Verdict {
-        let retained = |key: &Key| self.retained.get(key.packed()).map(Record::value);
-        match (&write.op, &entry.changes[0]) {
-            (RecordOp::Withdraw(to), Change::Remove { old, .. }) => {
-                ensure(retained(&to.key) == Some(old.value()), || {
-                    format!("a withdrawn row is lost: {entry:?}")
-                })
-            }
-            (RecordOp::Remove | RecordOp::Track(None), _) | (_, Change::Put { old: None, .. }) => {
-                ensure(retained(&write.key).is_none(), || format!("a tombstone keeps its values: {entry:?}"))
-            }
-            _ => Ok(()),
         }
     }
 
@@ -281,11 +265,6 @@ impl Oracles {
                 let is_bad = match &record.content {
                     Content::Refused(write) => write.partition == partition,
                     Content::Garbled => true,
-                    Content::Valid(write) if write.partition == partition && record.offset == after => {
-                        let timeline = self.of(partition).of(entry.position.generation).unwrap();
-                        timeline.sources.check_retained(write, entry)?;
-                        false
-                    }
                     Content::Valid(_) | Content::Kept(_) | Content::Marker => false,
                     Content::Sweep(snapshot) => {
                         let timeline = self.of(partition).of(entry.position.generation).unwrap();

@@ -3,7 +3,7 @@
 use std::future::ready;
 
 use embergrid_api::report::erasure::ErasureCounts;
-use embergrid_base::types::{Backoff, CatalogVersion, Epoch, Error, NodeId, Now, Offset, Result, SplitId};
+use embergrid_base::types::{Backoff, CatalogVersion, Epoch, Error, NodeId, Now, Result};
 use parking_lot::Mutex;
 
 use super::{
@@ -15,10 +15,7 @@ use crate::{
     catalog::{BindingFile, Job, JobChange, JobPart, JobTask, NewJob, WhenFull},
     erasure::Subjects,
     job::{EventPage, EventQuery, Host, Pass, Pending, WantedRow, tests::finish},
-    partition::{
-        Barrier, JobBatch, JobWork, MapView, Origin, RecordOp, SourceBatch, SourceRecord, SplitRange,
-        SplitView, Successor, Ticket, WorkReply,
-    },
+    partition::{Barrier, JobBatch, JobWork, MapView, Origin, Ticket, WorkReply},
     rolling::Tag,
     store::Reader,
 };
@@ -133,22 +130,6 @@ impl Payments {
         let map = self.start_erasure(kind, value).run_stages(4);
         assert!(!map.has(&Tag::of(kind, value.as_bytes()).0), "the hash would confirm a guess");
         map
-    }
-
-    /// A source reports that a row has left its `where`.
-    fn withdraw(&mut self, row: &str) {
-        self.bench.catalog.version.0 += 1;
-        let (mut view, split) = (View::compile(self.catalog()).unwrap(), SplitId(self.catalog().version.0));
-        view.sourced_maps.insert(PAYMENTS);
-        view.splits
-            .insert(split, SplitView { map: PAYMENTS, resource_version: Some(1), ..SplitView::default() });
-        self.input(Input::View(Arc::new(view)));
-        let (key, upto) = (Key::from_packed(self.record(row).unwrap().key()).unwrap(), Offset::new(1));
-        let records =
-            vec![SourceRecord::new(split, upto, key.clone(), RecordOp::Withdraw(Successor::at(key)))];
-        let ranges = vec![SplitRange { split, after: Offset::ZERO, upto }];
-        self.input(Input::Source(Origin::default(), SourceBatch { resource_version: 1, ranges, records }));
-        assert!(self.record(row).is_none());
     }
 
     fn has_secret(&self) -> bool {
@@ -433,21 +414,4 @@ fn a_refusal_quotes_no_value() {
             Subjects::default().add(map.catalog().map("payments").unwrap().shape(), kind, &["secret".into()]);
         assert_eq!(added.unwrap_err().message, message);
     }
-}
-
-#[test]
-fn tombstones_retain_neither_erased_rows_nor_their_copies() {
-    let mut map = Payments::new(&[ROLLING, FIRST_AMOUNT]);
-    map.pay("a1", &[SECRET_AMOUNT]);
-    map.pay("b2", &[]);
-    map.pay("c3", &[]);
-    map.pay("d4", &[("shop", Scalar::Str("unrelated"))]);
-    let unrelated = map.record("d4").unwrap();
-    for row in ["a1", "b2", "d4"] {
-        map.withdraw(row);
-    }
-    let mut map = map.start_erasure("card", "a").run_stages(1);
-    map.withdraw("c3");
-    let map = map.run_stages(3);
-    assert!(!map.has_secret() && map.has(unrelated.value()));
 }

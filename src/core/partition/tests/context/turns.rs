@@ -196,7 +196,7 @@ impl Payments {
                 op: RecordOp::Put(value),
                 absent: Vec::new(),
                 is_filtered: false,
-                enters_filter: false,
+                position: None,
                 guard: None,
                 turns,
             }

@@ -4,22 +4,25 @@ use embergrid_base::types::{CatalogVersion, Class, Offset, SplitId};
 
 use super::{sources::replies, *};
 use crate::partition::{
-    BatchReply, Origin, RecordOp, Replacement, ReplacementKind, SourceBatch, SourceRecord, SourceRules,
-    SplitRange, SplitView, Successor,
+    BatchReply, OnDelete, Origin, RecordOp, Replacement, ReplacementKind, SourceBatch, SourceRecord,
+    SourceRules, SplitRange, SplitView,
 };
 
 /// The split of another source, and two of the source under test.
 const OTHER: SplitId = SplitId(3);
-pub(super) const OLD: SplitId = SplitId(4);
-pub(super) const NEW: SplitId = SplitId(5);
+const OLD: SplitId = SplitId(4);
+const NEW: SplitId = SplitId(5);
 
-pub(super) fn open(mut map: Payments) -> Payments {
+fn open(mut map: Payments) -> Payments {
     map.bench.catalog.version = CatalogVersion(map.bench.catalog.version.0 + 1);
     let mut view = View::compile(&map.bench.catalog).unwrap();
-    view.sourced_maps.insert(PAYMENTS);
     for (split, source) in [(OTHER, 1), (OLD, 2), (NEW, 2)] {
-        let rules =
-            Arc::new(SourceRules { marks_as: Some(source), sees_all_rows: true, ..SourceRules::default() });
+        let rules = if view.maps[&PAYMENTS].map.is_event_map() {
+            SourceRules { on_delete: OnDelete::Ignore, ..SourceRules::default() }
+        } else {
+            SourceRules { marks_as: Some(source), ..SourceRules::default() }
+        };
+        let rules = Arc::new(rules);
         view.splits.insert(
             split,
             SplitView { map: PAYMENTS, start: Offset::ZERO, resource_version: Some(1), rules },
@@ -31,13 +34,7 @@ pub(super) fn open(mut map: Payments) -> Payments {
 }
 
 /// Sends one record. Returns the number of records taken; none while there is no reply.
-pub(super) fn send(
-    map: &mut Payments,
-    split: SplitId,
-    offset: u64,
-    row: &str,
-    op: RecordOp,
-) -> Option<Result<u32>> {
+fn send(map: &mut Payments, split: SplitId, offset: u64, row: &str, op: RecordOp) -> Option<Result<u32>> {
     let upto = Offset::new(offset);
     let ranges = vec![SplitRange { split, after: Offset::ZERO, upto }];
     let records = vec![SourceRecord::new(split, upto, remove(row).key, op)];
@@ -51,17 +48,17 @@ fn packed(map: &Payments, row: &str) -> bytes::Bytes {
     value
 }
 
-pub(super) fn put(map: &mut Payments, split: SplitId, offset: u64, row: &str) {
+fn put(map: &mut Payments, split: SplitId, offset: u64, row: &str) {
     let op = RecordOp::Put(packed(map, row));
     send(map, split, offset, row, op);
 }
 
-pub(super) fn replace(map: &mut Payments, offset: u64, row: &str, kind: ReplacementKind) {
+fn replace(map: &mut Payments, offset: u64, row: &str, kind: ReplacementKind) {
     let replacement = Replacement { row: packed(map, row), kind, ..Replacement::default() };
     assert_eq!(send(map, OLD, offset, row, RecordOp::Replace(Box::new(replacement))), Some(Ok(1)));
 }
 
-pub(super) fn sweep(map: &mut Payments) -> Option<Result<u32>> {
+fn sweep(map: &mut Payments) -> Option<Result<u32>> {
     send(map, NEW, 9, "a0", RecordOp::Sweep)
 }
 
@@ -69,54 +66,46 @@ fn rows(map: &Payments) -> usize {
     map.bench.core.reader().len(PAYMENTS).unwrap()
 }
 
-pub(super) fn expiring() -> Payments {
-    open(Payments::of(1, &format!("ttl = '1s'\n{}", rolling(&[COUNT]))))
+fn state_map() -> Payments {
+    open(Payments::of(1, ""))
 }
 
 #[test]
-fn an_update_is_an_event_only_if_its_row_was_never_counted() {
-    let mut map = open(Payments::new());
-    put(&mut map, OLD, 1, "a1");
-    map.request(remove("a1"));
-    replace(&mut map, 2, "a1", ReplacementKind::Update);
-    replace(&mut map, 3, "a2", ReplacementKind::Update);
-    replace(&mut map, 4, "a2", ReplacementKind::Update);
-    put(&mut map, OLD, 5, "a3");
-    assert_eq!(["a1", "a2", "a3"].map(|row| map.integer(row, "n")), [None, Some(1), Some(2)]);
+fn an_update_without_a_row_is_no_event_but_a_state_map_inserts_it() {
+    for (mut map, expected) in [(open(Payments::new()), 0), (state_map(), 1)] {
+        replace(&mut map, 1, "a1", ReplacementKind::Update);
+        replace(&mut map, 2, "a2", ReplacementKind::Refresh);
+        assert_eq!(rows(&map), expected);
+    }
 }
 
 #[test]
-fn a_swept_row_counts_again_only_with_another_time_and_tombstones_expire() {
+fn an_event_survives_a_delete_and_a_sweep_and_its_next_insert_is_a_repeat() {
     let mut map = open(Payments::new());
     put(&mut map, OLD, 1, "a1");
-    put(&mut map, OLD, 2, "a2");
-    sweep(&mut map);
+    let served = map.record("a1");
+    send(&mut map, OLD, 2, "a1", RecordOp::Remove);
+    assert_eq!(sweep(&mut map), Some(Ok(1)));
     put(&mut map, NEW, 10, "a1");
-    let Op::Put { value, .. } = map.payment("a2", 5, 1.0).op else { unreachable!() };
-    send(&mut map, NEW, 11, "a2", RecordOp::Put(value));
-    assert_eq!(["a1", "a2"].map(|row| map.integer(row, "n")), [Some(0), Some(2)]);
-    assert_eq!(map.bench.core.reader().len(PAYMENTS.marks()), Ok(2));
-    map.pass_until(3_700_000);
-    assert_eq!(map.bench.core.reader().len(PAYMENTS.marks()), Ok(0));
+    put(&mut map, NEW, 11, "a2");
+    assert_eq!((map.record("a1"), map.integer("a2", "n")), (served, Some(1)));
 }
 
 #[test]
-fn after_an_expiry_only_a_move_or_a_newer_upsert_creates_a_row() {
-    let mut map = expiring();
+fn an_upsert_is_an_event_only_if_it_is_newer_than_every_expired_row() {
+    let mut map = open(Payments::of(1, &format!("ttl = '1s'\n{}", rolling(&[COUNT]))));
     replace(&mut map, 1, "a1", ReplacementKind::Upsert);
     map.pass_until(2_000);
-    replace(&mut map, 2, "a1", ReplacementKind::Update);
-    replace(&mut map, 3, "a1", ReplacementKind::Upsert);
-    replace(&mut map, 4, "a2", ReplacementKind::Move);
-    let Op::Put { value: row, .. } = map.payment("a3", 1_500, 1.0).op else { unreachable!() };
+    replace(&mut map, 2, "a1", ReplacementKind::Upsert);
+    let Op::Put { value: row, .. } = map.payment("a2", 1_500, 1.0).op else { unreachable!() };
     let newer = Replacement { row, kind: ReplacementKind::Upsert, ..Replacement::default() };
-    send(&mut map, OLD, 5, "a3", RecordOp::Replace(Box::new(newer)));
-    assert_eq!((rows(&map), map.integer("a2", "n"), map.integer("a3", "n")), (2, None, Some(1)));
+    send(&mut map, OLD, 3, "a2", RecordOp::Replace(Box::new(newer)));
+    assert_eq!((rows(&map), map.integer("a2", "n")), (1, Some(1)));
 }
 
 #[test]
 fn a_refresh_keeps_the_expiry_and_rewrites_only_a_changed_row() {
-    let mut map = expiring();
+    let mut map = open(Payments::of(1, "ttl = '1s'"));
     put(&mut map, OLD, 1, "a1");
     let first = map.record("a1");
     map.pass_until(500);
@@ -135,7 +124,7 @@ fn a_refresh_keeps_the_expiry_and_rewrites_only_a_changed_row() {
 
 #[test]
 fn a_delete_leaves_a_row_that_another_table_has_taken_over() {
-    let mut map = open(Payments::new());
+    let mut map = state_map();
     put(&mut map, OLD, 1, "a1");
     put(&mut map, OTHER, 1, "a1");
     for (split, left) in [(OLD, 1), (OTHER, 0)] {
@@ -146,7 +135,7 @@ fn a_delete_leaves_a_row_that_another_table_has_taken_over() {
 
 #[test]
 fn an_unchanged_column_needs_a_stored_row() {
-    let mut map = open(Payments::new());
+    let mut map = state_map();
     let mut row = Builder::new(map.schema());
     row.set(0, Scalar::Str("a")).unwrap();
     row.set(2, Scalar::F64(2.0)).unwrap();
@@ -156,25 +145,11 @@ fn an_unchanged_column_needs_a_stored_row() {
     map.pay("a1", 7);
     assert_eq!(send(&mut map, OLD, 2, "a1", op.clone()), Some(Ok(1)));
     assert_eq!(map.integer("a1", "time"), Some(WALL + 7));
-    // The value of a retained row may be outdated.
-    send(&mut map, OLD, 3, "a1", RecordOp::Withdraw(Successor::at(remove("a1").key)));
-    assert_eq!(send(&mut map, OLD, 4, "a1", op).unwrap().unwrap_err().class, Class::NotFound);
-}
-
-#[test]
-fn an_upsert_skips_a_row_that_has_returned_and_then_expired() {
-    let mut map = expiring();
-    put(&mut map, OLD, 1, "a1");
-    send(&mut map, OLD, 2, "a1", RecordOp::Withdraw(Successor::at(remove("a1").key)));
-    put(&mut map, OLD, 3, "a1");
-    map.pass_until(2_000);
-    replace(&mut map, 4, "a1", ReplacementKind::Upsert);
-    assert_eq!(rows(&map), 0);
 }
 
 #[test]
 fn a_sweep_removes_only_the_stale_rows_of_its_source() {
-    let mut map = open(Payments::new());
+    let mut map = state_map();
     (1..=5).for_each(|id| put(&mut map, OLD, id, &format!("a{id}")));
     put(&mut map, NEW, 1, "a1");
     send(&mut map, NEW, 2, "a2", RecordOp::Keep);
@@ -186,7 +161,7 @@ fn a_sweep_removes_only_the_stale_rows_of_its_source() {
 
 #[test]
 fn a_sweep_takes_bounded_steps() {
-    let mut map = open(Payments::of(1, ""));
+    let mut map = state_map();
     (1..=300).for_each(|id| put(&mut map, OLD, id, &format!("a{id}")));
     assert_eq!(sweep(&mut map), Some(Ok(0)));
     assert!((150..300).contains(&rows(&map)));
@@ -206,11 +181,11 @@ fn a_sweep_finds_a_row_that_was_not_committed_when_it_began() {
 
 #[test]
 fn a_sweep_waits_for_a_client_that_takes_a_row_over() {
-    let mut map = open(Payments::new().bound());
+    let mut map = open(Payments::of(1, "").bound());
     put(&mut map, OLD, 1, "a1");
     map.score(1, Ok(0.5));
     map.request(with_mode(PutMode::Rescore, map.payment("a1", 0, 2.0)));
     assert_eq!(sweep(&mut map), None);
-    assert_eq!(map.score(2, Ok(0.5)), ["a1 n=0 by 1", "applied"]);
+    assert_eq!(map.score(2, Ok(0.5)), ["a1 by 1", "applied"]);
     assert_eq!(rows(&map), 1);
 }

@@ -12,7 +12,6 @@ mod precedence;
 mod reads;
 mod rebuild;
 mod replay;
-mod returns;
 mod sections;
 mod snapshots;
 mod sources;

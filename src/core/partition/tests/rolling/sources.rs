@@ -37,7 +37,7 @@ fn batch(after: u64, upto: u64, requests: Vec<Request>) -> Input {
             guard: None,
             absent: Vec::new(),
             is_filtered: false,
-            enters_filter: false,
+            position: None,
             turns: request.turns,
         }
     };

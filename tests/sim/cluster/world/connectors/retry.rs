@@ -1,8 +1,9 @@
 //! Retries of dead letters (`connectors::retry`), at their worst: all nodes run them at once, and none ever removes a letter.
 
-use embergrid_base::types::{Error, Key, NodeId, Offset, SplitId};
+use embergrid_base::types::{NodeId, Offset, SplitId};
 use embergrid_core::ingest::{Postmark, Retry, Ruling};
-use embergrid_core::partition::{KeyState, RecordOp, SourceBatch, SourceRecord};
+use embergrid_core::partition::{RecordOp, SourceBatch, SourceRecord};
+use embergrid_core::store::Record;
 use embergrid_core::worker::Input;
 
 use crate::cluster::clock;
@@ -32,20 +33,18 @@ impl World {
         let source = self.process_of(node).catalog().sources()[SOURCE].clone();
         let (map, key) = (&self.view.maps[&source.connector.map], reading.key());
         let partition = self.oracles.partition_of(&key);
-        let read = |table, key: &Key| {
-            self.read_at_primary(node, partition, table, key).ok_or_else(|| Error::unavailable("no primary"))
-        };
-        let Ok(state) = KeyState::read(map.map.id, &key, read) else { return };
+        let Some(stored) = self.read_at_primary(node, partition, map.map.id, &key) else { return };
         let op = RecordOp::Put(reading.pack(map.map.schema().unwrap()).into());
         let retry = Retry {
             stored: self.postmark(0),
             now: self.postmark(self.now_us),
             is_current: false,
             is_reread: false,
+            removes_rows: !map.map.is_event_map(),
         };
-        if retry.judge(map, &op, &state) == Ruling::Write {
+        if retry.judge(map, &op, stored.as_ref()) == Ruling::Write {
             let record = SourceRecord::new(SplitId(0), Offset::ZERO, key, op);
-            let batch = SourceBatch::retry(&source, record, state.version());
+            let batch = SourceBatch::retry(&source, record, stored.as_ref().map(Record::row_version));
             self.call(node, partition, |origin| {
                 Arrival::Post(Input::Source(partition, origin, batch).into())
             });

@@ -1,0 +1,35 @@
+//! The effect that a delete at the origin of a source has on its map (protocol rule 97).
+
+use crate::Map;
+use embergrid_api::resource::source::{SourceSpec, Tombstones, WriteMode};
+
+/// The effect of a source's deletes and tombstones.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum DeleteEffect {
+    /// The row is removed, because a state map mirrors its origin.
+    RemovesRow,
+    /// The event stays, and the source's `delete_label` turns true.
+    SetsLabel,
+    /// The labels that the source sets are taken back, as when a chargeback was entered by mistake.
+    TakesLabelsBack,
+    /// The delete is only counted.
+    Ignored,
+}
+
+impl DeleteEffect {
+    /// The effect for a source of this map.
+    pub fn of(spec: &SourceSpec, map: &Map) -> Self {
+        let is_set = |label: &String| spec.set.as_ref().is_none_or(|set| set.contains(label));
+        let asks_for_removals = spec.tombstones == Tombstones::Remove && !spec.follows_table();
+
+        match spec.write {
+            WriteMode::Put if !map.is_event_map() => DeleteEffect::RemovesRow,
+            WriteMode::Put if spec.delete_label.is_some() => DeleteEffect::SetsLabel,
+            WriteMode::Update if asks_for_removals && !map.is_event_map() => DeleteEffect::RemovesRow,
+            WriteMode::Update if spec.has_deletes() && map.enrichment.labels.iter().any(is_set) => {
+                DeleteEffect::TakesLabelsBack
+            }
+            WriteMode::Put | WriteMode::Update => DeleteEffect::Ignored,
+        }
+    }
+}

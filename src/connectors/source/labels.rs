@@ -1,0 +1,51 @@
+//! Tells the catalog which labels a source maps from columns of its table, so that they belong to it (protocol rule 97).
+//!
+//! A label reads the column of its own name unless the spec says otherwise, and only the task finds out whether the table has one.
+
+use std::{collections::BTreeSet, time::Duration};
+
+use super::driver::Driver;
+use embergrid_base::types::Result;
+use embergrid_core::catalog::{Command, ConnectorCommand};
+
+/// The pause before another attempt to reach the catalog.
+const PAUSE: Duration = Duration::from_millis(500);
+
+impl Driver {
+    /// The labels that the latest catalog lists for the source.
+    fn reported_labels(&self) -> BTreeSet<String> {
+        let catalog = self.grid.catalog();
+        catalog
+            .sources()
+            .get(&self.source.connector.name)
+            .map(|source| source.labels.clone())
+            .unwrap_or_default()
+    }
+
+    /// Replaces the labels of the source. The partitions know them when it returns.
+    pub(super) async fn report_labels(&self, labels: BTreeSet<String>) -> Result<()> {
+        if labels == self.reported_labels() {
+            return Ok(());
+        }
+        let task = self.source.connector.task_on(self.grid.me());
+        self.grid.propose(Command::Connector(ConnectorCommand::Labels(task, labels))).await.map(drop)
+    }
+
+    /// Adds the labels whose fields the records in an envelope have had. Nothing else describes their table.
+    ///
+    /// It tries until it succeeds, because a partition that does not know a label as the source's would not take it back.
+    pub(super) async fn report_seen_labels(&self) {
+        let map = &self.map.map;
+        let Some(schema) = map.schema() else { return };
+        if self.source.spec.envelope.is_none() || map.enrichment.labels.is_empty() {
+            return;
+        }
+
+        let seen = self.watch.seen_columns().into_iter().map(|at| &schema.columns()[at].name);
+        let mut labels = self.reported_labels();
+        labels.extend(seen.filter(|name| map.enrichment.labels.contains(name)).cloned());
+        while self.report_labels(labels.clone()).await.is_err() {
+            tokio::time::sleep(PAUSE).await;
+        }
+    }
+}
