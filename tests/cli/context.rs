@@ -183,15 +183,6 @@ fn delayed_rows_are_live_and_updates_report_labels() {
         labels.stdout.contains("a label without a row") && !labels.stderr.contains("warning"),
         "{labels:?}"
     );
-    let tips = grid.send("update", "id,card,tip\n1,a,2\n2,a,3\n", &[]);
-    assert_eq!(tips.stderr.matches("`label = true`").count(), 1, "{tips:?}");
-    for moved in [
-        grid.send("update", "id,card,merchant\n1,a,5\n", &[]),
-        grid.node.run(&["execute", "payments", "1", "SET merchant = 6", "--affinity", "a"]),
-        grid.node.run(&["job", "update", "payments", "SET merchant = 7", "--all", "--detach"]),
-    ] {
-        assert!(moved.stderr.contains("windows read the column `merchant`"), "{moved:?}");
-    }
 }
 
 #[test]
@@ -337,27 +328,27 @@ fn labels_that_were_taken_back_replay_as_they_were_served() {
     };
     pay(1);
     let changes = [
-        ("is_fraud", "true,0.1,4"),
-        ("is_repaid", "true,0.2,5"),
-        ("is_fraud", "false,0,5"),
-        ("is_repaid", "false,0,5"),
-        ("is_fraud", "true,0.7,4"),
-        ("is_fraud", ",,4"),
+        ("is_fraud", "true"),
+        ("is_repaid", "true"),
+        ("is_fraud", "false"),
+        ("is_repaid", "false"),
+        ("is_fraud", "true"),
+        ("is_fraud", ""),
     ];
-    for (day, (label, values)) in (2..).zip(changes) {
-        let file = format!("id,{label}_at,{label},loss,merchant\n1,2024-01-0{day}T00:00:00Z,{values}\n");
+    for (day, (label, value)) in (2..).zip(changes) {
+        let file = format!("id,{label}_at,{label},loss\n1,2024-01-0{day}T00:00:00Z,{value},0.1\n");
         let warnings = grid.send("update", &file, &[]).json()["warnings"].to_string();
         assert_eq!(warnings.contains("dated back"), label == "is_fraud", "{warnings}");
         pay(day);
     }
-    let served = json!([0.0, 0.1, 0.1, 0.0, 0.0, 0.7, 0.0]);
+    let served = json!([0.0, 0.1, 0.1, 0.0, 0.0, 0.1, 0.0]);
     assert_eq!(grid.column("lost"), served);
 
     let outdated = grid.send("update", "id,is_fraud,is_fraud_at\n1,true,2024-01-02T00:00:00Z\n", &[]);
     assert!(outdated.stderr.contains("the stored value of `is_fraud` was kept"), "{outdated:?}");
-    let report = "SET is_fraud = true, is_fraud_at = TIMESTAMP '2024-01-02T00:00:00Z', loss = 9";
+    let report = "SET is_fraud = true, is_fraud_at = TIMESTAMP '2024-01-02T00:00:00Z'";
     let outdated = grid.node.run(&["execute", "payments", "1", report, "--affinity", "a"]).json();
-    assert_eq!((&outdated["ignored"], &outdated["uncounted"]), (&json!(["is_fraud", "loss"]), &Value::Null));
+    assert_eq!(outdated["ignored"], json!(["is_fraud"]));
     let job = grid.node.run(&["job", "update", "payments", report, "--where", "id = 1"]);
     assert!(format!("{job:?}").contains("the stored value of `is_fraud` was kept"), "{job:?}");
 
@@ -368,7 +359,7 @@ fn labels_that_were_taken_back_replay_as_they_were_served() {
         );
         grid.node.run(&["map", "export", "payments", export.to_str().unwrap()]).json();
         copy.node.run(&["map", "load", "payments", export.to_str().unwrap(), "--history"]).json();
-        for column in ["lost", "frauds", "is_fraud", "is_fraud_at", "is_fraud_changes", "__as_labelled"] {
+        for column in ["lost", "frauds", "is_fraud", "is_fraud_at", "is_fraud_changes"] {
             assert_eq!(copy.column(column), grid.column(column), "{column} from {format}");
         }
     }
@@ -386,9 +377,6 @@ fn labels_that_were_taken_back_replay_as_they_were_served() {
     eventually(|| grid.column("added") == served);
     pay(8);
     assert_eq!(grid.column("added"), grid.column("lost"));
-
-    let job = grid.node.run(&["job", "update", "payments", "SET is_fraud = false, loss = 0", "--all"]);
-    assert!(job.json().is_object() && !job.stderr.contains("windows read"), "{job:?}");
 }
 
 #[test]
@@ -500,32 +488,6 @@ fn forgetting_a_merchant_drops_only_its_window_states() {
 }
 
 #[test]
-fn a_write_warns_exactly_if_it_changes_what_a_window_has_read() {
-    let labels = "columns = [
-        { name = 'loss', type = 'i64', nullable = true, label = true },
-        { name = 'repaid', type = 'bool', nullable = true, label = true },";
-    let feature = r#"{ name = "lost", agg = "sum", of = "loss", where = "not repaid", over = "30d" }, { name = "frauds""#;
-    let schema = PAYMENTS.replacen("columns = [", labels, 1).replace(r#"{ name = "frauds""#, feature);
-    let grid = Grid::with_schema(Node::start(&[]), &schema);
-    for (verb, text, expected) in [
-        ("load", "time,merchant\n1,a,2024-01-01T00:00:00Z,4", None),
-        ("load", "time,merchant\n1,a,2024-01-01T00:00:01Z,5", Some("merchant")),
-        ("update", "merchant\n1,a,5", None),
-        ("update", "is_fraud,loss\n1,a,true,5", None),
-        ("update", "is_fraud,loss\n1,a,true,500", Some("loss")),
-        ("update", "repaid,repaid_at\n1,a,true,2024-01-12T00:00:00Z", Some("repaid_at")),
-    ] {
-        let sent =
-            grid.send(verb, &format!("id,card,{text}\n"), if verb == "load" { &["--live"] } else { &[] });
-        sent.json();
-        let named =
-            sent.stderr.split("windows read the column `").skip(1).filter_map(|rest| rest.split('`').next());
-        assert!(named.eq(expected), "{sent:?}");
-    }
-    assert_eq!(grid.node.run(&["map", "put", "payments", "1", ROW]).json()["uncounted"], json!(["merchant"]));
-}
-
-#[test]
 fn the_label_of_a_pending_row_does_not_hide_served_rows() {
     let grid = Grid::new();
     grid.send("load", "id,card,time,merchant\n1,b,2024-01-01T00:00:00Z,4\n", &["--history", "--no-replay"])
@@ -550,16 +512,6 @@ fn the_part_of_a_lookup_that_history_does_not_bring_is_missing() {
 ";
     grid.send("load", rows, &["--history"]).json();
     assert_eq!(grid.column("gap"), json!([false, false, true, true]));
-}
-
-#[test]
-fn a_job_counts_the_rows_in_which_it_changes_what_a_window_has_read() {
-    let grid = Grid::new();
-    grid.send("load", ROWS, &["--history", "--label-delay", "7d"]).json();
-    for (rows, expected) in [("id = 1", json!(1)), ("true", json!(2)), ("true", Value::Null)] {
-        let job = grid.node.run(&["job", "update", "payments", "SET tip = 1", "--where", rows]).json();
-        assert_eq!(job["uncounted_rows"], expected, "{job}");
-    }
 }
 
 #[test]

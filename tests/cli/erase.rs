@@ -15,7 +15,7 @@ const ADDRESS: &str = "ida.marsh@example.org";
 const MAPS: &str = r#"
 [map.payments]
 key = { name = "id", type = "i64", affinity = "card" }
-columns = [{ name = "card", type = "str" }, { name = "email", type = "str" }, { name = "device", type = "str" }, { name = "time", type = "timestamp" }]
+columns = [{ name = "card", type = "str" }, { name = "email", type = "str" }, { name = "device", type = "str" }, { name = "time", type = "timestamp" }, { name = "note", type = "str", nullable = true, label = true }]
 rolling = { entity = "card", time = "time", features = [{ name = "last_email", agg = "last", of = "email", over = "30d" }] }
 scores = [{ name = "decision", type = "str" }]
 computed = [{ name = "owner", expr = "coalesce(first_email, email)" }]
@@ -85,11 +85,11 @@ fn an_erased_address_is_in_no_data_directory_after_a_kill() {
     assert!(files_with(directory, ADDRESS.as_bytes()) >= 3);
     let update = || {
         let (key, path) = ("idempotency-key: update\r\n", "/v1/maps/payments/rows/4/execute?affinity=card-4");
-        node.request_with(key, "POST", path, r#"{"update": "SET email = 'thomas@example.org'"}"#)
+        node.request_with(key, "POST", path, r#"{"update": "SET note = 'called'"}"#)
     };
     assert!(update().contains(ADDRESS));
     let others = format!("id > 3 AND email <> '{ADDRESS}'");
-    node.run(&["job", "update", "payments", "SET email = 'new@example.org'", "--where", &others]).json();
+    node.run(&["job", "update", "payments", "SET note = 'checked'", "--where", &others]).json();
 
     let erase =
         ["map", "erase", "payments", CARD, "--also", &format!("email={ADDRESS}"), "--detach", "--yes"];
@@ -171,7 +171,7 @@ fn a_job_that_was_stopped_or_has_matched_nothing_says_so() {
     assert!(refusal.contains(&format!("job resume {id}")), "{refusal}");
     node.run(&["job", "cancel", &id]).json();
 
-    node.run(&["job", "update", "payments", "SET email = 'new@example.org'", "--all"]).json();
+    node.run(&["job", "update", "payments", "SET note = 'checked'", "--all"]).json();
     let cancelled = text(&["job", "show", &stop("erase", json!({ "values": [CARD] }), "cancel")]);
     assert!(cancelled.contains("removed at least") && !cancelled.contains("before the purge"), "{cancelled}");
 }

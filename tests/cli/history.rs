@@ -126,7 +126,7 @@ fn rows_that_cannot_be_sorted_are_counted_and_fail_the_load() {
 }
 
 #[test]
-fn a_correction_wins_and_a_wild_date_does_not_blind_the_next_file() {
+fn the_first_row_of_a_key_wins_and_a_wild_date_does_not_blind_the_next_file() {
     let (files, node) = (Files::new(), Node::start(&[]));
     files.create(&node, "m");
     let first = [line(9, "a", 600_000), line(2, "a", 5), line(1, "a", 3), line(2, "a", 4)];
@@ -134,7 +134,7 @@ fn a_correction_wins_and_a_wild_date_does_not_blind_the_next_file() {
     node.run(&["map", "load", "m", &files.csv(&[line(3, "a", 6)])]).json();
     let rows = export(&node, "m");
     assert_eq!(rows.iter().map(|row| row["n"].as_i64()).collect::<Vec<_>>(), [0, 1, 2, 0].map(Some));
-    assert!(rows[1]["time"].as_str().unwrap().starts_with("2024-03-01T04"), "{rows:?}");
+    assert!(rows[1]["time"].as_str().unwrap().starts_with("2024-03-01T05"), "{rows:?}");
 }
 
 #[test]
@@ -145,7 +145,7 @@ fn rows_that_existed_are_counted_and_keep_their_features() {
     assert_eq!(load(&[line(1, "a", 1), line(2, "a", 2)])["existed"], 0);
     let again = load(&[line(2, "a", 0), line(3, "a", 3)]);
     assert_eq!(again["existed"], 1);
-    assert!(again["notes"][0].as_str().unwrap().contains("first write"), "{again}");
+    assert!(again["notes"][0].as_str().unwrap().contains("not counted again"), "{again}");
     assert_eq!(export(&node, "m")[1]["n"], 1);
 
     assert_eq!(again["notes"][1], Value::Null);

@@ -95,9 +95,11 @@ fn a_rolling_map_is_loaded_from_seconds_and_checked_by_its_export() {
 #[test]
 fn no_line_is_skipped_for_a_change_of_its_map() {
     let desk = Desk::new();
-    desk.write("schema.toml", SCHEMA);
+    // Both commands can change any column of a state map.
+    let (schema, _) = SCHEMA.split_once("[rolling]").unwrap();
+    desk.write("schema.toml", schema);
     let note = r#"120.0 }, { name = "note", type = "str", nullable = true },"#;
-    desk.write("wider.toml", &SCHEMA.replace("120.0 },", note));
+    desk.write("wider.toml", &schema.replace("120.0 },", note));
     desk.write("rows.csv", ROWS);
     for (verb, change, message) in [
         ("update", "map drop pay --yes", "line 3: "),

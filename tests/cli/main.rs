@@ -12,6 +12,7 @@ mod challengers;
 mod completions;
 mod connector;
 mod context;
+mod correct;
 mod decisions;
 mod demo;
 mod drain;

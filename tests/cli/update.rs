@@ -15,7 +15,8 @@ columns = [
   { name = "card", type = "str" },
   { name = "time", type = "timestamp" },
   { name = "amount", type = "f64" },
-  { name = "label", type = "str", nullable = true },
+  { name = "label", type = "str", nullable = true, label = true },
+  { name = "loss", type = "f64", nullable = true, label = true },
 ]
 [rolling]
 entity = "card"
@@ -83,24 +84,24 @@ fn labels_without_the_card_change_one_row_each_or_are_reported() {
 #[test]
 fn a_line_sets_what_it_names_and_a_broken_file_sets_nothing() {
     let payments = Payments::new(10);
-    let lines = r#"{"id": 7, "card": "other", "label": "x", "amount": 2}
-        {"id": 7, "card": "other", "amount": 3}
-        {"id": 7, "card": "c8", "amount": 4}
+    let lines = r#"{"id": 7, "card": "other", "label": "x", "loss": 2}
+        {"id": 7, "card": "other", "loss": 3}
+        {"id": 7, "card": "c8", "loss": 4}
         {"id": 7, "card": "other", "amount": null}"#;
     let refusal = payments.update("a.jsonl", lines, &[]).refusal(1);
     assert!(refusal["message"].as_str().unwrap().contains("line 4"), "{refusal}");
     for header in ["id,card", "id,n"] {
         payments.update("b.csv", &format!("{header}\n1,1\n"), &[]).refusal(1);
     }
-    assert!(payments.rows("amount <> 1").is_empty());
+    assert!(payments.rows("loss IS NOT NULL").is_empty());
 
     let report = payments.update("a.jsonl", lines, &["--skip-errors"]).json();
     assert_eq!([&report["acknowledged"], &report["absent"], &report["skipped"]], [2, 1, 1]);
     let changed =
-        |rows: Vec<Value>| Vec::from_iter(rows.iter().map(|row| json!([row["amount"], row["label"]])));
-    assert_eq!(changed(payments.rows("amount <> 1")), [json!([3.0, "x"])]);
+        |rows: Vec<Value>| Vec::from_iter(rows.iter().map(|row| json!([row["loss"], row["label"]])));
+    assert_eq!(changed(payments.rows("loss IS NOT NULL")), [json!([3.0, "x"])]);
     payments.update("c.csv", "id,card,label\n7,other,\n", &[]).json();
-    assert_eq!(changed(payments.rows("amount <> 1")), [json!([3.0, null])]);
+    assert_eq!(changed(payments.rows("loss IS NOT NULL")), [json!([3.0, null])]);
 }
 
 /// Without an affinity column: the ids 0 to 2,999 with the affinity `a`, the id 1 also with `b`, and the id 2 also with none.
@@ -185,7 +186,7 @@ fn a_closed_pipe_does_not_hide_the_keys_that_have_failed() {
     let payments = Payments::new(1);
     let (reader, writer) = std::io::pipe().unwrap();
     drop(reader);
-    let words = ["execute", "payments", "0", "1", "SET amount = 2", "--affinity", "c0"];
+    let words = ["execute", "payments", "0", "1", "SET loss = 2", "--affinity", "c0"];
     let ended =
         embergrid(&words).args(["--json", "--addr", &payments.node.address]).stdout(writer).output().unwrap();
     assert_eq!(Ended::from(ended).refusal(1)["message"], "1 of 2 keys have failed");

@@ -223,9 +223,10 @@ async fn a_map_that_is_restored_twice_keeps_its_order_and_the_links_of_its_lates
     copy("a", "b").await;
     put("b", 5, "e", 50).await;
     copy("b", "c").await;
-    put("c", 3, "e", 31).await;
-    put("c", 4, "f", 41).await;
-    put("c", 0, "f", 1).await;
+    let correction =
+        json!({ "update": "SET heat = 10 * id + 1", "where": "id IN (0, 3, 4)", "correct": true });
+    let job = call(&cluster, "POST", "maps/c/jobs/update", &correction.to_string()).await;
+    over(&client, job["job"].as_u64().unwrap().try_into().unwrap()).await;
     assert_eq!(column(r#"SELECT heat FROM "c-b-pumps" ORDER BY 1"#).await, json!([[41], [50]]));
     assert_eq!(
         column("SELECT id FROM c WHERE pump = 'e' ORDER BY __created").await,
@@ -244,7 +245,7 @@ async fn rows_from_before_the_first_rolling_feature_keep_their_order_and_can_be_
     let (cluster, folder) = (Cluster::found(1).await, tempfile::tempdir().unwrap());
     let (client, now) = (cluster.client(0).await, cluster.grid(0).time_of_day());
     for (rolling, ids) in [("", &[3_i64, 1, 2][..]), (ROLLING, &[4])] {
-        call(&cluster, "POST", "apply", &format!("{MAP}{rolling}")).await;
+        call(&cluster, "POST", "apply?force=true", &format!("{MAP}{rolling}")).await;
         for id in ids {
             let row = json!({ "pump": "e", "at": now.0 });
             client.map("a").await.unwrap().put(("e", *id), &row).await.unwrap();

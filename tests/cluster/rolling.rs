@@ -61,7 +61,7 @@ async fn features_are_read_and_rows_are_tried_without_counting() {
     assert_eq!(number(&map.get_features(999).await.unwrap(), "n"), Some(0));
     assert_eq!(number(&map.get_features_at(7, Some(Timestamp(now.0 - 1))).await.unwrap(), "n"), Some(0));
     assert!(!map.contains_key((7, 1_000)).await.unwrap());
-    assert_eq!(number(&map.execute_on_key((7, 27), "SET amount = 9").await.unwrap(), "n"), Some(1));
+    assert_eq!(number(&map.execute_on_key((7, 27), "SET amount = 2").await.unwrap(), "n"), Some(1));
     assert_eq!(map.query("id = 27", None).await.unwrap().all().await.unwrap().len(), 1);
 
     for (refusal, message) in [
@@ -191,13 +191,14 @@ async fn updates_find_their_rows_at_every_node_and_are_no_events() {
     let cluster = Cluster::found(3).await;
     cluster.wait_until_healthy().await;
     let (client, now) = (cluster.client(0).await, cluster.grid(0).time_of_day());
-    client.create_map("payments", Some(&schema(""))).await.unwrap();
+    let label = "columns = [{ name = 'loss', type = 'f64', nullable = true, label = true }, ";
+    client.create_map("payments", Some(&schema("").replace("columns = [", label))).await.unwrap();
     let map = client.map("payments").await.unwrap();
     pay(&map, 0..1, now).await;
     map.set(0, &payment(CARDS, now)).await.unwrap();
 
-    let with_card = [(1, json!({ "card": 1, "amount": 9.0 })), (1, json!({ "card": 2, "amount": 9.0 }))];
-    let without = (0..=5 * CARDS).map(|id| (id, json!({ "amount": id })));
+    let with_card = [(1, json!({ "card": 1, "loss": 9.0 })), (1, json!({ "card": 2, "loss": 9.0 }))];
+    let without = (0..=5 * CARDS).map(|id| (id, json!({ "loss": id })));
     let results = soon(map.update_all(with_card.into_iter().chain(without))).await.unwrap();
     let results = results.into_iter().map(Result::unwrap).enumerate();
     let others: Vec<_> = results.filter(|(_, result)| !matches!(result, Updated::Applied(_))).collect();
@@ -206,8 +207,8 @@ async fn updates_find_their_rows_at_every_node_and_are_no_events() {
     assert_eq!(map.size().await.unwrap(), 101);
     for id in 0..5 * CARDS {
         let row = map.get_raw((id % CARDS, id)).await.unwrap().unwrap();
-        let amount = if id == 0 { 2 } else { id };
-        assert_eq!((number(&row, "amount"), number(&row, "n")), (Some(amount), Some(id / CARDS)));
+        let loss = (id > 0).then_some(id);
+        assert_eq!((number(&row, "loss"), number(&row, "n")), (loss, Some(id / CARDS)));
     }
     let refusal = map.update_all([(1, json!({ "amount": null }))]).await.unwrap().remove(0).unwrap_err();
     assert_eq!(refusal.class, Class::Invalid, "{refusal}");

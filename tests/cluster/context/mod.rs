@@ -219,10 +219,10 @@ async fn a_write_sees_everything_that_was_acknowledged_before_it() {
         assert_eq!(numbers(&payments.get(id).await, ["customer", "customer_age"]), [Some(1), Some(id)]);
     }
 
-    // An overwrite and an update keep the context and are no events. Computed columns follow them.
+    // A repeat and a label keep the context, and are no events.
     payments.pay([10]).await;
-    let updated = payments.map.execute_on_key(key(10), "SET amount = 5").await.unwrap();
-    assert_eq!(numbers(&updated, ["customer", "seen_1d", "weight"]), [0, 2, 15].map(Some));
+    let updated = payments.map.execute_on_key(key(10), "SET is_fraud = false").await.unwrap();
+    assert_eq!(numbers(&updated, ["customer", "seen_1d", "weight"]), [0, 2, 6].map(Some));
     let tried = payments.map.predict(80, &payments.row(80)).await.unwrap();
     assert_eq!(numbers(&tried, ["customer", "seen_1d", "weight"]), [1, 16, 34].map(Some));
 

@@ -1,7 +1,7 @@
 //! The rebuild of live windows.
 
 use embergrid_client::{
-    Class,
+    Class, UpdateJobOptions,
     admin::{StartErasure, StartRebuild},
 };
 use serde_json::json;
@@ -39,9 +39,10 @@ async fn forgotten_windows_return_under_load_and_across_a_kill() {
 async fn only_named_entities_are_rebuilt_and_a_short_ttl_takes_force() {
     let (_cluster, client, payments) = start().await;
     payments.pay(0..3).await;
-    for id in [0, 1] {
-        payments.map.execute_on_key(key(id), "SET merchant = 2").await.unwrap();
-    }
+    let options = UpdateJobOptions { correct: true, ..UpdateJobOptions::default() };
+    let correction =
+        payments.map.execute_where_with(embergrid_client::Sql::from("id < 2"), "SET merchant = 2", options);
+    finish(&client, correction.await.unwrap().job).await;
     for wrong in
         [rebuild(Some("shop"), &[]), rebuild(Some("merchant"), &["0.0"]), rebuild(None, &["1"; 1_001])]
     {
