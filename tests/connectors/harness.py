@@ -240,6 +240,11 @@ features = [{{ name = "n", agg = "count", over = "30d" }}]
 """
 
 
+def mirror(name="readings"):
+    """The same columns in a state map, which follows the updates and deletes of its origin."""
+    return readings(name).split(f"[map.{name}.rolling]")[0]
+
+
 SENSORS = 50
 _START_MS = int(time.time() - 86_400) * 1000
 

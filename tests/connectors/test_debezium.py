@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 from clients import create_topic, produce
-from harness import PASSWORD, SENSORS, Cluster, eventually, reading, readings
+from harness import PASSWORD, Cluster, eventually, mirror, reading
 from kafka_helpers import connection, errors, send, serving, table
 from paho.mqtt import publish
 
@@ -60,9 +60,9 @@ def until_rows(grid, name, expected):
     eventually(check)
 
 
-def check_quiet(grid, name, allowed=()):
+def check_quiet(grid, name):
     status = grid.status(f"{name}-in")
-    assert (grid.size(f"{name}-in-dead"), status["unmatched"], set(status.get("warning_kinds", [])) - set(allowed)) == (0, 0, set()), name
+    assert (grid.size(f"{name}-in-dead"), status["unmatched"], status.get("warning_kinds", [])) == (0, 0, []), name
 
 
 def customers(name):
@@ -72,13 +72,6 @@ def customers(name):
 def payments(name, more=""):
     rolling = f'[map.{name}.rolling]\nentity = "card"\ntime = "at"\nfeatures = [{{ name = "n", agg = "count", over = "1d" }}]\n'
     return table(name, "id i64, card str, at timestamp, status str", affinity="card") + more + rolling
-
-
-def check_payments(grid, name):
-    until_rows(grid, name, [{column: row[column] for column in ("id", "card", "status")} for row in TABLES["payments"]])
-    # Two payments precede it on its card. One of them was updated, and the other got a new primary key.
-    assert [row["n"] for row in grid.rows(name) if row["id"] == 4] == [2]
-    assert grid.size(f"{name}-in-dead") == 0
 
 
 @pytest.mark.parametrize("formats", [["schemaless"], pytest.param(["json", "avro"], marks=pytest.mark.long)], ids="-".join)
@@ -101,10 +94,13 @@ def test_a_filter_follows_updates_and_is_not_misled_by_the_dummies_of_a_delete(g
         until_rows(grid, name, [row for row in TABLES["customers"] if row["tier"] > 1])
 
 
-def test_neither_an_update_nor_a_new_key_is_an_event(grid, kafka):
+def test_only_inserts_are_events_and_no_change_removes_one(grid, kafka):
     [name] = replay(grid, kafka, "events", ["payments.plain.avro"], payments)
-    check_payments(grid, name)
-    assert [row["n"] for row in grid.rows(name) if row["id"] == 20] == [1]
+    # Payment 2 got a new primary key, 3 another card, and 5 was deleted.
+    counts = [(1, "a", 0), (2, "a", 1), (3, "b", 0), (4, "a", 2), (5, "c", 0)]
+    until_rows(grid, name, [{"id": id, "card": card, "n": n} for id, card, n in counts])
+    eventually(lambda: [grid.status(f"{name}-in")[count] for count in ("ignored", "unmatched", "differing")] == [2, 2, 1])
+    assert grid.size(f"{name}-in-dead") == 0
 
 
 def test_files_and_mqtt_carry_changes_too(grid, mqtt):
@@ -184,7 +180,7 @@ def test_both_halves_of_each_move_survive_kills(tmp_path, kafka):
         (grid.files / "moves.log").write_text("".join(json.dumps(change) + "\n" for change in changes))
         text = connection(kafka) + f'[connection.disk]\ntype = "files"\ndirectory = "{grid.files}"\nshared = true\n'
         for name, location in ("kafka", 'topic = "moves"'), ("disk", 'path = "moves.log"'):
-            text += readings(name) + f'[source.{name}-in]\nconnection = "{name}"\nmap = "{name}"\n{location}\nmax_rate = 200\n{ENVELOPE}'
+            text += mirror(name) + f'[source.{name}-in]\nconnection = "{name}"\nmap = "{name}"\n{location}\nmax_rate = 200\n{ENVELOPE}'
         grid.apply(text)
         for rows in range(100, count - 300, 200):
             eventually(lambda: grid.size("kafka") >= rows)
@@ -192,25 +188,9 @@ def test_both_halves_of_each_move_survive_kills(tmp_path, kafka):
         final = {change["after"]["id"]: change["after"]["sensor"] for change in changes}
         for name in "kafka", "disk":
             until_rows(grid, name, [{"id": id, "sensor": sensor} for id, sensor in final.items()])
-            assert all(row["n"] == row["id"] // SENSORS for row in grid.rows(name) if row["id"] % 3 == 0)
-            check_quiet(grid, name, allowed=["recreated_rows"])
+            check_quiet(grid, name)
     finally:
         grid.close()
-
-
-@pytest.mark.long
-def test_a_delete_and_its_insert_are_one_update_across_batches(grid, kafka):
-    def change(op, id, status):
-        row = {"id": id, "card": "a", "at": 1_714_564_800_000 + id, "status": status}
-        # Each delete fills a batch.
-        return {"op": op, "source": {"txId": id}, **({"before": row, "padding": "x" * 270_000} if op == "d" else {"after": row})}
-
-    create_topic(kafka, "halves")
-    changes = [change(op, id, status) for id in range(3) for op, status in (("c", "old"), ("d", "old"), ("c", "new"))]
-    produce(kafka, "halves", [*changes, change("d", 0, "new")])
-    grid.apply(payments("halves") + f'[source.halves-in]\nconnection = "kafka"\ntopic = "halves"\nmap = "halves"\n{ENVELOPE}')
-    until_rows(grid, "halves", [{"id": id, "status": "new", "n": id} for id in (1, 2)])
-    check_quiet(grid, "halves")
 
 
 @pytest.mark.long

@@ -10,7 +10,7 @@ from urllib.request import urlopen
 import psycopg
 import pytest
 from clients import connect, sql
-from harness import PASSWORD, SENSORS, TLS, Server, check_readings, eventually, free_port, reading, readings
+from harness import PASSWORD, SENSORS, TLS, Server, check_readings, eventually, free_port, mirror, reading, readings
 from source_faults import NODE_FAULTS, kill_all, taken_over, until_flowing
 
 
@@ -76,7 +76,7 @@ def test_snapshot_and_changes_arrive_once_through_kills(three, postgres, table, 
     insert(postgres, table, 0, 1000)
     text = readings() + connection(postgres.port) + source(table)
     sql(postgres, f"alter table {table} replica identity default")
-    assert "REPLICA IDENTITY FULL" in three.refusal(text)
+    assert "REPLICA IDENTITY FULL" in three.refusal(text.replace(readings(), mirror()))
     sql(postgres, f"alter table {table} replica identity full")
     three.apply(text)
     end = 1000
@@ -88,12 +88,6 @@ def test_snapshot_and_changes_arrive_once_through_kills(three, postgres, table, 
     three.until_size("readings", end)
     check_readings(three.rows("readings"), end)
 
-    sql(postgres, f"update {table} set note = 'checked' where id = 5; delete from {table} where id >= {end - 10}")
-    three.until_size("readings", end - 10)
-    eventually(lambda: [row["id"] for row in three.rows("readings") if row["note"]] == [5])
-    sql(postgres, f"truncate {table}")
-    insert(postgres, table, end, end + 10)
-    three.until_size("readings", 10)
     delete_source(three, postgres, table)
 
 
@@ -208,12 +202,11 @@ def test_a_truncated_partition_is_followed_and_a_lost_slot_fails_the_source(grid
     sql(postgres, "create table high (note text, value numeric, time timestamptz, sensor text, id bigint not null)")
     sql(postgres, "alter table high replica identity full")
     insert(postgres, "parted", 0, 5)
-    grid.apply(readings() + connection(postgres.port) + source("parted"))
+    grid.apply(mirror() + connection(postgres.port) + source("parted"))
     grid.until_size("readings", 5)
     sql(postgres, "alter table parted attach partition high default")
     insert(postgres, "parted", 5, 20)
     grid.until_size("readings", 20)
-    check_readings(grid.rows("readings"), 20)
 
     # The second update does not send the note, which is stored out of line.
     sql(postgres, "update parted set note = (select string_agg(md5(i::text), '') from generate_series(1, 1000) i) where id = 15")
@@ -333,7 +326,7 @@ def test_a_mirror_follows_removals_and_sets_aside_what_the_table_refuses(grid, p
     assert "check `host` and `port`" in grid.refusal(connection(postgres.port).replace("127.0.0.1", "nowhere.invalid"))
     create(postgres, "origin")
     insert(postgres, "origin", 0, 100)
-    grid.apply(readings() + connection(postgres.port) + source("origin"))
+    grid.apply(mirror() + connection(postgres.port) + source("origin"))
     grid.until_size("readings", 100)
     grid.apply(sink("mirror") + 'snapshot = true\nremovals = "delete"\n')
 

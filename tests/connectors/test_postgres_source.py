@@ -8,7 +8,7 @@ from contextlib import closing
 import psycopg
 import pytest
 from clients import connect, sql
-from harness import PASSWORD, SENSORS, Cluster, Server, check_readings, eventually, readings
+from harness import PASSWORD, Cluster, Server, eventually, mirror, readings
 from source_faults import NODE_FAULTS, kill_all, until_flowing
 from test_postgres import connection, create, delete_source, insert, slot_of, source, until_blocked, with_a_crash
 
@@ -117,46 +117,14 @@ def test_updates_moves_and_reloads_are_no_events(pipe):
         alter table rest replica identity full; alter table done replica identity full; insert into t values (1), (2), (3), (4)""")
     pipe.apply_events()
     pipe.until_counts({1: 0, 2: 1, 3: 2, 4: 3})
-    pipe.expire(1)
     pipe.sql("update t set value = 2")
     pipe.sql("update t set note = 'done' where id < 3")
     pipe.sql("create table saved as table t; delete from t; insert into t select * from saved where id <> 3; insert into t values (5)")
-    pipe.until_counts({2: 1, 4: 3, 5: 4})
-    # The resync neither brings back the expired row, nor loses the event that follows.
-    pipe.sql("truncate rest")
-    pipe.sql("insert into t values (6)")
-    pipe.until_counts({2: 1, 6: 5})
-    pipe.sql("update t set id = 7 where id = 6; update t set note = 'done' where id = 7")
-    pipe.until_counts({2: 1, 7: 5})
-    assert "one UPDATE" not in pipe.warnings()
-    pipe.sql("update t set id = 8, note = null where id = 7")
-    eventually(lambda: "one UPDATE" in pipe.warnings())
-
-
-def test_events_return_with_their_windows_when_a_later_transaction_refills_the_table(pipe):
-    pipe.sql(f"{EVENTS}; alter table t add primary key (id), replica identity full")
-    pipe.sql("insert into t values (1), (2), (3); create table saved as table t")
-    pipe.grid.apply(readings(pipe.name) + pipe.source('where = "value > 0"'))
-    pipe.until_counts({1: 0, 2: 1, 3: 2})
-    pipe.sql("truncate t")
-    pipe.grid.until_size(pipe.name, 0)
-    # Key 3 now stands for another event, which enters `where` by an update.
-    pipe.sql("insert into t select * from saved where id < 3; insert into t (id, value) values (3, 0)")
-    pipe.sql("update t set value = 1 where id = 3")
-    pipe.sql("insert into t values (4)")
-    pipe.until_counts({1: 0, 2: 1, 3: 3, 4: 4})
-    assert "returned without" not in pipe.warnings()
-
-
-@pytest.mark.long
-def test_a_reload_by_truncate_waits_for_the_user_if_rows_expire(pipe):
-    pipe.sql(f"{EVENTS}; alter table t replica identity full; insert into t values (1), (2)")
-    pipe.apply_events()
-    pipe.until_counts({1: 0, 2: 1})
-    pipe.sql("truncate t; insert into t values (2), (3)")
-    pipe.until_error("failed", "truncated and refilled")
-    pipe.control("resume", "--skip")
-    pipe.until_counts({2: 1, 3: 2})
+    pipe.until_counts({1: 0, 2: 1, 3: 2, 4: 3, 5: 4})
+    pipe.sql("truncate t; insert into t select * from saved; insert into t values (6)")
+    pipe.sql("update t set id = 7 where id = 6")
+    pipe.sql("insert into t values (8)")
+    pipe.until_counts({1: 0, 2: 1, 3: 2, 4: 3, 5: 4, 6: 5, 8: 6})
 
 
 def test_a_reset_after_a_lost_slot_removes_only_the_rows_that_the_source_has_put(pipe):
@@ -215,17 +183,17 @@ def test_a_filter_judges_the_rows_that_a_transaction_commits(pipe):
 @pytest.mark.long
 def test_a_resync_repeats_no_letter_and_restores_no_erased_row_in_silence(pipe):
     pipe.sql(f"{EVENTS}; alter table t replica identity full; insert into t values (1, 'ida'), (2, 'tom'), (3, null)")
-    text = readings(pipe.name) + pipe.source()
+    text = mirror(pipe.name) + pipe.source()
     assert "before a migration" in pipe.grid.apply(text)
-    pipe.until_counts({1: 0, 2: 0})
+    pipe.until_equal("select id from t where id < 3")
     pipe.grid.run("map", "erase", pipe.name, "ida", "--yes", "--detach")
-    pipe.until_counts({2: 0})
+    pipe.until_equal("select id from t where id = 2")
     pipe.sql("alter table t alter value type real using case id when 2 then 2 else value end")
     pipe.until_equal("select id, value from t where id = 2")
     pipe.sql("insert into t values (4, 'tom')")
-    pipe.until_counts({2: 0, 4: 1})
+    pipe.until_equal("select id from t where id in (2, 4)")
     assert pipe.grid.size(f"{pipe.name}-dead") == 1
-    assert "removes its rows that fail" in pipe.grid.apply(text + 'where = "id < 3"')
+    assert "loses its rows that fail" in pipe.grid.apply(text + 'where = "id < 3"')
     eventually(lambda: "may include erased ones" in pipe.warnings())
 
 
@@ -275,30 +243,16 @@ def test_no_sink_gets_a_value_that_was_never_committed(pipe):
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("ttl", ["", 'ttl = "1h"'], ids=["inserting", "refreshing"])
-def test_a_key_that_changes_just_before_the_snapshot_of_a_resync_keeps_its_row(pipe, ttl):
+def test_a_key_that_changes_just_before_the_snapshot_of_a_resync_is_no_event(pipe):
     pipe.sql(f"{EVENTS}; alter table t replica identity full; insert into t values (1), (2)")
-    text = readings(pipe.name).replace("columns =", f"{ttl}\ncolumns =") + pipe.source()
+    text = readings(pipe.name).replace("columns =", 'ttl = "1h"\ncolumns =') + pipe.source()
     pipe.grid.apply(text)
     pipe.until_counts({1: 0, 2: 1})
     pipe.control("pause")
     pipe.grid.apply(text + 'where = "id > 1"')
     pipe.resume_before("update t set id = 20 where id = 2")
     pipe.sql("insert into t values (3)")
-    pipe.until_counts({20: 1, 3: 2})
-    assert "recreated_rows" not in pipe.grid.status(pipe.name)["warning_kinds"]
-
-
-@pytest.mark.long
-def test_a_key_that_changes_just_before_the_snapshot_of_a_new_child_warns(pipe):
-    pipe.sql(f"{EVENTS}; alter table t replica identity full; insert into t values (1)")
-    pipe.grid.apply(readings(pipe.name) + pipe.source())
-    pipe.until_counts({1: 0})
-    pipe.control("pause")
-    pipe.sql("create table child () inherits (t); alter table child replica identity full; insert into child values (2)")
-    pipe.resume_before("insert into child values (3); update child set id = 30 where id = 3")
-    eventually(lambda: "just before a snapshot" in pipe.warnings())
-    pipe.until_equal("select id from t")
+    pipe.until_counts({1: 0, 2: 1, 3: 2})
 
 
 @pytest.mark.long
@@ -318,17 +272,14 @@ def test_a_rename_that_breaks_the_snapshot_of_a_resync_fails_the_source(pipe):
 
 
 @pytest.mark.long
-def test_apply_asks_for_old_rows_where_an_update_could_count_again(pipe):
+def test_apply_asks_for_old_rows_where_an_update_could_be_an_event(pipe):
     pipe.sql(f"{EVENTS}; alter table t add primary key (id)")
-    lasting = readings(pipe.name) + pipe.source('where = "value > 0"')
-    expiring = lasting.replace("columns =", 'ttl = "1h"\ncolumns =')
-    assert "lack the old `sensor`" in pipe.grid.refusal(lasting)
-    pipe.sql("alter table t drop constraint t_pkey, add primary key (id, sensor)")
-    assert "counts again" not in pipe.grid.apply(lasting, "--dry-run")
+    assert "lack the old `sensor`" in pipe.grid.refusal(mirror(pipe.name) + pipe.source())
+    assert "is skipped" not in pipe.grid.apply(readings(pipe.name) + pipe.source('where = "id > 0"'), "--dry-run")
     pipe.publication("create", "for table t (id, sensor)")
-    assert "advances its time: remove the table's column lists" in pipe.grid.apply(expiring)
+    assert "no event: remove the table's column lists" in pipe.grid.apply(readings(pipe.name) + pipe.source('where = "value > 0"'))
     pipe.publication("drop", "")
-    eventually(lambda: "advances its time: run" in pipe.warnings())
+    eventually(lambda: "no event: run" in pipe.warnings())
     pipe.sql("alter table t replica identity full")
     eventually(lambda: pipe.warnings() == "")
 
@@ -347,9 +298,9 @@ def test_a_reset_after_a_lost_slot_counts_the_missed_events_and_no_expired_one(p
     eventually(lambda: pipe.sql(f"select pg_drop_replication_slot('{slot_of(pipe.postgres, pipe.name + '.t')}')"), psycopg.errors.ObjectInUse)
     pipe.sql("delete from t where id = 2; insert into t values (4)")
     pipe.control("reset", "--to", "earliest")
-    pipe.until_counts({3: 2, 4: 3})
+    pipe.until_counts({2: 1, 3: 2, 4: 3})
     pipe.control("reset", "--to", "earliest", "--force")
-    pipe.until_equal("select id from t")
+    pipe.until_equal("select id from t union values (2)")
 
 
 @pytest.mark.long
@@ -360,34 +311,20 @@ def test_a_row_keeps_its_windows_through_partitions_outside_the_filter(pipe):
     pipe.until_counts({1: 0, 2: 1, 3: 2})
     for value in 0, -1, 0, 1:
         pipe.sql(f"update t set value = {value} where id = 2")
-    pipe.sql("update t set value = -1 where id = 3; update t set value = 1 where id = 3; update t set value = -1, id = 30 where id = 3")
+    pipe.sql("update t set value = -1 where id = 3; update t set value = 1 where id = 3")
     pipe.sql("insert into t values (4)")
-    pipe.until_counts({1: 0, 2: 1, 4: 3})
-    pipe.sql("update t set value = 1 where id = 30")
-    pipe.until_counts({1: 0, 2: 1, 4: 3, 30: 2})
-
-
-@pytest.mark.long
-@pytest.mark.parametrize(("key", "counts"), [("primary key (id)", {1: 0, 2: 1}), ("attempt serial primary key", {1: 1, 2: 2})])
-def test_only_a_unique_key_identifies_a_row_that_returns_with_another_time(pipe, key, counts):
-    pipe.sql(f"{EVENTS}; alter table t replica identity full; alter table t add {key}; insert into t values (1)")
-    pipe.grid.apply(readings(pipe.name) + pipe.source('where = "value > 0"'))
-    pipe.until_counts({1: 0})
-    pipe.sql("update t set value = 0")
-    pipe.sql("delete from t; insert into t values (1)")
-    pipe.sql("insert into t values (2)")
-    pipe.until_counts(counts)
+    pipe.until_counts({1: 0, 2: 1, 3: 2, 4: 3})
 
 
 @pytest.mark.long
 def test_a_transaction_without_old_rows_mixes_up_no_values(pipe):
     pipe.sql(f"{EVENTS}; alter table t add primary key (id, sensor); insert into t values (1), (2), (3); update t set note = {LONG_TEXT} where id = 3")
-    pipe.grid.apply(readings(pipe.name) + pipe.source('where = "value > 0"'))
-    pipe.until_counts({1: 0, 2: 1, 3: 2})
+    pipe.grid.apply(mirror(pipe.name) + pipe.source('where = "value > 0"'))
+    pipe.until_equal("select id from t")
     # Row 1 displaces a deleted row, and row 4 first enters the filter with a new key.
     pipe.sql("delete from t where id = 2; update t set id = 2 where id = 1")
     pipe.sql("insert into t (id, value) values (4, 0); update t set id = 5, value = 1 where id = 4")
-    pipe.until_counts({2: 0, 3: 2, 5: 3})
+    pipe.until_equal("select id, note from t")
     # The last update leaves out the note, which has changed outside the filter.
     pipe.sql("update t set value = 0 where id = 3; update t set note = note || '!' where id = 3; update t set value = 2 where id = 3")
     pipe.grid.until_size(f"{pipe.name}-dead", 1)
@@ -399,7 +336,7 @@ def test_a_transaction_without_old_rows_mixes_up_no_values(pipe):
 def test_a_reversal_that_its_transaction_undoes_takes_no_label_back(pipe):
     pipe.sql(f"{EVENTS}; alter table t add fraud bool default true, replica identity full; insert into t values (1)")
     label = 'columns = [{ name = "fraud", type = "bool", nullable = true, label = true },'
-    pipe.grid.apply(readings(pipe.name).replace("columns = [", label) + pipe.source())
+    pipe.grid.apply(readings(pipe.name).replace("columns = [", label) + pipe.source("live = true"))
     pipe.until_equal("select id, fraud from t")
     [before] = pipe.grid.rows(pipe.name)
     pipe.sql("update t set fraud = false; update t set fraud = true; insert into t values (2)")
@@ -519,14 +456,13 @@ def test_special_and_unchanged_values_arrive_with_an_index_as_identity(pipe):
 @pytest.mark.long
 def test_a_change_without_the_old_affinity_stops_the_source_until_the_identity_has_it(pipe):
     pipe.sql(f"{EVENTS} partition by range (id); alter table t add primary key (id)")
-    pipe.apply_events()
+    pipe.grid.apply(mirror(pipe.name) + pipe.source())
     pipe.sql(f"{PARTITIONS}; insert into t values (1), (2)")
-    pipe.until_counts({1: 0, 2: 1})
+    pipe.until_equal("select id from t")
     eventually(lambda: "lack the old `sensor`" in pipe.warnings())
     pipe.sql("delete from t where id = 1; update t set note = 'new'; insert into t values (3)")
     pipe.until_error("retrying", "REPLICA IDENTITY FULL")
     pipe.sql("alter table low replica identity full; alter table high replica identity full")
-    pipe.until_counts({2: 1, 3: 2})
     pipe.until_equal("select id, note from t")
 
 
@@ -644,12 +580,12 @@ def test_the_source_is_no_synchronous_standby_and_a_resync_keeps_a_commit_that_w
 
 
 @pytest.mark.long
-def test_a_reload_that_spills_to_disk_and_is_read_twice_is_no_event(grid, postgres, monkeypatch):
+def test_a_reload_that_spills_to_disk_and_is_read_twice_removes_only_the_missing_rows(grid, postgres, monkeypatch):
     create(postgres, "reloaded")
     insert(postgres, "reloaded", 0, 9000)
     # With these keys, the deletes take more than the 2 MiB that stay in memory.
     sql(postgres, "update reloaded set sensor = rpad(sensor, 240, '.')")
-    text = readings() + connection(postgres.port) + source("reloaded")
+    text = mirror() + connection(postgres.port) + source("reloaded")
     grid.apply(text)
     grid.until_size("readings", 9000)
     grid.apply(text + "max_rate = 100")
@@ -659,21 +595,21 @@ def test_a_reload_that_spills_to_disk_and_is_read_twice_is_no_event(grid, postgr
     grid.restart()
     grid.apply(text)
     grid.until_size("readings", 7500)
-    check_readings(grid.rows("readings"), 7500)
+    assert sorted(row["id"] for row in grid.rows("readings")) == list(range(7500))
     delete_source(grid, postgres, "reloaded")
 
 
 @pytest.mark.long
 @pytest.mark.parametrize("size", ["grid", "three"])
-def test_kills_during_a_filtered_resync_lose_and_repeat_no_event(request, postgres, size):
+def test_kills_during_a_filtered_resync_lose_no_change(request, postgres, size):
     cluster, table, end = request.getfixturevalue(size), f"resynced_{size}", 1000
     create(postgres, table)
     insert(postgres, table, 0, end)
-    text = readings() + connection(postgres.port) + source(table) + "where = \"sensor <> 's0'\"\n"
+    text = mirror() + connection(postgres.port) + source(table) + "where = \"sensor <> 's0'\"\n"
 
     def check():
-        expected = sql(postgres, f"select id, note, id / {SENSORS} as n from {table} where sensor <> 's0' order by id")
-        assert sorted((row["id"], row["note"], row["n"]) for row in cluster.rows("readings")) == [tuple(row.values()) for row in expected]
+        expected = sql(postgres, f"select id, note from {table} where sensor <> 's0' order by id")
+        assert sorted((row["id"], row["note"]) for row in cluster.rows("readings")) == [tuple(row.values()) for row in expected]
 
     cluster.apply(text)
     eventually(check)

@@ -81,11 +81,11 @@ def test_a_kafka_letter_neither_overwrites_nor_brings_back_a_row(node, kafka):
     node.run("map", "remove", name, 4)
     mended = settings + '''columns.value = "val"\ncolumns.unit = "@headers.unit"\nwhere = "@key <> '6'"'''
     mend(node, name, 9, connector("source", name, "kafka", mended))
-    assert retry(node, name) == {"sent": 3, "filtered": 1, "failed": 1, "held": 4}
-    assert values(node, name, "value") == {1: 11, 2: 22, 5: 0, 8: 8} and values(node, name, "unit")[1] == "K"
-    assert [" ".join(errors(node, name)).count(text) for text in ("may be newer", "deleted", "hot")] == [2, 2, 1]
-    assert retry(node, name, "--force") == {"sent": 4, "failed": 1}
-    assert values(node, name, "value") == {1: 11, 2: 2, 3: 3, 4: 4, 5: 5, 8: 8}
+    assert retry(node, name) == {"filtered": 1, "failed": 1, "held": 7}
+    assert values(node, name, "value") == {2: 22, 5: 0}
+    assert [" ".join(errors(node, name)).count(text) for text in ("may be newer", "deleted", "hot")] == [2, 5, 1]
+    assert retry(node, name, "--force") == {"sent": 7, "failed": 1}
+    assert values(node, name, "value") == {1: 11, 2: 2, 3: 3, 4: 4, 5: 5, 8: 8} and values(node, name, "unit")[1] == "K"
 
 
 def test_avro_changes_keep_their_operations_and_their_order(node, kafka):
@@ -98,19 +98,18 @@ def test_avro_changes_keep_their_operations_and_their_order(node, kafka):
     source = connector("source", name, "kafka", 'envelope = "debezium"')
     node.apply(table(name, "id i64, value i64") + source)
     mend(node, name, 4, source + 'encoding = "avro"')
-    assert (retry(node, name), values(node, name, "value")) == ({"sent": 4}, {1: 3})
+    assert (retry(node, name, "--force"), values(node, name, "value")) == ({"sent": 4}, {1: 3})
 
 
-def test_an_insert_is_held_after_an_update_that_found_no_row(node):
+def test_the_letter_of_an_insert_is_an_event_and_that_of_an_update_needs_its_row(node):
     change = lambda op, row: {"op": op, "before": None, "after": row, "source": {"connector": "postgresql"}}
-    append(node, "skipped", [change("c", misspelt(0)), change("c", misspelt(1)), change("u", reading(0))])
+    append(node, "skipped", [change("c", misspelt(0)), change("u", misspelt(1))])
     source = connector("source", "skipped", "files", 'envelope = "debezium"')
     node.apply(readings("skipped").replace("columns =", 'ttl = "1d"\ncolumns =') + source)
-    eventually(lambda: node.status("skipped")["records"] == 1)
-    mend(node, "skipped", 2, source + 'columns.value = "coalesce(value, val)"')
+    mend(node, "skipped", 2, source + 'columns.value = "val"')
     assert "count twice" in node.command("connector", "retry", "skipped").stderr
-    node.run("connector", "resume", "skipped")
-    assert retry(node, "skipped") == {"sent": 1, "held": 1}
+    assert retry(node, "skipped", "--force") == {"sent": 1, "failed": 1}
+    assert values(node, "skipped", "n") == {0: 0} and "no event" in errors(node, "skipped")[0]
 
 
 def test_a_line_outlives_its_file_unless_it_is_cut_or_forged(node):

@@ -58,7 +58,7 @@ def test_other_events_under_one_key_warn_but_duplicates_do_not(node):
     node.apply(readings("collapsed") + connector("source", "collapsed", "files"))
     until_warnings(node, "collapsed", [], records=20)
     append(node, "collapsed", noted(range(20), id=0, sensor="s0"))
-    until_warnings(node, "collapsed", ["key_collapses"], records=40)
+    until_warnings(node, "collapsed", ["key_collapses", "fixed_column"], records=40)
 
 
 def test_tombstones_that_match_no_row_warn(node, kafka):
