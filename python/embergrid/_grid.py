@@ -524,7 +524,7 @@ class Grid:
 
         Returns:
             The numbers of letters that are removed (``sent``, ``filtered``) and that stay (``failed``, ``held``).
-            ``late`` counts the sent events that came after later ones, whose features lack them until a recompute.
+            ``late`` counts the sent events that came after later ones, which were served without them.
 
         Raises:
             NotFoundError: There is no such connector.

@@ -366,7 +366,8 @@ class Map:
 
         Args:
             recompute: Computes the windows of all rows again, and replaces the values that were served, without
-                confirmation. Lookups and scores stay. It needs `read` too, and is refused where rows may have expired.
+                confirmation. Lookups and scores stay. It needs `read` too. It is a correction: rows then count events
+                and labels that came after them.
 
         Raises:
             ConflictError: The job failed, or was cancelled or paused.

@@ -94,8 +94,7 @@ class LateRowsError(Error):
         super().__init__(
             f"{len(late):,} of {len(scores):,} rows were too late to get rolling features, and are stored with nulls "
             f"for them, the first at position {late[0]:,}",
-            "`backfill(recompute=True)` gives them features, as does a new map with the older rows loaded first; "
-            "`allow_late=True` accepts such rows",
+            "load older rows before newer ones, into a new map; `allow_late=True` accepts such rows",
         )
         self.late = late
         self.scores = scores

@@ -184,7 +184,7 @@ def test_a_load_must_say_what_old_rows_are_and_when_labels_became_known(grid, na
     stored = export(payments)
     assert stored.loc[0, "is_chargeback_at"] == START + 1.5 * DAY
     assert list(stored["frauds"]) == [0, 0, 1, 1]
-    with pytest.warns(UserWarning, match="--recompute"):
+    with pytest.warns(UserWarning, match="served or replayed"):
         payments.update_all([{"id": 1, "is_chargeback": True, "is_chargeback_at": START + 2.5 * DAY}])
 
 
@@ -221,7 +221,7 @@ def test_only_a_recompute_replaces_served_windows(grid, address, name):
         async with await embergrid.connect_async(address, timeout=120) as other:
             payments = await other.map(name)
             await payments.put(2, payment(10, card=2))
-            with pytest.warns(UserWarning, match="--recompute"):
+            with pytest.warns(UserWarning, match="served or replayed"):
                 await payments.put_all([{"id": 1, **payment(20)}], history=True)
             served = await payments.get(2, affinity=2)
             await payments.backfill(recompute=True)

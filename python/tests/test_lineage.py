@@ -75,5 +75,5 @@ def test_a_null_score_says_why(payments, name):
     with pytest.warns(UserWarning, match=f"position 1: {reason}"):
         assert list(payments.put_all(frame)) == ["risk"]
     stored = payments.query().to_pandas().sort_values("id", ascending=False)
-    for result in (stored, payments.put_all(stored.drop(columns=["risk", "n", "__created"]), lineage=True)):
+    for result in (stored, payments.put_all(stored.drop(columns=["risk", "n", "__created", "__admitted_us"]), lineage=True)):
         assert result.iloc[:, -2:].fillna("").to_numpy().tolist() == [[f"{name}@1", ""], ["", reason]]

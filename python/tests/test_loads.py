@@ -28,7 +28,7 @@ def run(grid, *words, without=()):
 
 
 def export(grid, name):
-    return sorted(run(grid, "export", name, without={"__version", "__created"}), key=str)
+    return sorted(run(grid, "export", name, without={"__version", "__created", "__admitted_us", "__labels_admitted_us"}), key=str)
 
 
 def load(target, file, step):

@@ -384,6 +384,10 @@ mutants! {
     ReplaySortsLabelsByKey,
     /// Rule 67: a replay leaves out the entities that do not fit into its first pass.
     ReplayEndsAfterOnePass,
+    /// Rule 67: a replay goes by event time, so a row counts the events and labels that became known after it.
+    ReplaysByEventTime,
+    /// Rule 67: a replay gives a row the value of a window that reaches back to an expired row.
+    ReplayIgnoresHorizon,
     /// Rule 67: a replay that is no recompute fills in missed windows.
     ReplayFillsMissed,
     /// Rule 91: the journal of a rebuild lacks the events from other partitions.

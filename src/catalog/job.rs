@@ -11,7 +11,7 @@ pub use embergrid_api::report::job::JobState;
 use embergrid_base::types::{
     BindingId, CatalogVersion, Error, JobId, Key, MapId, PartitionId, SchemaId, Timestamp,
 };
-use embergrid_definitions::erasure::Subjects;
+use embergrid_definitions::{erasure::Subjects, rolling::Horizons};
 
 /// A request to start a job.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -106,6 +106,9 @@ pub struct Job {
     pub result: Option<String>,
     /// The job's [changed rows](JobPart::changed_rows).
     pub changed_rows: Vec<ChangedRow>,
+    /// The horizons that the partitions have reported after their seeds.
+    #[serde(default)]
+    pub(super) horizons: Horizons,
     /// Rises when its partitions start over: for its next stage, to replay rows that were loaded meanwhile, or to repeat work
     /// that a partition has lost.
     pub round: u32,
@@ -298,6 +301,8 @@ pub struct JobPart {
     pub result: Option<String>,
     /// The part of a backtest's result that names rows. An erasure removes it.
     pub changed_rows: Vec<ChangedRow>,
+    /// After a seed: the latest event times among the rows that it could not send, because they had expired.
+    pub horizons: Horizons,
 }
 
 impl JobPart {
@@ -313,6 +318,7 @@ impl JobPart {
             failure: None,
             result: None,
             changed_rows: Vec::new(),
+            horizons: Horizons::default(),
         }
     }
 

@@ -163,7 +163,7 @@ impl Map {
         Update::parse(text, &self.scope().with_now(Some(now)))
     }
 
-    /// Whether its settings may have removed rows, whose events a recompute would miss.
+    /// Whether its settings may have removed rows.
     pub fn may_have_lost_rows(&self) -> bool {
         self.had_expiry || self.expiry != Expiry::default() || self.when_full == WhenFull::Evict
     }

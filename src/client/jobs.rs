@@ -52,11 +52,11 @@ impl Map {
     }
 
     /// Starts a backfill that also replaces the windows of all rows, served ones included, with those of a replay of the map's
-    /// rows in time order. Lookups, scores and live window states stay.
+    /// rows in the order of their event times. Lookups, scores, live window states, and values whose windows reach back to an
+    /// expired row stay.
     ///
     /// # Errors
-    /// `invalid` if the map has no windows; `conflict` if `ttl`, `max_idle` or eviction may have removed rows. The job fails before
-    /// it replaces anything if a row has an expiry of its own.
+    /// `invalid` if the map has no windows.
     pub async fn start_recompute(&self) -> Result<Job> {
         self.request_backfill(true).await
     }

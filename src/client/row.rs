@@ -8,7 +8,7 @@ use serde::de::DeserializeOwned;
 use super::score::{Binding, Unscored};
 use crate::wire::v1;
 use embergrid_base::{
-    row::{self, Builder, CREATED, Column, RowRef, Scalar, Schema, Writer},
+    row::{self, ADMITTED, Builder, CREATED, Column, LABELS_ADMITTED, RowRef, Scalar, Schema, Writer},
     types::{Error, Result, RowVersion},
 };
 
@@ -97,12 +97,13 @@ impl Row {
     }
 
     /// Drops the derived columns other than `features`, whose nulls would look like values that were read. A column with a value
-    /// stays: a revived feature changes no schema, so the caller's list may lack it.
+    /// stays: a revived feature changes no schema, so the caller's list may lack it. The hidden columns of every event stay too, so
+    /// that the row of a map without context needs no copy.
     pub(super) fn retain_features(self, features: &[String]) -> Result<Row> {
         let is_kept = |column: &Column, value: &Scalar<'_>| {
             !column.is_derived
                 || !value.is_null()
-                || column.name == CREATED
+                || [CREATED, ADMITTED, LABELS_ADMITTED].contains(&column.name.as_str())
                 || features.contains(&column.name)
         };
         let whole = self.columns()?;

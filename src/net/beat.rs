@@ -1,13 +1,23 @@
 //! Timer coalescing: the periodic tasks of a process share one beat, and so their wake-ups and packets.
 
-use std::{sync::LazyLock, time::Duration};
+use std::{
+    sync::LazyLock,
+    time::{Duration, SystemTime, UNIX_EPOCH},
+};
 
 use tokio::time::{Instant, Interval, MissedTickBehavior, interval_at};
 
 /// The time between two beats.
 pub const BEAT: Duration = Duration::from_millis(50);
 
-static FIRST_BEAT: LazyLock<Instant> = LazyLock::new(Instant::now);
+/// It falls on a whole millisecond of the wall clock. A node's monotonic clock starts on a beat, so the two clocks begin each
+/// millisecond together, and nodes agree on the microseconds of cluster time as closely as their wall clocks do.
+#[expect(clippy::disallowed_methods, reason = "the node's clock starts on a beat")]
+static FIRST_BEAT: LazyLock<Instant> = LazyLock::new(|| {
+    let now = Instant::now();
+    let wall = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+    now - Duration::from_nanos(u64::from(wall.subsec_nanos() % 1_000_000))
+});
 
 /// The time since the last beat.
 pub fn since_beat() -> Duration {

@@ -1,6 +1,6 @@
 //! Precedence constraints between writes (protocol rule 58).
 
-use std::num::NonZeroU64;
+use std::num::{NonZeroI64, NonZeroU64};
 
 use serde::{Deserialize, Serialize};
 
@@ -13,4 +13,7 @@ pub struct Precedence {
     pub after: Option<NonZeroU64>,
     /// The token by which the next write names this one.
     pub token: Option<NonZeroU64>,
+    /// For a row of a batch: the cluster time at which the batch was sent, in microseconds, plus the row's index. The partitions
+    /// admit the rows in any order, so a new event takes this as its admission time (protocol rule 67).
+    pub batch_time_us: Option<NonZeroI64>,
 }

@@ -21,6 +21,19 @@ pub struct Now {
     pub wall: Timestamp,
 }
 
+impl Now {
+    /// Cluster time in microseconds since the Unix epoch; none while it is unknown.
+    ///
+    /// Cluster time is the monotonic clock plus whole milliseconds, so that clock has the last three digits.
+    #[inline]
+    pub fn cluster_us(self) -> Option<i64> {
+        if self.wall == Timestamp::UNKNOWN {
+            return None;
+        }
+        Some(self.wall.as_micros().saturating_add_unsigned(self.mono_us % 1_000))
+    }
+}
+
 /// Milliseconds since the Unix epoch.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 // The name tells the serializer of rows that this number has a unit.
@@ -39,6 +52,12 @@ impl Timestamp {
     /// Whether it lies in the years 1 to 9999.
     pub fn is_in_range(self) -> bool {
         (Timestamp::EARLIEST..=Timestamp::LATEST).contains(&self)
+    }
+
+    /// The microseconds since the Unix epoch.
+    #[inline]
+    pub fn as_micros(self) -> i64 {
+        self.0.saturating_mul(1_000)
     }
 
     /// This time, or an error if it is unknown.

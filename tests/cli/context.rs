@@ -287,7 +287,7 @@ fn history_and_labels_before_replayed_rows_give_a_warning() {
     let older = load("1,a,2024-01-01T00:00:00Z,4");
     assert!(
         older.json()["warnings"].to_string().contains("served or replayed")
-            && older.stderr.contains("--recompute"),
+            && older.stderr.contains("--no-replay"),
         "{older:?}"
     );
 
@@ -298,7 +298,7 @@ fn history_and_labels_before_replayed_rows_give_a_warning() {
     let past = label("1,a,true,2024-01-02T12:00:00Z");
     assert!(
         past.json()["warnings"].to_string().contains("served or replayed")
-            && past.stderr.contains("--recompute"),
+            && !past.stderr.contains("--recompute"),
         "{past:?}"
     );
 

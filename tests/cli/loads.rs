@@ -82,7 +82,9 @@ impl Step {
 fn export(node: &Node, map: &str) -> Vec<Value> {
     let mut rows = node.run(&["map", "export", map]).lines();
     for row in &mut rows {
-        row.as_object_mut().unwrap().retain(|name, _| !["__version", "__created"].contains(&&**name));
+        row.as_object_mut().unwrap().retain(|name, _| {
+            !["__version", "__created", "__admitted_us", "__labels_admitted_us"].contains(&&**name)
+        });
     }
     rows.sort_by_key(Value::to_string);
     rows

@@ -261,7 +261,7 @@ def test_the_letters_of_several_splits_go_by_time_and_late_ones_name_the_repair(
     assert retry(node, "spread") == {"sent": count, "failed": 1}
     check_readings(node.rows("spread"), count)
     node.apply(source + 'columns.value = "other"')
-    assert "--recompute" in node.run("connector", "retry", "spread")
+    assert "came after later events" in node.run("connector", "retry", "spread")
 
 
 @pytest.mark.long

@@ -164,6 +164,9 @@ fn plans_for(mutant: Mutant) -> fn(u64) -> Plan {
     if mutant == Mutant::JobDecidesAgain {
         return processors;
     }
+    if mutant == Mutant::ReplayIgnoresHorizon {
+        return rolling;
+    }
     let breaks = |rule| mutant.rule().starts_with(&format!("Rule {rule}:"));
     if breaks(95) {
         return |_| Plan { erasures: true, ..Plan::full() };

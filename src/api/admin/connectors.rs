@@ -74,7 +74,7 @@ pub struct RetryConnector {
 pub struct Retried {
     /// Letters that were delivered, now or before. They are removed.
     pub sent: u64,
-    /// The sent letters that came after later events of their entity, whose stored features lack them until a recompute.
+    /// The sent letters that came after later events of their entity, which were served without them.
     pub late: u64,
     /// Letters that the connector's present spec leaves out. They are removed.
     pub filtered: u64,

@@ -34,8 +34,7 @@ pub struct StartScoring {
 pub struct StartBackfill {
     /// The map's name.
     pub map: String,
-    /// Replaces the windows of all rows, served ones included. It takes the grant `read`, and is refused if rows may have
-    /// expired.
+    /// Replaces the windows of all rows, served ones included. It takes the grant `read`.
     #[serde(default)]
     pub recompute: bool,
     /// Fails if the name has passed to another map than this one.

@@ -5,7 +5,7 @@
 
 use std::{
     collections::{BTreeSet, HashMap, HashSet},
-    num::NonZeroU64,
+    num::{NonZeroI64, NonZeroU64},
     vec,
 };
 
@@ -26,6 +26,13 @@ pub struct Attempt {
     pub row: usize,
     /// To be sent with it.
     pub precedence: Precedence,
+}
+
+/// Gives the rows of a batch one admission time, in which they keep their order. `now_us` is cluster time.
+pub fn date_batch(batch: &mut [Attempt], now_us: i64) {
+    for (attempt, time_us) in batch.iter_mut().zip(now_us..) {
+        attempt.precedence.batch_time_us = NonZeroI64::new(time_us);
+    }
 }
 
 /// A bulk write in progress, one part of its rows at a time. `T` is the result of a row.

@@ -18,7 +18,7 @@ mod turns;
 
 use std::{collections::BTreeSet, time::Duration};
 
-pub use bulk::Attempt;
+pub use bulk::{Attempt, date_batch};
 pub use pace::{BATCH_BYTES, BATCH_ROWS};
 pub use past_events::PastEventsCheck;
 pub use plan::{LoadMode, LoadOptions, LoadPlan, LoadTarget};
@@ -33,7 +33,7 @@ use bulk::{BulkWrite, Sequencer};
 use pace::Pace;
 
 const UNORDERED_WARNING: &str = "some rows were written out of order, as in a failover or under overload: their windows of other \
-    entities may lack earlier rows of this load; a recompute repairs the stored values";
+    entities may lack earlier rows of this load";
 
 /// The origin of a load's rows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

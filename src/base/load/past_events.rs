@@ -106,21 +106,21 @@ impl PastEvents {
     /// gets none.
     pub(super) fn warning(&self, map: &str, found: Result<bool>) -> Option<String> {
         let (earliest, _) = self.earliest.as_ref()?;
-        let repair =
-            format!("`embergrid job backfill {map} --recompute` repairs them, a plain backfill does not");
+        let advice = "load all history and its labels before the replay: `--no-replay` postpones that";
         match found {
             Ok(false) => None,
             Ok(true) if !self.has_new_history => Some(format!(
-                "labels are dated back to {earliest}, and rows that were served or replayed since then have not counted those that are new; \
-                 to count them there, run `embergrid job backfill {map} --recompute`"
+                "labels are dated back to {earliest}; rows that were served or replayed since then do not count the new ones, \
+                 because the grid did not know them yet"
             )),
             Ok(true) => Some(format!(
-                "rows from {earliest} on are served or replayed, or a replay is under way, so their windows may lack the events just written; {repair}"
+                "rows of `{map}` from {earliest} on are served or replayed, or a replay is under way, so their windows may lack the \
+                 events just written; {advice}"
             )),
             Err(error) if error.class == Class::Denied => None,
             Err(error) => Some(format!(
-                "failed to check for replayed or served rows from {earliest} on: {}; their windows may lack the events just \
-                 written; {repair}",
+                "failed to check for replayed or served rows of `{map}` from {earliest} on: {}; their windows may lack the events \
+                 just written; {advice}",
                 error.message
             )),
         }

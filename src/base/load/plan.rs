@@ -150,6 +150,11 @@ impl LoadPlan {
         self.order.as_ref()
     }
 
+    /// Whether the rows are events that become known now. Those of history state when they did.
+    pub fn needs_batch_times(&self) -> bool {
+        self.order.is_some() && self.mode != LoadMode::History
+    }
+
     /// Whether the rows are events that read their windows as they are written.
     pub fn has_live_events(&self) -> bool {
         self.order.is_some() && !self.needs_replay

@@ -11,7 +11,7 @@ const FALLBACKS: &str = "got the fallback decision: a rule failed, or read a mis
 const EXISTED: &str =
     "existed: a stored event keeps its features, scores and decisions, and is not counted again";
 const LEFT_OUT: &str = "rows that were stored after one that was left out lack it in their rolling features, also once \
-                        it is loaded; for exact features, load it and run `job backfill --recompute`";
+                        it is loaded";
 
 /// The report of a load. `read` is the sum of `acknowledged`, `absent`, `ambiguous`, `skipped`, `failed` and `unsent`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]

@@ -1,11 +1,11 @@
 //! The checked definition of labels, context and computed columns: what the grid adds to a row beside its rolling features.
 
-use std::fmt;
+use std::{collections::BTreeMap, fmt};
 
 use serde::{Deserialize, Serialize};
 
 use super::{
-    Kind, LABELS_SENT, Schema,
+    Kind, LABELS_ADMITTED, LABELS_SENT, Schema,
     label::time_columns,
     rolling_file::{Feature, Rolling},
 };
@@ -40,6 +40,10 @@ pub struct Enrichment {
     pub computed: Vec<Computed>,
     /// Window features that were added after this schema await their backfill, and are null in new rows. Set by the catalog.
     pub ready: SchemaId,
+    /// For each window feature that was added after rows had expired, by name: the latest event time among those rows. The
+    /// feature is missing while its window reaches back to that time. Set by the catalog.
+    #[serde(default)]
+    pub horizons: BTreeMap<String, Timestamp>,
 }
 
 /// One read of another partition.
@@ -104,6 +108,7 @@ impl Default for Enrichment {
             sections: Vec::new(),
             computed: Vec::new(),
             ready: SchemaId::default(),
+            horizons: BTreeMap::new(),
         }
     }
 }
@@ -173,7 +178,9 @@ impl Enrichment {
     pub fn check_not_label(&self, schema: &Schema, at: usize) -> Result<()> {
         let name = &schema.columns()[at].name;
         let what = match self.label_of(schema, name) {
-            None if name == LABELS_SENT => "a record of the row's labels".to_owned(),
+            None if name == LABELS_SENT || name == LABELS_ADMITTED => {
+                "a record of the row's labels".to_owned()
+            }
             None => return Ok(()),
             Some(label) if label == name => "a label".to_owned(),
             Some(label) => format!("the time of the label `{label}`"),

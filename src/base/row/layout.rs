@@ -91,7 +91,7 @@ impl Slot {
     }
 
     /// Its bit in the null bitmap.
-    pub(super) fn rank(self) -> usize {
+    pub fn rank(self) -> usize {
         usize::from(self.rank)
     }
 

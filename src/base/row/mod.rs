@@ -76,6 +76,10 @@ pub use shallow::{Depth, Shallow};
 
 /// The column of a map with rolling features that holds the version of a row's first write.
 pub const CREATED: &str = "__created";
+/// The column of a map with rolling features that holds the cluster time at which a row was admitted, in microseconds.
+pub const ADMITTED: &str = "__admitted_us";
+/// The column of such a map that holds those times for the changes of a row's `bool` labels, as JSON.
+pub const LABELS_ADMITTED: &str = "__labels_admitted_us";
 /// The column of a map with context that holds the [status](enrichment::ContextStatus) of a row's context.
 pub const CONTEXT: &str = "__context";
 /// The column of a map with context that tells a backfill which sections a row has been counted in, and which it has read.

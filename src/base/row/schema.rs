@@ -3,8 +3,8 @@
 use serde::{Deserialize, Serialize};
 
 use super::{
-    BACKFILL, CONTEXT, CORRECTED, CREATED, Column, Kind, LABELS_SENT, MAX_COLUMNS, MAX_NAME_BYTES,
-    MAX_ROW_BYTES, ORIGIN_PREFIX,
+    ADMITTED, BACKFILL, CONTEXT, CORRECTED, CREATED, Column, Kind, LABELS_ADMITTED, LABELS_SENT, MAX_COLUMNS,
+    MAX_NAME_BYTES, MAX_ROW_BYTES, ORIGIN_PREFIX,
     layout::{Layout, Slot, SlotSet},
 };
 use crate::types::{Error, Result, SchemaId, nearest, shown_name};
@@ -310,7 +310,9 @@ fn validate(column: &Column) -> Result<()> {
         )));
     }
     let is_reserved = (name.starts_with("__") || name == "this")
-        && !(column.is_derived && [CREATED, CONTEXT, BACKFILL, CORRECTED, LABELS_SENT].contains(&name));
+        && !(column.is_derived
+            && [ADMITTED, LABELS_ADMITTED, CREATED, CONTEXT, BACKFILL, CORRECTED, LABELS_SENT]
+                .contains(&name));
     // Schema files refuse more characters. What was stored before they did is read all the same.
     if name.trim() != name || name.contains(char::is_control) || is_reserved {
         return Err(Error::invalid(format!("`{}` cannot name a column", shown_name(name))).hint(

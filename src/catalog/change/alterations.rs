@@ -173,16 +173,17 @@ fn added(before: &Map, after: &Map) -> Option<String> {
     let window_ms = features().map(|feature| feature.window_ms).max()?;
     let (names, window) = (names(features().map(|feature| &feature.name))?, duration::format(window_ms));
     let lifetimes = [before.expiry.ttl_ms, before.expiry.max_idle_ms].into_iter().flatten();
-    let gap = match lifetimes.min().is_some_and(|ms| ms.cast_signed() < window_ms) {
-        true => {
-            format!("rows expire ({}) sooner than a window of {window} ends, so events are", before.expiry)
-        }
-        false => "events whose rows were removed or have expired are".to_owned(),
+    let gap = if lifetimes.min().is_some_and(|ms| ms.cast_signed() < window_ms) {
+        format!(
+            "rows expire ({}) sooner than a window of {window} ends, so values may be missing in all stored rows, and in new \
+             ones for up to {window} from now",
+            before.expiry
+        )
+    } else {
+        "a value is missing if its window reaches back to an expired row, and does not count removed rows"
+            .to_owned()
     };
-    Some(format!(
-        "added {names}: a job computes the values from the rows that the map still has; {gap} missing from them \
-         for up to {window} from now"
-    ))
+    Some(format!("added {names}: a job computes the values from the rows that the map still has; {gap}"))
 }
 
 /// None if the setting is as it was.

@@ -31,6 +31,7 @@ pub(super) fn evolve(present: &Enrichment, asked: &Enrichment, next: SchemaId) -
         sections: sections(present, asked, next)?,
         computed: computed(&present.computed, &asked.computed, next)?,
         ready: present.ready,
+        horizons: present.horizons.clone(),
     })
 }
 

@@ -12,7 +12,7 @@ use crate::{
     MAX_CONDITION_BYTES, MAX_JOBS, MAX_RUNNING_JOBS, Map, NewJob, RowUpdate,
 };
 use embergrid_base::types::{BindingId, Error, JobId, MapId, Result, unversioned};
-use embergrid_definitions::expr::is_same_sql;
+use embergrid_definitions::{expr::is_same_sql, rolling::Horizons};
 
 pub(crate) fn start(catalog: &mut Catalog, mut new: NewJob) -> Change {
     let map = catalog.map(&new.map)?.clone();
@@ -104,6 +104,7 @@ fn add(catalog: &mut Catalog, new: NewJob, stages: &[JobStage], binding: Option<
         is_redacted: false,
         result: None,
         changed_rows: Vec::new(),
+        horizons: Horizons::default(),
         round: 0,
         generations: jobs::sum_of_generations(catalog),
         finished: BTreeSet::new(),
@@ -180,8 +181,8 @@ fn makes_update(job: &Job, update: &RowUpdate, condition: &str) -> bool {
 
 /// An unfinished backfill of the map is the answer if it does all that is asked for, and is taken over otherwise.
 fn start_backfill(catalog: &mut Catalog, map: &Map, asked: &[String], confirms: bool, new: NewJob) -> Change {
-    if confirms {
-        check_recompute(map)?;
+    if confirms && map.rolling.is_none() {
+        return Err(Error::invalid(format!("the map `{}` has no windows to recompute", map.name)));
     }
     let earlier = active(catalog).find(|job| job.map == map.id && job.is_backfill()).cloned();
     let (begun, recompute) = match earlier.as_ref().map(|job| &job.task) {
@@ -243,20 +244,6 @@ fn start_rebuild(catalog: &mut Catalog, map: &Map, ids: &[MapId], new: NewJob) -
     let stages =
         Vec::from_iter(context.into_iter().chain(ids.contains(&map.id).then_some(JobStage::RebuildRolling)));
     add(catalog, new, &stages, None)
-}
-
-fn check_recompute(map: &Map) -> Result<()> {
-    if map.rolling.is_none() {
-        return Err(Error::invalid(format!("the map `{}` has no windows to recompute", map.name)));
-    }
-    if map.may_have_lost_rows() {
-        return Err(Error::conflict(format!(
-            "cannot recompute the windows of `{}`: `ttl`, `max_idle` or eviction may have removed rows that they count",
-            map.name
-        ))
-        .hint("load the complete history into a new map"));
-    }
-    Ok(())
 }
 
 /// Answers with a backfill that is under way. A replay that has begun starts over, because rows may have been loaded since.

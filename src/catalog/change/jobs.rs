@@ -4,9 +4,10 @@ use std::sync::Arc;
 
 use super::Change;
 use crate::{
-    Catalog, Job, JobChange, JobPart, JobStage, JobState, JobTally, JobTask, Map, Response, RowUpdate, UserId,
+    Catalog, Job, JobChange, JobPart, JobStage, JobState, JobTally, JobTask, Response, RowUpdate, UserId,
 };
 use embergrid_base::types::{Error, JobId, MapId, Result, SchemaId, Timestamp};
+use embergrid_definitions::rolling::Horizons;
 
 /// Restarts the jobs whose finished work a new generation of a partition may have undone. An update has lost its positions with the
 /// rows, so none is updated twice (protocol rule 83). A rebuild may have read rows that are gone (rule 91), and erased rows may be back (rule 95).
@@ -155,6 +156,7 @@ fn progress(catalog: &mut Catalog, id: JobId, round: u32, parts: &[JobPart], at:
             job.tally += part.tally;
             job.result = job.result.take().or_else(|| part.result.clone());
             job.changed_rows.extend_from_slice(&part.changed_rows);
+            job.horizons.merge(&part.horizons);
             // A row error that made a partition fail replaces any earlier one, so that the job shows its cause.
             job.refusal.take_if(|_| part.failure.is_some() && part.refusal.is_some());
             job.refusal = job.refusal.take().or_else(|| part.refusal.as_deref().map(JobPart::truncated));
@@ -170,7 +172,11 @@ fn progress(catalog: &mut Catalog, id: JobId, round: u32, parts: &[JobPart], at:
         return Ok((Response::Job { id, state }, super::erasures::end_stage(catalog, id, stage, tally)?));
     }
     let has_update_ended = job.is_update() && state.is_over();
-    Ok((Response::Job { id, state }, has_update_ended || (is_seeded && make_ready(catalog, map, level))))
+    let horizons = job.horizons.clone();
+    Ok((
+        Response::Job { id, state },
+        has_update_ended || (is_seeded && make_ready(catalog, map, level, &horizons)),
+    ))
 }
 
 /// Begins the next stage of a job, or ends the job.
@@ -194,11 +200,27 @@ fn end_stage(job: &mut Job, at: Timestamp) {
     }
 }
 
-/// Lets new rows read the features of sections up to `level`. Returns whether the map has changed.
-fn make_ready(catalog: &mut Catalog, map: MapId, level: SchemaId) -> bool {
-    let is_behind = |map: &&mut Arc<Map>| !map.enrichment.sections.is_empty() && map.enrichment.ready < level;
-    let Some(map) = catalog.stored.maps.get_mut(&map).filter(is_behind) else { return false };
-    Arc::make_mut(map).enrichment.ready = level;
+/// Lets new rows read the features of sections up to `level`, as far as their windows do not reach back to the `horizons` of
+/// their seed. Returns whether the map has changed.
+fn make_ready(catalog: &mut Catalog, id: MapId, level: SchemaId, horizons: &Horizons) -> bool {
+    let Some(map) = catalog.stored.maps.get_mut(&id) else { return false };
+    let Some(schema) = map.schema().cloned() else { return false };
+    if map.enrichment.sections.is_empty() || map.enrichment.ready >= level {
+        return false;
+    }
+
+    let enrichment = &mut Arc::make_mut(map).enrichment;
+    for (section, number) in enrichment.sections.iter().zip(0..) {
+        let Some(windows) = section.windows() else { continue };
+        let Some(horizon) = horizons.get(id.section(number)) else { continue };
+        for feature in windows.active() {
+            let added = feature.level(&schema);
+            if added > Some(enrichment.ready) && added <= Some(level) {
+                enrichment.horizons.insert(feature.name.clone(), horizon);
+            }
+        }
+    }
+    enrichment.ready = level;
     true
 }
 

@@ -174,8 +174,6 @@ fn replace(catalog: &mut Catalog, before: &Map, mut map: Map) {
             && matches!(&job.task, JobTask::Backfill { features, recompute: false } if features.iter().all(is_retired))
     };
     jobs::fail(catalog, is_void, "its features were retired");
-    let recomputes = |job: &Job| job.map == map.id && job.recomputes();
-    jobs::fail(catalog, |job| recomputes(job) && map.may_have_lost_rows(), "the map's rows now expire");
     let had_expiry = before.had_expiry || before.expiry != Expiry::default();
     catalog.stored.maps.insert(map.id, Arc::new(Map { had_expiry, ..map }));
 }

@@ -80,8 +80,7 @@ pub(super) fn retried(name: &str, retried: &Retried) -> String {
     )];
     if retried.late > 0 {
         lines.push(format!(
-            "{} came after later events, whose stored features lack them: unless rows expire, \
-             `embergrid job backfill MAP --recompute` repairs those",
+            "{} came after later events, which were served without them",
             count(retried.late)
         ));
     }

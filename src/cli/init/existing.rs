@@ -12,8 +12,8 @@ use crate::command_env::{CommandEnv, read_text};
 use embergrid_api::resource::{binding::BindingSpec, map::MapSpec, model::OutputStatus};
 use embergrid_base::{
     row::{
-        BACKFILL, CONTEXT, CORRECTED, CREATED, Column, Kind, Schema, enrichment::Section,
-        label::time_columns, schema_file::MapFile,
+        ADMITTED, BACKFILL, CONTEXT, CORRECTED, CREATED, Column, Kind, LABELS_ADMITTED, Schema,
+        enrichment::Section, label::time_columns, schema_file::MapFile,
     },
     types::{Error, Result, SchemaId, is_same_class},
 };
@@ -190,7 +190,7 @@ impl Existing {
         let mut features = map.rolling.iter().flat_map(|rolling| &rolling.features);
         map.schema.as_ref().is_some_and(|schema| schema.column(name).is_some())
             || features.any(|feature| feature.name == name)
-            || (map.rolling.is_some() && name == CREATED)
+            || (map.rolling.is_some() && [CREATED, ADMITTED, LABELS_ADMITTED].contains(&name))
             || (map.is_event_map() && name == CORRECTED)
             || map.enrichment.sections.iter().any(|section| adds_column(section, name))
             || map.enrichment.computed.iter().any(|computed| computed.name == name)

@@ -28,8 +28,8 @@ use embergrid_client::{Cause, Row, Rows, Unscored};
 ///
 /// Each row has its key, its columns, `__affinity`, `__version`, and `__model.BINDING` for each binding. In CSV an empty cell is
 /// null and `""` an empty string. Rows are unordered, lack their expiry, and are not a point-in-time snapshot. A map with rolling
-/// features is sorted by `__created`, in memory, so that loading the file from stdin, which is not sorted again, gives the
-/// same features. Rows with null scores are counted by binding and cause, on stderr and in the JSON result.
+/// features is sorted by `__created`, in memory, and has the admission times of its rows and labels, so that loading the file
+/// as history gives the same features. Rows with null scores are counted by binding and cause, on stderr and in the JSON result.
 #[derive(Debug, Args)]
 #[command(
     after_help = "Example:\n  embergrid map export screening screening.csv --where \"malignant > :risk\" --param risk=0.9"

@@ -91,8 +91,9 @@ fn every_rolling_feature_of_the_schema_is_checked() {
     let sent = card.1.columns().map(|(name, _)| name);
     for column in schema.columns() {
         let name = &*column.name;
-        let is_feature =
-            !sent.contains(&name) && !column.is_score && !["is_fraud", "__created"].contains(&name);
+        let is_feature = !sent.contains(&name)
+            && !column.is_score
+            && !["is_fraud", "__created", "__admitted_us", "__labels_admitted_us"].contains(&name);
         assert_eq!(allows(&card, name, Scalar::I64(-1)), !is_feature, "{name}");
     }
 }

@@ -7,6 +7,7 @@ use tokio::sync::oneshot;
 
 use super::{
     Packed,
+    clock::ClusterClock,
     queue::{Entry, Queue, Step},
     repacker::Repacker,
 };
@@ -18,7 +19,7 @@ use crate::{
 use embergrid_base::{
     load::{
         Attempt, BATCH_BYTES, BATCH_ROWS, Fault, Load, LoadInput, LoadMode, LoadPlan, LoadReport,
-        PastEventsCheck, Receipt, RowOutcome,
+        PastEventsCheck, Receipt, RowOutcome, date_batch,
     },
     row::{Found, Patch, RowRef, with_affinity},
     types::{Class, Error, Key, Result, Turn},
@@ -252,7 +253,14 @@ impl Loader {
     /// Sends batches until each row has its answer.
     async fn write(&mut self, part: &mut [Entry]) -> Vec<Result<Put>> {
         self.load.queue(part.iter().map(|entry| (&entry.key, entry.verb.row())));
+        let mut clock = None;
         while let Some((mut batch, turns)) = self.next_batch(part).await {
+            if clock.is_none() {
+                clock = self.read_clock(&batch, part).await;
+            }
+            if let Some(clock) = &clock {
+                date_batch(&mut batch, clock.now_us());
+            }
             for (at, attempt) in batch.iter().enumerate() {
                 if let Verb::Put(put) = &mut part[attempt.row].verb {
                     let turns = turns.get(at).map_or(&[][..], Vec::as_slice);
@@ -285,6 +293,15 @@ impl Loader {
             }
         }
         self.load.take_answers()
+    }
+
+    /// Reads cluster time, if the rows of a batch need it. A single row takes the time of its partition.
+    async fn read_clock(&self, batch: &[Attempt], part: &[Entry]) -> Option<ClusterClock> {
+        let [first, _, ..] = batch else { return None };
+        if !self.load.plan().needs_batch_times() || self.has_outage {
+            return None;
+        }
+        ClusterClock::read(&self.map, self.load.key(first), part[first.row].verb.row()).await
     }
 
     /// Whether the next batch is ordered. In an outage it is not, because each of these short batches would wait for the timeout.

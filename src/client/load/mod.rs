@@ -1,5 +1,6 @@
 //! Many rows in one call: batches, loads and updates.
 
+mod clock;
 mod loader;
 mod queue;
 mod repacker;

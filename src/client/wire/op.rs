@@ -1,6 +1,6 @@
 //! One operation of a frame, decoded without copying.
 
-use std::num::NonZeroU64;
+use std::num::{NonZeroI64, NonZeroU64};
 
 use embergrid_base::{
     row::{Patch, enrichment::MAX_SECTIONS},
@@ -155,13 +155,22 @@ impl Verb {
 impl v1::PutOp {
     /// Its ordering constraint relative to other puts.
     pub fn precedence(&self) -> Precedence {
-        Precedence { after: NonZeroU64::new(self.after), token: NonZeroU64::new(self.token) }
+        Precedence {
+            after: NonZeroU64::new(self.after),
+            token: NonZeroU64::new(self.token),
+            batch_time_us: NonZeroI64::new(self.batch_time_us),
+        }
     }
 
     /// The same put with this ordering constraint.
     #[must_use]
-    pub fn with_precedence(self, Precedence { after, token }: Precedence) -> Self {
-        v1::PutOp { after: after.map_or(0, u64::from), token: token.map_or(0, u64::from), ..self }
+    pub fn with_precedence(self, Precedence { after, token, batch_time_us }: Precedence) -> Self {
+        v1::PutOp {
+            after: after.map_or(0, u64::from),
+            token: token.map_or(0, u64::from),
+            batch_time_us: batch_time_us.map_or(0, i64::from),
+            ..self
+        }
     }
 
     /// The row's turns in its batch, one for each window state: a second would be neither taken nor skipped.
@@ -311,6 +320,7 @@ mod tests {
                     ttl_ms,
                     after: ttl_ms,
                     token: expected_version,
+                    batch_time_us: ttl_ms.cast_signed(),
                     redact: want_old,
                     turns: vec![v1::Turn::default(); want_old.into()]
                 }))

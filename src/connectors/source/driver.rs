@@ -206,6 +206,7 @@ impl Driver {
     fn next_round(&self, now_us: u64) -> BTreeMap<Option<NodeId>, Batches> {
         let (primaries, mut state) = (self.grid.primaries(), self.state.lock());
         let (mut round, mut records, mut bytes) = (BTreeMap::<_, Batches>::new(), 0, 0);
+        state.reader.set_time(self.grid.now());
         while records < SourceReader::ROUND_RECORDS
             && bytes < SourceReader::ROUND_BYTES
             && let Some((partition, batch)) = state.reader.next_batch(now_us)

@@ -8,6 +8,7 @@ use super::{Host, erase, rebuild::rebuild, replay::replay, score::score, seed::s
 use crate::{
     catalog::{Job, JobPart, JobStage},
     partition::{Amendment, Barrier, JobWork, MapView, Mark, Rebase, View, WorkReply},
+    rolling::Horizons,
     store::{Reader, Record, TableReader},
 };
 
@@ -78,6 +79,14 @@ impl Pass {
             *mark = target.barrier(Barrier::Finished(*mark)).await?;
         }
         Ok(targets)
+    }
+
+    /// The horizons of the map's windows by the rows of one partition. Ask after reading the rows: any that are gone have raised them by then.
+    pub(super) async fn horizons(&self, partition: PartitionId) -> Result<Horizons> {
+        match self.retry(|| self.host.barrier(partition, self.job.map, Barrier::Horizons)).await? {
+            WorkReply::Horizons(horizons) => Ok(horizons),
+            other => Err(other.unexpected()),
+        }
     }
 
     /// Cluster time, once the node knows it.

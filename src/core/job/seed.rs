@@ -26,15 +26,12 @@ pub(super) async fn seed(target: &Target<'_>) -> Result<JobPart> {
         target.submit(JobWork::Activate).await?;
     }
     pass.await_writes(&open).await?;
-    let rows = target.rows()?;
-    if job.recomputes() && rows.iter().any(|row| row.expires_at().is_some()) {
-        let failure = "some rows have an expiry, so others may be gone that the windows count; no window was recomputed";
-        return Ok(JobPart { failure: Some(failure.to_owned()), ..JobPart::new(target.partition) });
-    }
-    let seeded = send_events(target, rows, job.added_columns()).await?;
+    let seeded = send_events(target, target.rows()?, job.added_columns()).await?;
+    let horizons = pass.horizons(target.partition).await?;
     target.barrier(Barrier::Delivered(target.barrier(Barrier::Committed).await?)).await?;
     // Both have counted the same rows.
-    Ok(own.filter(|own| own.tally.refused > seeded.tally.refused).unwrap_or(seeded))
+    let part = own.filter(|own| own.tally.refused > seeded.tally.refused).unwrap_or(seeded);
+    Ok(JobPart { horizons, ..part })
 }
 
 /// Amends the rows that need it, oldest event first. `added` names the columns that the job backfills.

@@ -20,6 +20,7 @@ use crate::{
         Barrier, Input, JobWork, MapView, Mark, View, WorkReply,
         tests::bench::{Bench, card},
     },
+    rolling::Horizons,
     store::{Reader, Record},
 };
 
@@ -37,6 +38,8 @@ pub(crate) struct Log {
     errors: Vec<Error>,
     /// The rows of every other partition.
     pub(crate) remote_rows: Vec<Record>,
+    /// The horizons of every partition.
+    pub(crate) horizons: Horizons,
     pub(crate) submitted: Vec<JobWork>,
     pub(crate) pulls: usize,
     pub(crate) lookups: usize,
@@ -89,6 +92,7 @@ impl Host for Recorder {
 
     fn submit(&self, _: PartitionId, _: Arc<MapView>, work: JobWork) -> Pending<'_, WorkReply> {
         let reply = match work {
+            JobWork::Barrier(Barrier::Horizons) => WorkReply::Horizons(self.log().horizons.clone()),
             JobWork::Barrier(_) => WorkReply::Reached(Mark::default()),
             _ => WorkReply::Amended { locked: 0, obsolete: 0 },
         };

@@ -184,6 +184,8 @@ pub enum WorkReply {
     Source(BatchReply),
     /// To a barrier.
     Reached(Mark),
+    /// To the barrier that asks for them: the latest event times among the rows that have expired in the partition.
+    Horizons(crate::rolling::Horizons),
     /// To amendments. All are stored, except for those that it counts.
     Amended {
         /// A write holds the key: the job may try again.

@@ -233,7 +233,15 @@ impl Writer {
     }
 
     fn change(&mut self, map: MapId, change: impl FnOnce(&Table)) {
-        let Some(table) = self.tables.get(&map) else { return };
+        let table = match self.tables.get(&map) {
+            Some(table) => table,
+            // A map without rolling features gets its table of marks with its first mark.
+            None if map == map.marks() && self.has(map.owner()) => {
+                self.create(&[map], false);
+                &self.tables[&map]
+            }
+            None => return,
+        };
         let before = table.bytes();
         change(table);
         self.bytes = self.bytes.wrapping_add(table.bytes()).wrapping_sub(before);

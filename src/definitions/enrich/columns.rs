@@ -2,7 +2,7 @@
 
 use embergrid_base::{
     row::{
-        BACKFILL, CONTEXT, CORRECTED, Column, Kind, LABELS_SENT, Schema,
+        BACKFILL, CONTEXT, CORRECTED, Column, Kind, LABELS_ADMITTED, LABELS_SENT, Schema,
         enrichment::{Computed, Enrichment, Lookup, Section},
         rolling_file::{Feature, Rolling},
     },
@@ -53,6 +53,11 @@ pub fn with_columns(
     }
     if enrichment.windows().any(|windows| windows.on.is_some()) {
         columns.push(Column::derived(LABELS_SENT, Kind::Bytes));
+    }
+    // Windows over a label may be added later, and will need to know when each change of it became known.
+    let is_bool = |label: &String| schema.named(label).is_some_and(|column| column.kind == Kind::Bool);
+    if rolling.is_some() && enrichment.labels.iter().any(is_bool) {
+        columns.push(Column::derived(LABELS_ADMITTED, Kind::Str));
     }
     columns.extend(traced(schema, rolling, enrichment).map(origin_column));
     let (schema, failure) = with_computed(extended(schema, columns)?, key, &computed)?;

@@ -143,6 +143,7 @@ impl Compiler<'_> {
             id: self.map.id.section(number),
             entity,
             computed: self.computed.needed_for(self.schema, plan.inputs()),
+            horizons: plan.series_horizons(&self.map.enrichment.horizons),
             plan,
             on,
         });

@@ -15,7 +15,7 @@ use embergrid_base::{
     types::{Key, Result, SchemaId, Timestamp},
 };
 
-use super::{Enricher, Rewrite, Section, SectionEvent, Windows};
+use super::{Enricher, Rewrite, Section, SectionEvent, Windows, admissions::Admissions};
 use crate::{
     expr::{Source, StepBudget},
     rolling::{Event, LabelChange, RowId},
@@ -218,14 +218,18 @@ impl Enricher {
         failed: &mut dyn FnMut(BoolLabel, Timestamp, usize),
     ) -> Result<Vec<Interval>> {
         let schema = &*self.schema;
+        let admissions = Admissions::of(row)?;
         let mut intervals = Vec::new();
 
         for (section, windows, label) in self.labelled(row) {
             // A label that is older than `[rolling]` was never checked, and a row must not count its own label.
             let (changes, created) = (label.stored(row)?, windows.plan.stated_time(row));
-            for (from, until) in changes.intervals().filter(|(from, _)| *from > created) {
+            let admitted = admissions.times(row, label, &changes).into_iter().step_by(2);
+            for ((from, until), known_us) in
+                changes.intervals().zip(admitted).filter(|((from, _), _)| *from > created)
+            {
                 let mut editor = Editor::new(schema, row.bytes())?;
-                self.labels.rewind(row, from, &mut editor)?;
+                self.labels.rewind(row, from, (&admissions, known_us), &mut editor)?;
                 // A write finds its events before it computes its columns, and counts their errors then.
                 let then = windows.computed.apply(schema, key.payload(), &editor.finish()?, drop)?;
                 let then = Source::row(RowRef::trusted(schema, &then)?, key.payload(), steps);

@@ -8,7 +8,10 @@ use embergrid_base::{
     types::{Result, Timestamp},
 };
 
-use super::rewrite::{Report, Rewrite};
+use super::{
+    admissions::Admissions,
+    rewrite::{Report, Rewrite},
+};
 
 /// A label column.
 #[derive(Clone, Copy, Debug)]
@@ -43,14 +46,25 @@ impl Labels {
         self.iter().filter_map(|label| label.dated)
     }
 
-    /// Point-in-time view of a row: each `bool` label in `editor` says whether it was true at `at`, and has no later time. So a
-    /// replay reads what the live event has read, whatever became known since.
-    pub(super) fn rewind(&self, row: RowRef<'_>, at: Timestamp, editor: &mut Editor<'_>) -> Result<()> {
-        self.bools().try_for_each(|label| {
-            let changes = label.stored(row)?.upto(at);
+    /// Point-in-time view of a row: each `bool` label in `editor` says whether it was true at `at`, as far as that was known at
+    /// `known_us`, and has no later time. So a replay reads what the live event has read, whatever became known since.
+    pub(super) fn rewind(
+        &self,
+        row: RowRef<'_>,
+        at: Timestamp,
+        (admissions, known_us): (&Admissions, i64),
+        editor: &mut Editor<'_>,
+    ) -> Result<()> {
+        for label in self.bools() {
+            let mut changes = label.stored(row)?.upto(at);
+            let known =
+                admissions.times(row, label, &changes).partition_point(|time_us| *time_us <= known_us);
+            changes.0.truncate(known);
+
             editor.set(label.value, Scalar::Bool(changes.is_true()))?;
-            set_times(editor, label, &changes)
-        })
+            set_times(editor, label, &changes)?;
+        }
+        Ok(())
     }
 
     /// Settles the labels of the written row in `editor`: keeps those that a put omits, dates their changes, and ignores outdated

@@ -48,6 +48,8 @@ pub struct Windows {
     pub on: Option<BoolLabel>,
     /// The computed columns that its events read.
     pub(super) computed: ComputedColumns,
+    /// The series that were added after rows had expired, each with the latest event time among those rows.
+    pub(super) horizons: Vec<(usize, Timestamp)>,
 }
 
 /// A lookup in another map.
@@ -85,6 +87,22 @@ impl Section {
             SectionKind::Windows(windows) => Some(windows),
             SectionKind::Lookup(_) => None,
         }
+    }
+
+    /// The columns that are missing in a live read at the time `at`, because their backfill lacked rows that their windows count.
+    #[inline]
+    pub fn incomplete_columns(&self, at: Timestamp) -> impl Iterator<Item = usize> + '_ {
+        self.windows().into_iter().flat_map(move |Windows { plan, horizons, .. }| {
+            horizons
+                .iter()
+                .flat_map(move |&(series, horizon)| plan.incomplete_columns(series..series + 1, at, horizon))
+        })
+    }
+
+    /// Whether it has such columns at any time.
+    #[inline]
+    pub fn has_horizons(&self) -> bool {
+        self.windows().is_some_and(|windows| !windows.horizons.is_empty())
     }
 
     /// The type of its entity or lookup key; none if that is always null.

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use embergrid_base::{
     row::{
-        CREATED, Column, Kind, Schema,
+        ADMITTED, CREATED, Column, Kind, Schema,
         rolling_file::{Aggregate, Arguments, DEFAULT_KEEP, Feature, Rolling},
     },
     types::{Error, KeyKind, Result, SchemaId, cold_sort_by_key},
@@ -19,7 +19,7 @@ use super::{
 };
 use crate::expr::{Expr, Predicate, Scope};
 
-/// The schema of a file with the columns that the grid fills: one for each feature, and [`CREATED`].
+/// The schema of a file with the columns that the grid fills: one for each feature, [`CREATED`] and [`ADMITTED`].
 ///
 /// # Errors
 /// `invalid` if an expression is wrong, reads a column that clients do not write, or has a type that its aggregate does not take.
@@ -29,7 +29,7 @@ pub fn with_features(schema: &Schema, key: Option<KeyKind>, rolling: &Rolling) -
     for feature in &rolling.features {
         columns.push(feature_column(feature, schema, key)?);
     }
-    columns.push(Column::derived(CREATED, Kind::I64));
+    columns.extend([Column::derived(CREATED, Kind::I64), Column::derived(ADMITTED, Kind::I64)]);
     columns.extend_from_slice(scores);
     Schema::new(schema.id(), columns)
 }
@@ -229,6 +229,7 @@ impl Plan {
             series,
             time: schema.require(&rolling.time)?,
             created: schema.require(CREATED)?,
+            admitted: schema.require(ADMITTED)?,
             future: rolling.future,
             entities: Vec::new(),
         })

@@ -52,6 +52,14 @@ impl<'a> Features<'a> {
         self.assembled.push((column, value));
     }
 
+    /// Takes out the values of some columns, which are missing then.
+    pub fn remove(&mut self, columns: impl Iterator<Item = usize>) {
+        for column in columns {
+            self.scalars.retain(|(at, _)| *at != column);
+            self.assembled.retain(|(at, _)| *at != column);
+        }
+    }
+
     /// The columns that have a value, null included, in no particular order.
     pub fn iter(&self) -> impl Iterator<Item = (usize, Scalar<'_>)> {
         let scalars: &[(usize, Scalar<'_>)] = &self.scalars;

@@ -37,6 +37,8 @@ pub struct Plan {
     pub time: usize,
     /// The column that holds the seq of the row's first write.
     pub created: usize,
+    /// The column of the time at which the row was admitted.
+    pub admitted: usize,
     pub(super) series: Vec<SeriesPlan>,
     /// The columns of the active features, and then those of retired ones, each followed by that of its origin.
     pub(crate) columns: Vec<usize>,
@@ -104,6 +106,12 @@ impl Plan {
     /// The time that a row states.
     pub fn stated_time(&self, row: RowRef<'_>) -> Timestamp {
         Timestamp(row.i64(self.time).unwrap_or(i64::MIN))
+    }
+
+    /// The cluster time at which a stored row was admitted, in microseconds. A row that is older than `[rolling]` counts as known
+    /// from its event time on, like history.
+    pub fn admitted_us(&self, row: RowRef<'_>) -> i64 {
+        row.i64(self.admitted).unwrap_or_else(|| self.stated_time(row).as_micros())
     }
 
     /// The time that a packed row states; none if it is null, or the plan's schema cannot read the row.

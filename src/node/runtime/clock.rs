@@ -38,7 +38,13 @@ impl Clock {
     /// rule 55).
     pub fn now(&self) -> Now {
         let wall = clock_gettime(ClockId::Realtime);
-        Now { mono_us: self.mono_us(), wall: Timestamp(wall.tv_sec * 1_000 + wall.tv_nsec / 1_000_000) }
+        let mono_us = self.mono_us();
+
+        // Cluster time follows the difference between the clocks in whole milliseconds. If each clock were rounded on its own,
+        // that difference would flip between two values, and cluster time would step back and forth.
+        let wall_us = wall.tv_sec * 1_000_000 + wall.tv_nsec / 1_000;
+        let offset_ms = (wall_us.saturating_sub_unsigned(mono_us) + 500).div_euclid(1_000);
+        Now { mono_us, wall: Timestamp(offset_ms.saturating_add_unsigned(mono_us / 1_000)) }
     }
 }
 

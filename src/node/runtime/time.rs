@@ -78,6 +78,11 @@ impl Grid {
         self.inner.shared.now().wall
     }
 
+    /// The monotonic clock and cluster time, read together.
+    pub fn now(&self) -> Now {
+        self.inner.shared.now()
+    }
+
     /// The time for records and displays: cluster time, or the wall clock while that is unknown.
     pub fn time_of_day(&self) -> Timestamp {
         self.cluster_time().known().unwrap_or_else(|_| self.inner.shared.clock.now().wall)

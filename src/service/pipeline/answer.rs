@@ -1,7 +1,7 @@
 //! The pipeline's answers, and the sink that converts them to a protocol's format.
 
 use super::{abridged::abridged, encoding, written::ReplyEncoder};
-use embergrid_base::types::{CallError, Error, Result, WindowKey};
+use embergrid_base::types::{CallError, Error, Now, Result, WindowKey};
 use embergrid_client::wire::{
     Element, Packed, TAG,
     v1::{self, reply},
@@ -18,8 +18,8 @@ pub(crate) enum Answer<'a> {
     Read { found: Result<Option<Record>>, map: &'a MapView, only_version: bool },
     /// The result of a write on this node.
     Written { outcome: Result<Outcome>, map: &'a MapView, has_row: bool },
-    /// The window states that a row would read or count in.
-    Located(Vec<WindowKey>),
+    /// The window states that a row would read or count in, and the time at this node.
+    Located(Vec<WindowKey>, Now),
     /// Another node's reply, as it was received, and this node's newest view.
     Forwarded(Element<'a>, &'a View),
     /// The operation was refused, and not executed.
@@ -84,9 +84,10 @@ impl AnswerSink for EncodedReplies {
             Answer::Written { outcome: Err(error), .. } | Answer::Refused(error) => {
                 reply::Answer::Error(error.into())
             }
-            Answer::Located(windows) => {
-                reply::Answer::Located(v1::Located { windows: windows.into_iter().map(Into::into).collect() })
-            }
+            Answer::Located(windows, now) => reply::Answer::Located(v1::Located {
+                windows: windows.into_iter().map(Into::into).collect(),
+                cluster_time_us: now.cluster_us().unwrap_or(0),
+            }),
             Answer::Unanswered(error) => reply::Answer::Error(Error::from(error).into()),
         };
         self.ready.push(&v1::Reply { tag, answer: Some(answer) });

@@ -20,7 +20,7 @@ use crate::{
     throttle::Permit,
 };
 use embergrid_base::{
-    load::{Attempt, Load, assign_turns},
+    load::{Attempt, Load, assign_turns, date_batch},
     types::{CallError, Class, Error, Key, PartitionId, Result, SessionId, Turn},
 };
 use embergrid_client::wire::v1::op::Verb;
@@ -99,7 +99,13 @@ impl Bulk {
     ) -> Vec<Result<Done>> {
         // The partitions whose last row has failed. Their rows get no turns, for which each window would wait in vain.
         let (grid, mut down) = (self.service.grid.clone(), HashSet::<PartitionId>::new());
-        while let Some(batch) = load.next_batch(self.max_writes()) {
+        while let Some(mut batch) = load.next_batch(self.max_writes()) {
+            if load.plan().needs_batch_times()
+                && let Some(now_us) = grid.now().cluster_us()
+            {
+                date_batch(&mut batch, now_us);
+            }
+
             let is_ordered = batch.len() > 1 && load.plan().has_live_events();
             let is_up = |attempt: &Attempt| !down.contains(&grid.partition_of(load.key(attempt)));
             let windows = Vec::from_iter(batch.iter().map(|attempt| match is_ordered && is_up(attempt) {

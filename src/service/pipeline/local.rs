@@ -128,7 +128,7 @@ impl LocalExecutor {
             Ok(Checked::Read { map, key, only_version }) => {
                 self.reads.push_back(Read { tag, partition, map, key, only_version, since_us });
             }
-            Ok(Checked::Located(windows)) => answers.push(tag, Answer::Located(windows)),
+            Ok(Checked::Located(windows)) => answers.push(tag, Answer::Located(windows, env.grid.now())),
             Ok(Checked::Write { map, request }) => {
                 let stored = self.stored_bytes(partition, &request);
                 let _copies = match self.reserve_copies(&request.op, stored) {

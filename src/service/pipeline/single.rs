@@ -212,7 +212,7 @@ impl AnswerSink for SingleAnswer<'_> {
                 Ok(v1::Reply { answer: Some(answer), .. }) => self.decode(answer, view),
                 _ => Err(self.unanswered(unexpected())),
             },
-            Answer::Located(_) => Err(Failure::Final(unexpected())),
+            Answer::Located(..) => Err(Failure::Final(unexpected())),
             Answer::Refused(error) => Err(Failure::Final(error)),
             Answer::Unanswered(CallError::NotDone(error)) => Err(Failure::Transient(error)),
             Answer::Unanswered(CallError::Unknown(error)) => Err(self.unanswered(error)),

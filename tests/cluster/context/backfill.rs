@@ -1,12 +1,12 @@
-//! Static lookups in a replay, and recomputes of maps that may have lost rows.
+//! Replays: static lookups, the order of knowledge, and expired rows.
 
 use std::time::Duration;
 
-use embergrid_client::{Class, LoadMode, LoadOptions, report::job::JobState};
+use embergrid_client::{LoadMode, LoadOptions, PutOptions, Timestamp};
 use serde_json::json;
 
-use super::{CARDS, Payments, edited, finish, numbers, old_payments, start, status};
-use crate::{jobs_failover::over, node};
+use super::{CARDS, PAYMENTS, Payments, edited, finish, key, numbers, start, status};
+use crate::{node, nodes::soon, payments::number};
 
 /// Appended to the schema: makes its last lookup static, and adds one that is not.
 const STATIC_LOOKUP: &str = r#"static = true
@@ -56,29 +56,69 @@ async fn a_replay_fills_only_static_lookups() {
     }
 }
 
+/// The served features, and their copies in [`with_copies`].
+const SERVED: [&str; 3] = ["n", "seen_1d", "frauds"];
+const COPIES: [&str; 3] = ["n_again", "seen_again", "frauds_again"];
+
+/// The schema of payments with a copy of one feature of each kind of window.
+fn with_copies() -> String {
+    let mut schema = PAYMENTS.to_owned();
+    for name in ["n", "seen", "frauds"] {
+        let served = format!(r#"{{ name = "{name}","#);
+        schema = schema.replacen(&served, &format!(r#"{{ name = "{name}_again", agg = "count", over = "1d" }}, {served}"#), 1);
+    }
+    schema
+}
+
 #[tokio::test(flavor = "multi_thread")]
-async fn a_recompute_replaces_nothing_if_rows_may_have_expired() {
+async fn added_copies_equal_what_one_writer_was_served() {
+    let (_cluster, client, payments) = start().await;
+    // Single puts of one event time, in no order of their keys; then a late one, a batch, and a label that is dated back.
+    for id in [35, 5, 70, 0, 40, 105] {
+        let mut row = payments.row(id);
+        row["time"] = json!(payments.time(100).to_string());
+        payments.map.put(id, &row).await.unwrap();
+    }
+    payments.pay([10]).await;
+    payments.pay_at_once(110..170).await;
+    payments.label(10, payments.time(20)).await.unwrap();
+    payments.pay_at_once(170..200).await;
+    payments.pay([15, 25]).await;
+
+    client.create_map("payments", Some(&with_copies())).await.unwrap();
+    finish(&client, payments.map.start_backfill().await.unwrap().job).await;
+    for row in payments.rows().await {
+        assert_eq!(numbers(&row, COPIES), numbers(&row, SERVED), "{row:?}");
+    }
+    assert_eq!([number(&payments.get(165).await, "frauds"), number(&payments.get(170).await, "frauds")], [Some(0), Some(1)]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn values_that_would_need_an_expired_row_are_missing_and_a_recompute_keeps_the_served_ones() {
+    const NEXT_DAY: i64 = 86_415;
     let node = node::start().await;
     let client = node.client().await;
-    let payments = old_payments(&node, &client).await;
-    // In reverse order each payment counts no other, which a recompute would correct.
-    payments.pay((1..20).rev()).await;
-    let expiring = embergrid_client::PutOptions { ttl: Some(Duration::from_secs(86_400)), condition: None };
+    let two_days_ago = Timestamp(node.time_of_day().0 - 2 * 86_400_000);
+    let payments = Payments::create(&client, "payments", two_days_ago).await;
+    let expiring = PutOptions { ttl: Some(Duration::from_millis(1)), condition: None };
     payments.map.set_with(0, &payments.row(0), expiring).await.unwrap();
+    soon(async {
+        while payments.map.get_raw(key(0)).await.unwrap().is_some() {
+            tokio::task::yield_now().await;
+        }
+    })
+    .await;
+    // These have the card and the merchant of the expired row.
+    payments.pay([35]).await;
 
-    let job = over(&client, client.map("payments").await.unwrap().start_recompute().await.unwrap().job).await;
-    assert!(
-        job.state == JobState::Failed && job.reason.as_deref().unwrap().contains("some rows have an expiry"),
-        "{job:?}"
-    );
-    for id in 0..20 {
-        let row = payments.get(id).await;
-        assert_eq!((status(&row), numbers(&row, ["n", "seen_1d"])), ("served", [Some(0); 2]), "{id}");
-    }
+    client.create_map("payments", Some(&with_copies())).await.unwrap();
+    finish(&client, payments.map.start_backfill().await.unwrap().job).await;
+    payments.pay([70, NEXT_DAY]).await;
+    finish(&client, payments.map.start_recompute().await.unwrap().job).await;
 
-    let idle = edited("payments", "idle").replacen("columns = [", "max_idle = \"90d\"\ncolumns = [", 1);
-    client.create_map("idle", Some(&idle)).await.unwrap();
-    let refusal = client.map("idle").await.unwrap().start_recompute().await.unwrap_err();
-    assert!(refusal.class == Class::Conflict && refusal.message.contains("max_idle"), "{refusal}");
+    let columns = ["n", "seen_1d", "n_again", "seen_again"];
+    assert_eq!(numbers(&payments.get(35).await, columns), [Some(1), Some(1), None, None]);
+    assert_eq!(numbers(&payments.get(70).await, columns), [Some(2), Some(2), None, None]);
+    assert_eq!(numbers(&payments.get(NEXT_DAY).await, columns), [Some(2); 4]);
     node.stop().await;
 }

@@ -391,10 +391,6 @@ async fn only_a_recompute_replaces_windows_that_were_served() {
     payments.check_rows(70).await;
     payments.check_window_states(70).await;
     assert_eq!(number(&payments.get(0).await, "customer"), Some(0), "lookups stay");
-
-    client.create_map("payments", Some(&edited("columns = [", "ttl = \"90d\"\ncolumns = ["))).await.unwrap();
-    let refusal = client.map("payments").await.unwrap().start_recompute().await.unwrap_err();
-    assert!(refusal.message.contains("ttl"), "{refusal}");
 }
 
 /// The specs of all resources, by kind and name.

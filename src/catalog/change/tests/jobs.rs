@@ -33,6 +33,7 @@ fn part(partition: u16, done: u64, refused: u64, passed: u64) -> JobPart {
         failure: None,
         result: None,
         changed_rows: Default::default(),
+        horizons: Default::default(),
     }
 }
 

@@ -14,7 +14,7 @@ use self::rounds::Rounds;
 use crate::partition::{BatchReply, RecordOp, SourceBatch, SourceRecord, SplitRange, is_refusal};
 use embergrid_base::{
     mutant::Mutant,
-    types::{Backoff, Error, Key, Offset, PartitionId, Result, SplitId},
+    types::{Backoff, Error, Key, Now, Offset, PartitionId, Result, SplitId},
 };
 
 /// The most records of a batch, and the bytes at which it is full. A primary admits all of them in one step.
@@ -302,6 +302,13 @@ impl<P: Payload> SourceReader<P> {
         for at in 0..self.lanes.len() {
             self.lanes[at].is_lagging = true;
             self.schedule(PartitionId(at as u16));
+        }
+    }
+
+    /// Tells the reader cluster time, from which its records get their admission times. Call it before taking the batches that are due.
+    pub fn set_time(&mut self, now: Now) {
+        if let Some(now_us) = now.cluster_us() {
+            self.rounds.date_new_records(&mut self.lanes, self.pushed, now_us);
         }
     }
 

@@ -2,8 +2,11 @@
 //!
 //! A *round* has the oldest records of all lanes, and takes turns like the batch of a client. The next one begins when all of its
 //! batches are answered.
+//!
+//! The partitions admit the records in any order, so the reader gives them their admission times, by which a backfill repeats its
+//! order (rule 67). It does so also without rounds, because windows of other entities may be added later.
 
-use std::{cmp::Reverse, collections::BinaryHeap};
+use std::{cmp::Reverse, collections::BinaryHeap, num::NonZeroI64};
 
 use embergrid_base::{load::assign_turns, types::WindowKey};
 
@@ -37,11 +40,32 @@ pub(super) struct Rounds {
     id: u64,
     /// All records with lower numbers have been selected for a round.
     end: u64,
+    /// The next admission time: cluster time in microseconds, or later if that was given already.
+    time_us: i64,
+    /// All records with lower numbers have an admission time.
+    dated: u64,
 }
 
 impl Rounds {
     pub(super) fn new(seed: u64) -> Self {
-        Rounds { are_needed: false, id: seed, end: 0 }
+        Rounds { are_needed: false, id: seed, end: 0, time_us: 0, dated: 0 }
+    }
+
+    /// Advances to cluster time, and dates the records that were queued since the last call. `pushed` is the next number.
+    pub(super) fn date_new_records<P>(&mut self, lanes: &mut [Lane<P>], pushed: u64, now_us: i64) {
+        self.time_us = self.time_us.max(now_us);
+        if self.dated == pushed {
+            return;
+        }
+
+        for lane in lanes {
+            for queued in lane.queue.iter_mut().rev().take_while(|queued| queued.number >= self.dated) {
+                let time_us = self.time_us.saturating_add_unsigned(queued.number - self.dated);
+                queued.record.batch_time_us = NonZeroI64::new(time_us);
+            }
+        }
+        self.time_us = self.time_us.saturating_add_unsigned(pushed - self.dated);
+        self.dated = pushed;
     }
 
     /// The number of records that a lane may send. A stalled one takes no part in rounds, so that the others go on.
@@ -62,7 +86,11 @@ impl Rounds {
         self.id = self.id.wrapping_add(1);
         let turns = assign_turns(self.id, &windows);
         for ((at, index), turns) in round.into_iter().zip(turns) {
-            lanes[at].queue[index].record.turns = turns;
+            let record = &mut lanes[at].queue[index].record;
+            record.turns = turns;
+            // The record may have waited for many rounds, and reads its windows only now.
+            record.batch_time_us = NonZeroI64::new(self.time_us);
+            self.time_us += 1;
             lanes[at].released = index + 1;
         }
         true

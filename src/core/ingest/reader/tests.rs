@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::partition::RecordCounts;
-use embergrid_base::types::WindowKey;
+use embergrid_base::types::{Timestamp, WindowKey};
 
 const SPLIT: SplitId = SplitId(1);
 const SECOND: u64 = 1_000_000;
@@ -169,4 +169,27 @@ fn new_records_wait_for_a_failing_partition_until_it_is_stalled() {
     }
     fail(&mut reader);
     assert_eq!(ranks(&mut reader, SECOND), "2 3 5 | 4:0 6:1");
+}
+
+#[test]
+fn records_get_admission_times_in_the_order_of_their_arrival_and_again_in_their_round() {
+    let times = |reader: &mut SourceReader, ms| {
+        reader.set_time(Now { mono_us: 0, wall: Timestamp(ms) });
+        let records = std::iter::from_fn(|| reader.next_batch(0)).flat_map(|(_, batch)| batch.records);
+        Vec::from_iter(records.map(|record| (record.offset.major, record.batch_time_us.unwrap().get())))
+    };
+
+    let mut plain = reader([0, 0]);
+    for (partition, offset) in [(0, 1), (1, 2), (0, 3)] {
+        push(&mut plain, partition, offset);
+    }
+    assert_eq!(times(&mut plain, 1), [(1, 1_000), (3, 1_002), (2, 1_001)]);
+
+    let mut ordered = reader([0, 0]);
+    push_burst(&mut ordered, SPLIT, &[(0, 1)]);
+    assert_eq!(times(&mut ordered, 1).len(), 1);
+    push_burst(&mut ordered, SPLIT, &[(0, 2), (1, 3)]);
+    assert_eq!(times(&mut ordered, 2), []);
+    take(&mut ordered, 0, 1);
+    assert_eq!(times(&mut ordered, 3), [(2, 3_000), (3, 3_001)]);
 }

@@ -15,7 +15,7 @@ use super::{
     Pass,
     pace::TimeSlice,
     pass::Target,
-    replay::streams::{StreamId, Streams},
+    replay::streams::{Order, StreamId, Streams},
 };
 use crate::{
     catalog::{JobPart, JobStage, JobTask},
@@ -50,7 +50,7 @@ pub(super) async fn replace_states(
     mut report: impl FnMut(JobPart),
 ) -> Result<()> {
     let mut targets = Vec::from_iter(pass.await_writes(open).await?.into_iter().map(|(target, _)| target));
-    let (mut streams, mut outcome) = (Streams::new(0, pass.budget), Ok(()));
+    let (mut streams, mut outcome) = (Streams::new(0, pass.budget, Order::EventTime), Ok(()));
     while !targets.is_empty() {
         let mut journals = Vec::new();
         for target in &targets {

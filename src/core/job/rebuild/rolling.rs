@@ -15,7 +15,7 @@ use crate::{
         pace::TimeSlice,
         pass::Target,
         replay::{
-            events::{StreamEvent, event_time},
+            events::{StreamEvent, event_time, rolling_arrival},
             streams::{StreamId, Streams},
         },
     },
@@ -46,7 +46,7 @@ pub(super) async fn collect(
             let is_outlier = outliers.get(entity.packed()).is_some_and(|since| *since <= time.0);
             let failed = &mut |column: usize| *failures.entry(column).or_insert(0) += 1;
             let packed = plan.event(&Source::row(row, key.payload(), steps), time, is_outlier, failed)?;
-            streams.add_event(&StreamEvent::of_rolling(map, key, packed)?);
+            streams.add_event(&StreamEvent::of_rolling(map, key, rolling_arrival(plan, record)?, packed)?);
         }
         Ok(())
     };

@@ -153,7 +153,9 @@ pub(super) fn amend(
     let Some(gaps) = Gaps::of(view, mode, record)? else { return Ok(None) };
     let (values, status) = (read(view, values)?, gaps.next_status());
     let mut editor = Editor::new(gaps.row.schema(), record.value())?;
-    editor.copy(values, gaps.columns())?;
+    // A recompute cannot improve on a value whose window reaches back to an expired row, so that value stays.
+    let is_kept = |at: usize| mode == ReplayMode::Recompute && values.lacks(at) && !gaps.row.lacks(at);
+    editor.copy(values, gaps.columns().filter(|at| !is_kept(*at)))?;
     if let Some(plan) = &view.rolling {
         editor.set(plan.created, Scalar::I64(created(plan, record)))?;
     }

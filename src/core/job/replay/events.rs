@@ -14,12 +14,12 @@ use serde::{Deserialize, Serialize};
 use super::streams::{StreamId, Streams};
 use crate::{
     catalog::{JobPart, JobTally, RebuildScope},
-    enrich::SectionEvent,
+    enrich::{Section, SectionEvent},
     expr::{Source, StepBudget, TURN_STEPS},
     job::{Pass, pace::yield_now},
-    partition::{MapView, entity_of},
+    partition::{MapView, created, entity_of},
     query::ScanCursor,
-    rolling::Plan,
+    rolling::{Event, Plan},
     store::Record,
 };
 
@@ -36,6 +36,13 @@ pub(in crate::job) fn event_time(plan: &Plan, row: RowRef<'_>, now: Timestamp) -
         return Err(Error::invalid(format!("`{column}` is {stated}, in the future")));
     }
     Ok(stated)
+}
+
+/// The arrival of a stored row among the events of the map's own entity. The rows from before `[rolling]` were written in no
+/// meaningful order, so they share the first place, and follow each other by event time.
+pub(in crate::job) fn rolling_arrival(plan: &Plan, record: &Record) -> Result<i64> {
+    let row = RowRef::trusted(&plan.schema, record.value())?;
+    Ok(if row.is_null(plan.admitted) { i64::MIN } else { created(plan, record) })
 }
 
 /// The events of a stored row for the series in `added`: its creation, and the changes of its labels.
@@ -61,22 +68,36 @@ pub(in crate::job) fn section_events(
 pub(in crate::job) struct StreamEvent {
     pub(super) stream: StreamId,
     pub(super) is_label: bool,
+    /// Its place in the [order of knowledge](super::streams::Order::Knowledge).
+    pub(super) arrival: i64,
     /// The key of its row.
     pub(super) key: Key,
     pub(super) packed: Vec<u8>,
 }
 
 impl StreamEvent {
-    pub(super) fn of_section(view: &MapView, key: &Key, event: SectionEvent) -> Self {
-        let windows = view.enricher.as_ref().and_then(|enricher| enricher.section(event.section)?.windows());
-        let is_label = windows.is_some_and(|windows| windows.on.is_some());
-        let stream = StreamId(view.map.id.section(event.section), event.entity);
-        StreamEvent { stream, is_label, key: key.clone(), packed: event.event }
+    /// One of the [`section_events`] of a row.
+    pub(super) fn of_section(
+        view: &MapView,
+        (key, row): (&Key, RowRef<'_>),
+        event: SectionEvent,
+    ) -> Result<Self> {
+        let section = view.enricher.as_ref().and_then(|enricher| enricher.section(event.section));
+        let windows =
+            section.and_then(Section::windows).ok_or_else(|| Error::internal("an event has no section"))?;
+
+        Ok(StreamEvent {
+            stream: StreamId(windows.id, event.entity),
+            is_label: windows.on.is_some(),
+            arrival: windows.admitted_us(row, Event(&event.event))?,
+            key: key.clone(),
+            packed: event.event,
+        })
     }
 
     /// The event for the map's own entity.
-    pub(in crate::job) fn of_rolling(map: MapId, key: Key, packed: Vec<u8>) -> Result<Self> {
-        Ok(StreamEvent { stream: StreamId(map, entity_of(&key)?), is_label: false, key, packed })
+    pub(in crate::job) fn of_rolling(map: MapId, key: Key, arrival: i64, packed: Vec<u8>) -> Result<Self> {
+        Ok(StreamEvent { stream: StreamId(map, entity_of(&key)?), is_label: false, arrival, key, packed })
     }
 }
 
@@ -158,8 +179,8 @@ impl EventQuery {
             let key = Key::from_packed(record.key())?;
             let events = self.events(view, (&key, row), &steps);
             page.tally.count(&mut page.refusal, record.key(), events.as_ref().err());
-            for event in events.into_iter().flatten().map(|event| StreamEvent::of_section(view, &key, event))
-            {
+            for event in events.into_iter().flatten() {
+                let event = StreamEvent::of_section(view, (&key, row), event)?;
                 if self.hashes.contains(&event.stream.stable_hash()) {
                     bytes += event.stream.1.packed().len() + record.key().len() + event.packed.len();
                     page.events.push(event);

@@ -1,5 +1,5 @@
-//! The replay, the second stage of a backfill: folds the events of all partitions in time order into window states of its own, and
-//! gives rows the values that one live writer would have read (protocol rule 67).
+//! The replay, the second stage of a backfill: folds the events of all partitions into window states of its own, in the order
+//! in which they became known, and gives rows the values that they would have been served (protocol rule 67).
 
 mod completion;
 pub(super) mod events;
@@ -29,7 +29,7 @@ pub(super) async fn replay(pass: &Pass, open: &[PartitionId]) -> Result<()> {
     let (mut targets, mut bytes) = (Vec::new(), 0);
     for (target, mark) in pass.await_writes(open).await? {
         yield_now().await;
-        bytes += replay.add_partition(target.rows()?, mark.version, pass.time().await?);
+        bytes += replay.add_partition(target.partition, target.rows()?, mark.version, pass.time().await?);
         targets.push(target);
         if bytes >= pass.budget {
             break;

@@ -1,7 +1,10 @@
 //! The reads and events of one pass of a replay, grouped by window state and bounded by a memory budget.
+//!
+//! Each item has two positions. Its event time places it in the windows. Its *arrival* says when the grid came to know it: for a
+//! section that is its admission time, and for the map's own entity the version of its row's first write. A replay that folds the
+//! items in the order of their arrival repeats what the live window state went through, late events included.
 
 use std::{
-    cmp::Reverse,
     collections::{BTreeMap, HashMap},
     ops::{Range, RangeInclusive},
 };
@@ -26,6 +29,32 @@ impl StreamId {
     }
 }
 
+/// The order in which the items of a stream are folded.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(in crate::job) enum Order {
+    /// By arrival: a row sees what the grid knew when it was written.
+    Knowledge,
+    /// By event time, and only then by arrival: a row sees all earlier events, however late they came.
+    EventTime,
+}
+
+/// The position of a read or an event in both orders.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Position {
+    pub(super) time: Timestamp,
+    pub(super) arrival: i64,
+}
+
+impl Order {
+    /// The part of a position that it sorts by first.
+    fn major(self, position: Position) -> i64 {
+        match self {
+            Order::Knowledge => position.arrival,
+            Order::EventTime => position.time.0,
+        }
+    }
+}
+
 /// The streams whose hashes are in a range. The range shrinks whenever they exceed the budget.
 #[derive(Debug)]
 pub(in crate::job) struct Streams {
@@ -33,6 +62,7 @@ pub(in crate::job) struct Streams {
     hashes: RangeInclusive<u64>,
     bytes: usize,
     budget: usize,
+    order: Order,
 }
 
 /// The reads and events of one window state.
@@ -41,20 +71,21 @@ pub(in crate::job) struct Stream {
     items: Vec<Item>,
     /// The keys and the packed events of the items.
     arena: Vec<u8>,
-    /// Later events are read by nobody.
+    order: Order,
+    /// The [major position](Order::major) of its last read. Later events are read by nobody.
     last_read: i64,
 }
 
 #[derive(Debug)]
 struct Item {
-    time: i64,
+    position: Position,
     role: Role,
     /// Its packed event follows its key in the arena.
     key: Range<usize>,
     end: usize,
 }
 
-/// At equal times, labels come first. Then rows follow by key, each with its read before its event.
+/// At equal times, labels come first. Then rows follow by arrival and key, each with its read before its event.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(in crate::job) enum Role {
     Label,
@@ -65,8 +96,8 @@ pub(in crate::job) enum Role {
 
 impl Streams {
     /// Begins a pass over the hashes from `first` on.
-    pub(in crate::job) fn new(first: u64, budget: usize) -> Self {
-        Streams { by_id: HashMap::new(), hashes: first..=u64::MAX, bytes: 0, budget }
+    pub(in crate::job) fn new(first: u64, budget: usize, order: Order) -> Self {
+        Streams { by_id: HashMap::new(), hashes: first..=u64::MAX, bytes: 0, budget, order }
     }
 
     pub(in crate::job) fn hashes(&self) -> RangeInclusive<u64> {
@@ -79,9 +110,9 @@ impl Streams {
     }
 
     /// Adds the read of the row with this index and key. All reads are added before the first event.
-    pub(super) fn add_read(&mut self, id: &StreamId, Timestamp(time): Timestamp, key: &[u8], row: u32) {
-        if let Some(stream) = self.open(id, time) {
-            self.bytes += stream.push(time, Role::Read(row), key, &[]);
+    pub(super) fn add_read(&mut self, id: &StreamId, position: Position, key: &[u8], row: u32) {
+        if let Some(stream) = self.open(id, self.order.major(position)) {
+            self.bytes += stream.push(position, Role::Read(row), key, &[]);
             self.shrink();
         }
     }
@@ -97,7 +128,7 @@ impl Streams {
             return None;
         }
         if !self.by_id.contains_key(id) {
-            let stream = Stream { items: Vec::new(), arena: Vec::new(), last_read };
+            let stream = Stream { items: Vec::new(), arena: Vec::new(), order: self.order, last_read };
             self.bytes += id.1.packed().len() + stream.size();
             self.by_id.insert(id.clone(), stream);
         }
@@ -109,19 +140,21 @@ impl Streams {
     /// Goes on to the hashes that this pass has left out. Returns whether there are any.
     pub(in crate::job) fn begin_next_pass(&mut self) -> bool {
         let first = self.hashes.end().checked_add(1).filter(|_| !Mutant::ReplayEndsAfterOnePass.is_on());
-        first.map(|first| *self = Streams::new(first, self.budget)).is_some()
+        first.map(|first| *self = Streams::new(first, self.budget, self.order)).is_some()
     }
 
     /// Adds an event, unless nobody reads it in this pass.
     pub(in crate::job) fn add_event(&mut self, event: &StreamEvent) {
-        let time = Event(&event.packed).time();
-        if let Some(stream) = self.by_id.get_mut(&event.stream).filter(|stream| time <= stream.last_read) {
+        let position = Position { time: Timestamp(Event(&event.packed).time()), arrival: event.arrival };
+        if let Some(stream) = self.by_id.get_mut(&event.stream)
+            && self.order.major(position) <= stream.last_read
+        {
             let role = if event.is_label && !Mutant::ReplaySortsLabelsByKey.is_on() {
                 Role::Label
             } else {
                 Role::Creation
             };
-            self.bytes += stream.push(time, role, event.key.packed(), &event.packed);
+            self.bytes += stream.push(position, role, event.key.packed(), &event.packed);
             self.shrink();
         }
     }
@@ -148,26 +181,26 @@ impl Stream {
     }
 
     /// Returns the bytes by which it has grown.
-    fn push(&mut self, time: i64, role: Role, key: &[u8], event: &[u8]) -> usize {
+    fn push(&mut self, position: Position, role: Role, key: &[u8], event: &[u8]) -> usize {
         let (before, start) = (self.size(), self.arena.len());
         self.arena.extend_from_slice(key);
         self.arena.extend_from_slice(event);
-        self.items.push(Item { time, role, key: start..start + key.len(), end: self.arena.len() });
+        self.items.push(Item { position, role, key: start..start + key.len(), end: self.arena.len() });
         self.size() - before
     }
 
     /// Puts the items into the order in which [`Stream::items`] returns them.
     pub(in crate::job) fn sort(&mut self) {
-        let arena = &self.arena;
-        self.items.sort_unstable_by_key(|item| {
-            Reverse((item.time, item.role != Role::Label, &arena[item.key.clone()], item.role))
+        self.items.sort_unstable_by_key(|Item { position, role, key, .. }| {
+            let key = &self.arena[key.clone()];
+            (self.order.major(*position), position.time, *role != Role::Label, position.arrival, key, *role)
         });
     }
 
     /// The items of a sorted stream, earliest first, each with the key of its row. The event of a read is empty.
     pub(in crate::job) fn items(&self) -> impl Iterator<Item = (Role, Timestamp, &[u8], Event<'_>)> {
-        self.items.iter().rev().map(|Item { time, role, key, end }| {
-            (*role, Timestamp(*time), &self.arena[key.clone()], Event(&self.arena[key.end..*end]))
+        self.items.iter().map(|Item { position, role, key, end }| {
+            (*role, position.time, &self.arena[key.clone()], Event(&self.arena[key.end..*end]))
         })
     }
 }

@@ -1,23 +1,30 @@
-//! The replay of windows: gives rows the values that one live writer would have read, had it written all rows in time order.
+//! The replay of windows: gives rows the values that they would have been served (protocol rule 67).
+//!
+//! Each row contributes a read and an event to the stream of each of its window states. A stream is folded with the code of the
+//! live path, in the order in which the grid came to know its items. So a row counts no event or label that arrived after it, and
+//! a row that was too late gets no values. A recompute folds by event time instead.
+//!
+//! The events of expired rows are in no stream, so a value whose window reaches back to one of those rows is left missing.
 
 use std::sync::Arc;
 
 use embergrid_base::{
+    mutant::Mutant,
     row::{Builder, RowRef, Schema, Writer, with_known, with_scores},
-    types::{Error, Key, KeyRef, PartitionId, Result, RowVersion, SchemaId, Timestamp},
+    types::{Error, Key, KeyRef, MapId, PartitionId, Result, RowVersion, SchemaId, Timestamp},
 };
 
 use super::{
     completion::Gaps,
-    events::{StreamEvent, Wanted, event_time, pull, section_events},
-    streams::{Role, StreamId, Streams},
+    events::{StreamEvent, Wanted, event_time, pull, rolling_arrival, section_events},
+    streams::{Order, Position, Role, StreamId, Streams},
 };
 use crate::{
     enrich::Section,
     expr::{Source, StepBudget},
     job::{Pass, pace::TimeSlice},
     partition::{MapView, ReplayMode, created, entity_of},
-    rolling::{Plan, WindowState},
+    rolling::{Horizons, Plan, WindowState},
     store::Record,
 };
 
@@ -33,10 +40,21 @@ pub(crate) struct WindowReplay {
     /// A packed row with the values of sections whose keys are null.
     blank: Vec<u8>,
     rows: Vec<ReplayedRow>,
-    /// The index of the first row of each partition.
-    starts: Vec<usize>,
+    partitions: Vec<ReplayedPartition>,
+    /// The horizons by the rows of all partitions that were read so far.
+    horizons: Horizons,
     streams: Streams,
     slice: TimeSlice,
+}
+
+/// A partition whose rows are replayed.
+#[derive(Debug)]
+struct ReplayedPartition {
+    id: PartitionId,
+    /// The index of its first row.
+    start: usize,
+    /// The horizon of the map's own entity, whose rows are all in one partition.
+    horizon: Option<Timestamp>,
 }
 
 /// A row of a partition that is replayed.
@@ -57,9 +75,21 @@ impl WindowReplay {
         let sections = view.enricher.iter().flat_map(|enricher| enricher.active());
         let values: Vec<_> = sections.flat_map(Section::without_key).collect();
         let blank = with_scores(&schema, &Builder::of(&schema, Writer::Grid).finish_partial()?, &values)?;
-        let (rows, starts, streams) = (Vec::new(), Vec::new(), Streams::new(0, budget));
-        let (now, slice) = (Timestamp(0), TimeSlice::default());
-        Ok(WindowReplay { view, schema, mode, now, blank, rows, starts, streams, slice })
+        let is_by_event_time = mode == ReplayMode::Recompute || Mutant::ReplaysByEventTime.is_on();
+        let order = if is_by_event_time { Order::EventTime } else { Order::Knowledge };
+
+        Ok(WindowReplay {
+            view,
+            schema,
+            mode,
+            now: Timestamp(0),
+            blank,
+            rows: Vec::new(),
+            partitions: Vec::new(),
+            horizons: Horizons::default(),
+            streams: Streams::new(0, budget, order),
+            slice: TimeSlice::default(),
+        })
     }
 
     /// Adds all rows of the map in a partition, read by cluster time `now`. Returns about how many bytes
@@ -67,9 +97,15 @@ impl WindowReplay {
     ///
     /// `barrier` is the version of a barrier that was taken before any partition was read. Rows that were created after it are
     /// only events: they may have counted others that were written to a partition after it was read.
-    pub(crate) fn add_partition(&mut self, rows: Vec<Record>, barrier: RowVersion, now: Timestamp) -> usize {
+    pub(crate) fn add_partition(
+        &mut self,
+        id: PartitionId,
+        rows: Vec<Record>,
+        barrier: RowVersion,
+        now: Timestamp,
+    ) -> usize {
         self.now = self.now.max(now);
-        self.starts.push(self.rows.len());
+        self.partitions.push(ReplayedPartition { id, start: self.rows.len(), horizon: None });
         let mut bytes = rows.len() * size_of::<ReplayedRow>();
         self.rows.extend(rows.into_iter().map(|record| {
             let gaps = Gaps::of(&self.view, self.mode, &record).map_err(Box::new).transpose();
@@ -89,6 +125,12 @@ impl WindowReplay {
         pass: &Pass,
         others: &[PartitionId],
     ) -> Result<Vec<Vec<ReplayedRow>>> {
+        for partition in &mut self.partitions {
+            let horizons = pass.horizons(partition.id).await?;
+            partition.horizon = horizons.get(pass.job.map);
+            self.horizons.merge(&horizons);
+        }
+
         loop {
             self.sweep(Self::add_reads).await;
             if self.streams.has(|id| id == pass.job.map) {
@@ -99,6 +141,7 @@ impl WindowReplay {
                 let wanted = Wanted::Ready(self.view.map.enrichment.ready);
                 for partition in others {
                     pull(pass, *partition, &wanted, self.now, &mut self.streams).await?;
+                    self.horizons.merge(&pass.horizons(*partition).await?);
                 }
             }
             self.fold().await;
@@ -106,7 +149,9 @@ impl WindowReplay {
                 break;
             }
         }
-        let mut results: Vec<_> = self.starts.iter().rev().map(|start| self.rows.split_off(*start)).collect();
+
+        let mut results: Vec<_> =
+            self.partitions.iter().rev().map(|partition| self.rows.split_off(partition.start)).collect();
         results.reverse();
         Ok(results)
     }
@@ -133,11 +178,18 @@ impl WindowReplay {
         let index = u32::try_from(index).map_err(|_| Error::internal("too many rows in one replay"))?;
         for (section, windows, _) in gaps.windows() {
             if let Some(entity) = section.key(&source)? {
-                self.streams.add_read(&StreamId(windows.id, entity), time, record.key(), index);
+                let position = Position { time, arrival: plan.admitted_us(gaps.row) };
+                self.streams.add_read(&StreamId(windows.id, entity), position, record.key(), index);
             }
         }
         if gaps.rolling().next().is_some() {
-            self.streams.add_read(&StreamId(self.view.map.id, entity_of(&key)?), time, record.key(), index);
+            let position = Position { time, arrival: rolling_arrival(plan, record)? };
+            self.streams.add_read(
+                &StreamId(self.view.map.id, entity_of(&key)?),
+                position,
+                record.key(),
+                index,
+            );
         }
         Ok(())
     }
@@ -149,7 +201,7 @@ impl WindowReplay {
         // The write or the seed has counted the failures of `where`.
         let ready = SchemaId(0)..view.map.enrichment.ready;
         for event in section_events(view, (&key, row), steps, ready, self.now, &mut drop)? {
-            self.streams.add_event(&StreamEvent::of_section(view, &key, event));
+            self.streams.add_event(&StreamEvent::of_section(view, (&key, row), event)?);
         }
         Ok(())
     }
@@ -159,7 +211,12 @@ impl WindowReplay {
         let (key, row) = (Key::from_packed(record.key())?, RowRef::trusted(&self.schema, record.value())?);
         let time = event_time(plan, row, self.now)?;
         let packed = plan.event(&Source::row(row, key.payload(), steps), time, false, &mut drop)?;
-        self.streams.add_event(&StreamEvent::of_rolling(self.view.map.id, key, packed)?);
+        self.streams.add_event(&StreamEvent::of_rolling(
+            self.view.map.id,
+            key,
+            rolling_arrival(plan, record)?,
+            packed,
+        )?);
         Ok(())
     }
 
@@ -175,8 +232,9 @@ impl WindowReplay {
             stream.sort();
             for (role, at, _, event) in stream.items() {
                 if let Role::Read(index) = role {
+                    let horizon = self.horizon(id, index as usize);
                     let row = &mut self.rows[index as usize];
-                    if let Err(error) = row.read(plan, series, WindowState(&window_state), at) {
+                    if let Err(error) = row.read(plan, series, WindowState(&window_state), at, horizon) {
                         row.refuse(error);
                     }
                 } else {
@@ -186,16 +244,29 @@ impl WindowReplay {
             }
         }
     }
+
+    /// The horizon of a map or a section for the row with this index.
+    fn horizon(&self, id: MapId, row: usize) -> Option<Timestamp> {
+        if Mutant::ReplayIgnoresHorizon.is_on() {
+            return None;
+        }
+        if id != self.view.map.id {
+            return self.horizons.get(id);
+        }
+        let begun = self.partitions.partition_point(|partition| partition.start <= row);
+        self.partitions[..begun].last()?.horizon
+    }
 }
 
 impl ReplayedRow {
-    /// Takes the features of a window state. In time order no read is late.
+    /// Takes the features of a window state, as a live write would. Those whose windows reach back to `horizon` are missing.
     fn read(
         &mut self,
         plan: &Plan,
         series: usize,
         window_state: WindowState<'_>,
         at: Timestamp,
+        horizon: Option<Timestamp>,
     ) -> Result<()> {
         let Some(Ok(values)) = &mut self.values else { return Ok(()) };
         let (steps, mut source) = (StepBudget::for_row(), None);
@@ -203,12 +274,12 @@ impl ReplayedRow {
             let row = RowRef::trusted(&plan.schema, self.record.value())?;
             source = Some(Source::row(row, KeyRef::from_packed(self.record.key())?, &steps));
         }
-        *values = with_known(
-            &plan.schema,
-            values,
-            plan.columns(),
-            &plan.features(window_state, series, at, source.as_ref()).values(),
-        )?;
+
+        let mut features = plan.features(window_state, series, at, source.as_ref());
+        if let Some(horizon) = horizon {
+            features.remove(plan.incomplete_columns(0..plan.layout.series(), at, horizon));
+        }
+        *values = with_known(&plan.schema, values, plan.columns(), &features.values())?;
         Ok(())
     }
 

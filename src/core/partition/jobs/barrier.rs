@@ -29,6 +29,8 @@ pub enum Barrier {
     Delivered(Mark),
     /// No row has expired that the windows of this map or section still count. Otherwise the reply is `invalid`.
     Unexpired(MapId),
+    /// None. The reply has the [horizons](WorkReply::Horizons) of the map's windows.
+    Horizons,
     /// The partition knows this update job, and has no batch of it under way.
     Idle(JobId),
     /// The partition has the job's definition of the map, and the operations on it from before an earlier barrier have ended.
@@ -38,6 +40,10 @@ pub enum Barrier {
 impl WritePath<'_> {
     pub(super) fn barrier(&self, known: &MapView, barrier: Barrier) -> Result<Stored> {
         self.check_barrier(known, barrier)?;
+        if matches!(barrier, Barrier::Horizons) {
+            let horizons = self.horizons(known);
+            return Ok(Stored { reply: WorkReply::Horizons(horizons), ..Stored::default() });
+        }
         let mark = Mark { version: RowVersion(self.log.head.seq.0), operation: self.table.last_id().0 };
         Ok(Stored { reply: WorkReply::Reached(mark), ..Stored::default() })
     }
@@ -45,7 +51,7 @@ impl WritePath<'_> {
     fn check_barrier(&self, known: &MapView, barrier: Barrier) -> Result<()> {
         let (waits, reason) = match barrier {
             Barrier::Definition if !self.amendable(known)?.scores_like(known) => return Err(outdated()),
-            Barrier::Committed | Barrier::Definition => return Ok(()),
+            Barrier::Committed | Barrier::Definition | Barrier::Horizons => return Ok(()),
             Barrier::Unexpired(id) => return self.check_unexpired(known, id),
             Barrier::Delivered(upto) => (
                 !self.log.maintenance.outbox.has_delivered(known.map.id, upto.version),

@@ -11,8 +11,8 @@ use smallvec::{SmallVec, smallvec};
 use super::{journal::journalled, results::Stored};
 use crate::{
     partition::{
-        Barrier, Change, Definition, MapView, Rebuild, WindowChange, WorkReply, replica::window_states::Fold,
-        write::WritePath,
+        Barrier, Change, Changes, Definition, MapView, Rebuild, WindowChange, WorkReply,
+        replica::window_states::Fold, write::WritePath,
     },
     rolling::{Event, Layout, WindowState},
     store::Record,
@@ -75,10 +75,15 @@ impl WritePath<'_> {
     }
 
     pub(super) fn activate(&self, known: &MapView) -> Result<Stored> {
-        let map = self.amendable(known)?.map.id;
-        let layout = self.log.head.definition(map)?.layout.clone();
-        let definition = Arc::new(Definition { ready: layout.series(), layout });
-        Ok(Stored::new(smallvec![Change::Define { map, definition }]))
+        let view = self.amendable(known)?;
+        let map = view.map.id;
+        let before = self.log.head.definition(map)?;
+        let definition =
+            Arc::new(Definition { ready: before.layout.series(), layout: before.layout.clone() });
+
+        let mut changes: Changes = smallvec![Change::Define { map, definition }];
+        changes.extend(self.record_seed_horizon(view, before.ready));
+        Ok(Stored::new(changes))
     }
 
     /// Lets later writes read a window state that the next entry stores. Events that wait for their scores follow that entry in the

@@ -224,6 +224,7 @@ impl Run {
         };
         let mut request = Request::internal(self.origin, self.map, key, op);
         request.turns.clone_from(&record.turns);
+        request.precedence.batch_time_us = record.batch_time_us;
         (request, Issuer::Source(self.next))
     }
 

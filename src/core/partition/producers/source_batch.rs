@@ -64,6 +64,8 @@ pub struct SourceRecord {
     pub position: Option<u64>,
     /// The record's turns in its round, which the reader fills in (rule 93).
     pub turns: Vec<Turn>,
+    /// The admission time of its event, which the reader fills in too: see [`Precedence`](embergrid_base::types::Precedence).
+    pub batch_time_us: Option<std::num::NonZeroI64>,
     /// Set if it is a dead letter that is sent again.
     pub guard: Option<Box<RetryGuard>>,
 }
@@ -112,6 +114,7 @@ impl SourceRecord {
             is_filtered: false,
             position: None,
             turns: Vec::new(),
+            batch_time_us: None,
             guard: None,
         }
     }

@@ -123,7 +123,7 @@ fn a_missed_deadline_is_not_recorded() {
 fn a_write_that_has_overtaken_another_can_be_sent_again() {
     let mut bench = Bench::bound("");
     bench.request(card(1, "a", 1.0));
-    let precedence = Precedence { after: NonZeroU64::new(5), token: None };
+    let precedence = Precedence { after: NonZeroU64::new(5), ..Precedence::default() };
     bench.request(keyed(1, 7, Request { precedence, ..card(2, "a", 2.0) }));
     bench.request(keyed(1, 7, card(3, "a", 2.0)));
     assert_eq!(

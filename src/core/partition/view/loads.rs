@@ -5,7 +5,7 @@ use std::{sync::Arc, time::Duration};
 use embergrid_base::{
     load::{LoadTarget, admissible_row},
     row::{
-        RowRef,
+        LABELS_ADMITTED, RowRef,
         enrichment::{ContextStatus, LABEL_WITHOUT_ROW},
     },
     types::{Class, Error, Key, WindowKey},
@@ -24,12 +24,19 @@ impl MapView {
         self.map.enrichment.active().next().is_some()
     }
 
-    /// The columns of lookups that are not static. A replay cannot fill them, so a row of history may bring them.
+    /// The columns of lookups that are not static, and those of admission times. A replay cannot fill them, so a row of history may
+    /// bring them.
     pub fn history_columns(&self) -> Vec<usize> {
         let is_changing =
             |section: &&Section| matches!(&section.kind, SectionKind::Lookup(lookup) if !lookup.is_static);
         let sections = self.enricher.iter().flat_map(|enricher| &enricher.sections);
-        sections.filter(is_changing).flat_map(Section::columns).collect()
+        let mut columns: Vec<usize> = sections.filter(is_changing).flat_map(Section::columns).collect();
+
+        if let Some(plan) = &self.rolling {
+            columns.push(plan.admitted);
+            columns.extend(plan.schema.column(LABELS_ADMITTED));
+        }
+        columns
     }
 
     /// The columns of the times at which context windows count a row.

@@ -187,6 +187,13 @@ fn take_values(
         write.value.edit(&enricher.schema, values.bytes().len(), take).is_ok()
             && (section.counts_rows() || enricher.status(values).is_none())
     });
+    // The entity's partition may not know yet which features lack expired rows. The view that has found them ready does.
+    if let Some(section) = enricher.section(id.section).filter(|section| section.has_horizons()) {
+        // Making columns null cannot fail, because the row only gets shorter.
+        _ = write
+            .value
+            .edit(&enricher.schema, 0, |editor| editor.unset(section.incomplete_columns(reads.at)));
+    }
     if !is_complete && !id.only_announces {
         reads.missed.push(id.section);
     }

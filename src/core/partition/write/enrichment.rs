@@ -8,6 +8,7 @@ use embergrid_base::{
 use smallvec::SmallVec;
 
 use super::{
+    admission_time::now_us,
     context::section_names,
     events::report_window_error,
     operation::{Operation, Write},
@@ -77,6 +78,7 @@ impl<'a, 'b> Enrichment<'a, 'b> {
             &Source::row(rewrite.new, request.key.payload(), &steps),
         )?;
         let mut value = editor.finish()?;
+        enricher.labels.record_admissions(&rewrite, now_us(self.log), &mut value)?;
         let failed = &mut report_window_error(self.view, op, effects);
         let labels = enricher.relabel(&request.key, &rewrite, &mut value, failed)?;
         let row = RowRef::trusted(schema, &value)?;

@@ -8,6 +8,7 @@ use embergrid_base::{
 };
 
 use super::{
+    admission_time::admission_time,
     operation::{Operation, Write},
     refresh::Refresh,
 };
@@ -22,6 +23,7 @@ use crate::{
             log_writer::LogWriter,
         },
         replica::window_states::{Fold, entity_of, window_state_in},
+        upkeep::expired_events::remove_incomplete,
     },
     rolling::{Event, Plan, Untimely},
     store::Record,
@@ -51,7 +53,12 @@ impl<'a, 'b> Events<'a, 'b> {
         effects: &mut Vec<Effect>,
     ) -> Result<()> {
         if !self.view.counts_events() {
-            write.value = with_known(&self.plan.schema, &write.value, self.plan.columns(), &[])?.into();
+            // Features that are added later will need the time of its admission.
+            let plan = self.plan;
+            let admitted_us =
+                admission_time(op, self.log, plan, RowRef::trusted(&plan.schema, &write.value)?)?;
+            let known = [(plan.admitted, Scalar::I64(admitted_us))];
+            write.value = with_known(&plan.schema, &write.value, plan.columns(), &known)?.into();
             return Ok(());
         }
         self.admit(op, write, false, effects)
@@ -121,17 +128,20 @@ impl<'a, 'b> Events<'a, 'b> {
         let failed = &mut report_window_error(self.view, op, effects);
         let event = Record::of(entity.packed(), &plan.event(&source, time, is_replaced, failed)?);
         let ready = if Mutant::ReadsBeforeBackfill.is_on() { usize::MAX } else { definition.ready };
-        let (features, after) = if op.policy.stores && window_state.0.len() <= MAX_EARLY_FOLD_BYTES {
+        let (mut features, after) = if op.policy.stores && window_state.0.len() <= MAX_EARLY_FOLD_BYTES {
             let (features, folded) =
                 plan.read_and_fold((window_state, &definition.layout), ready, Event(event.value()), &source);
             (features, Some(folded))
         } else {
             (plan.features(window_state, ready, time, Some(&source)), None)
         };
+        remove_incomplete(self.log, self.view, plan, time, &mut features);
         let values = features.values();
-        write
-            .value
-            .edit(&plan.schema, text_bytes(&values), |editor| editor.set_known(plan.columns(), &values))?;
+        let admitted_us = admission_time(op, self.log, plan, row)?;
+        write.value.edit(&plan.schema, text_bytes(&values), |editor| {
+            editor.set(plan.admitted, Scalar::I64(admitted_us))?;
+            editor.set_known(plan.columns(), &values)
+        })?;
         drop(values);
         drop(features);
         write.is_late = untimely == Some(Untimely::Late);

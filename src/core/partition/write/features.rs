@@ -10,6 +10,7 @@ use crate::{
         MapView, Outcome, Request,
         primary::{entities::committed, log_writer::LogWriter},
         replica::window_states::{entity_of, window_state_in},
+        upkeep::expired_events::remove_incomplete,
         view::entities::no_features,
     },
     rolling::Plan,
@@ -44,9 +45,9 @@ fn read_rolling(
     let time = at.map_or(Ok(Plan::present(window_state, now)), |at| plan.event_time(at, now))?;
     let mut row = Builder::of(&plan.schema, Writer::Grid);
     row.set(plan.time, Scalar::Timestamp(time))?;
-    for (column, value) in
-        plan.features(window_state, log.head.definition(request.map)?.ready, time, None).iter()
-    {
+    let mut features = plan.features(window_state, log.head.definition(request.map)?.ready, time, None);
+    remove_incomplete(log, view, plan, time, &mut features);
+    for (column, value) in features.iter() {
         row.set(column, value)?;
     }
     let record = Record::of(request.key.packed(), &row.finish_partial()?);
@@ -79,7 +80,9 @@ fn read_windows(
     row.set(plan.time, Scalar::Timestamp(time))?;
     for (section, record) in &records {
         let features = section.read(record.as_ref().map(Record::value), time, enricher.progress.filled, None);
-        for (column, value) in features.unwrap_or_default().iter() {
+        let mut features = features.unwrap_or_default();
+        features.remove(section.incomplete_columns(time));
+        for (column, value) in features.iter() {
             row.set(column, value)?;
         }
     }

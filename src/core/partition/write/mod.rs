@@ -138,6 +138,7 @@ pub(super) mod wake;
 
 // The data and the rules that the stages use.
 mod action;
+mod admission_time;
 mod enrichment;
 mod events;
 mod features;

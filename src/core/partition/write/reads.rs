@@ -100,7 +100,8 @@ pub(super) struct Reads {
     pub(super) missed: SmallVec<[u8; 4]>,
     began: (Generation, Epoch),
     catalog: CatalogVersion,
-    at: Timestamp,
+    /// The event time of the row.
+    pub(super) at: Timestamp,
     ready: SchemaId,
     /// When the open reads are missed.
     pub(super) until_us: u64,

@@ -116,7 +116,7 @@ impl WritePath<'_> {
             ReplacementKind::Refresh => false,
             ReplacementKind::Upsert => match &view.rolling {
                 Some(plan) => {
-                    newest_expired(&self.log, view.map.id, plan.time) < plan.time_in(&replacement.row)
+                    newest_expired(&self.log, view, view.map.id) < plan.time_in(&replacement.row)
                 }
                 None => true,
             },

@@ -58,7 +58,9 @@ impl Work for Terminal {
         let map = grid::map_id(view, payments::MAP);
         // It never hears of the features that are added.
         let MapKind::Feature { schemas } = &view.maps[&map].map.kind else { return None };
-        let ttl = dice.percent(20).then(|| Ttl { ms: dice.between(1, 500) });
+        // After an expiry, most added features of the partition are missing. The other partitions show their values.
+        let ttl = (dice.percent(40) && oracles.partition_of(&key).0.is_multiple_of(2))
+            .then(|| Ttl { ms: dice.between(1, 500) });
         let put = |mode| Op::Put { value: payment.pack(&schemas[0]).into(), mode, want_old: false, ttl };
         let op = match dice.below(20) {
             0 | 1 => Op::Remove { expected: None, want_old: false },

@@ -296,7 +296,7 @@ impl World {
         self.control.latest().job(job.id).is_ok_and(|now| now.round == job.round && !now.state.is_over())
     }
 
-    fn now_at(&mut self, node: NodeId) -> Option<Now> {
+    pub(super) fn now_at(&mut self, node: NodeId) -> Option<Now> {
         let (now_us, machine) = (self.now_us, self.machine(node));
         Some(machine.process.as_ref()?.now(&machine.clock, now_us))
     }

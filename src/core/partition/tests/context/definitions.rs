@@ -142,8 +142,8 @@ fn derived_columns_get_their_types() {
     let derived = schema.columns().iter().filter(|column| column.is_derived);
     assert_eq!(
         derived.map(|column| format!("{} {}", column.name, column.kind)).collect::<Vec<_>>().join(", "),
-        "n i64, __created i64, __corrected timestamp, tips f64, frauds i64, user bool, user_age i32, stolen bool, __context str, \
-         __backfill i64, __labels_sent bytes, ratio f64, radius f64, hour i64"
+        "n i64, __created i64, __admitted_us i64, __corrected timestamp, tips f64, frauds i64, user bool, user_age i32, stolen bool, __context str, \
+         __backfill i64, __labels_sent bytes, __labels_admitted_us str, ratio f64, radius f64, hour i64"
     );
     let time = schema.named("fraud_at").unwrap();
     assert_eq!((time.kind, time.nullable, time.is_generated()), (Kind::Timestamp, true, false));

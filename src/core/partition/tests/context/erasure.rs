@@ -75,8 +75,9 @@ impl Host for Node {
         map.apply(Command::Job(job, JobChange::Progress(round, vec![part]), Timestamp(0)));
     }
 
-    fn barrier(&self, _: PartitionId, _: MapId, _: Barrier) -> Pending<'_, WorkReply> {
-        unreachable!()
+    fn barrier(&self, partition: PartitionId, map: MapId, barrier: Barrier) -> Pending<'_, WorkReply> {
+        let view = View::compile(&self.0.lock().bench.catalog).unwrap();
+        self.submit(partition, view.maps[&map].clone(), JobWork::Barrier(barrier))
     }
 
     fn pull_events(&self, _: PartitionId, _: EventQuery) -> Pending<'_, EventPage> {

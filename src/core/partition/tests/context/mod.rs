@@ -3,6 +3,7 @@
 
 mod adverse;
 pub(crate) mod amendments;
+mod backfills;
 mod bursts;
 mod computed;
 pub(crate) mod decisions;

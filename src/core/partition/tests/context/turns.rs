@@ -189,17 +189,7 @@ impl Payments {
         let (origin, split) = (Origin { connection: 0, tag: split.into() }, SplitId(split.into()));
         let record = |(Request { key, op, turns, .. }, offset)| {
             let Op::Put { value, .. } = op else { unreachable!() };
-            SourceRecord {
-                split,
-                offset: Offset::new(offset),
-                key,
-                op: RecordOp::Put(value),
-                absent: Vec::new(),
-                is_filtered: false,
-                position: None,
-                guard: None,
-                turns,
-            }
+            SourceRecord { turns, ..SourceRecord::new(split, Offset::new(offset), key, RecordOp::Put(value)) }
         };
         let ranges = vec![SplitRange { split, after: Offset::ZERO, upto: Offset::new(N as u64) }];
         let records = puts.into_iter().zip(1..).map(record).collect();

@@ -96,7 +96,7 @@ fn two_replaced_times_in_an_old_window_state_stay_outliers_through_a_backfill() 
 }
 
 #[test]
-fn a_backfill_passes_over_times_that_were_replaced_as_the_writes_did() {
+fn a_seed_passes_over_times_that_were_replaced_as_the_writes_did() {
     let file = |features: &[&str]| rolling(features) + "future = 'now'";
     let mut map = Payments::of(1, &file(&[COUNT]));
     for (row, ms) in [("a1", -DAY_MS), ("a2", DAY_MS), ("b1", -DAY_MS), ("b2", DAY_MS), ("b3", -DAY_MS)] {
@@ -111,7 +111,8 @@ fn a_backfill_passes_over_times_that_were_replaced_as_the_writes_did() {
     map.backfill();
     assert_eq!(
         ["b3", "b4", "b5"].map(|row| map.row(row)),
-        ["b3 n=1 sum=1", "b4 n=1 sum=1", "b5 n=null sum=2"]
+        ["b3 n=1 sum=null", "b4 n=1 sum=1", "b5 n=null sum=null"],
+        "no row says that its time was replaced, so the replay finds b3 too late"
     );
     assert_eq!(map.pay("a4", -DAY_MS), ["a4 n=1 sum=1"]);
     assert_eq!(map.pay("b6", -DAY_MS), ["too_late", "b6 n=null sum=null"]);
@@ -180,17 +181,57 @@ fn a_job_that_starts_over_counts_nothing_twice() {
 }
 
 #[test]
-fn late_rows_get_an_added_feature_in_time_order() {
+fn late_rows_get_an_added_feature_as_they_would_have_been_served() {
     let mut map = Payments::new();
-    for (row, ms) in [("a1", 0), ("a2", -1_000), ("a3", -5_000)] {
+    let rows = ["a1", "a2", "a3", "a4"];
+    for (row, ms) in rows.into_iter().zip([0, -1_000, -5_000, 0]) {
         map.pay(row, ms);
     }
     map.add_sum();
     map.backfill();
     assert_eq!(
-        ["a1", "a2", "a3"].map(|row| map.row(row)),
-        ["a1 n=0 sum=2", "a2 n=0 sum=1", "a3 n=null sum=0"]
+        rows.map(|row| map.row(row)),
+        ["a1 n=0 sum=0", "a2 n=0 sum=0", "a3 n=null sum=null", "a4 n=3 sum=3"]
     );
+}
+
+#[test]
+fn events_of_one_time_keep_the_order_of_their_admission_in_rows_and_in_live_windows() {
+    let mut map = Payments::new();
+    for (row, amount) in [("a3", 3.0), ("a1", 1.0), ("a2", 2.0)] {
+        map.request(map.payment(row, 0, amount));
+    }
+    let last = "{ name = 'last', agg = 'last', of = 'amount', over = '10s' },";
+    map.apply(payments(&rolling(&[COUNT, SUM, last])));
+    map.backfill();
+    assert_eq!(
+        ["a3", "a1", "a2"].map(|row| map.row(row)),
+        ["a3 n=0 sum=0 last=null", "a1 n=1 sum=3 last=3", "a2 n=2 sum=4 last=1"]
+    );
+    assert_eq!(map.pay("a4", 0), ["a4 n=3 sum=6 last=2"]);
+}
+
+#[test]
+fn an_added_feature_is_missing_while_it_would_count_a_row_that_had_expired_before() {
+    // A row may have expired before the map had any features.
+    for (before, count) in [(rolling(&[COUNT]), Some(1)), (String::new(), None)] {
+        let mut map = Payments::of(1, &before);
+        let expire = |map: &mut Payments, row, until_ms| {
+            map.request(about(row, Op::SetTtl { ttl: Some(Ttl { ms: 1 }) }));
+            map.pass_until(until_ms);
+        };
+        map.pay("a1", 0);
+        expire(&mut map, "a1", 9_000);
+        map.pay("a2", 9_000);
+        map.add_sum();
+        map.backfill();
+        assert_eq!((map.integer("a2", "n"), map.row("a2").ends_with("sum=null")), (count, true));
+        assert!(map.pay("a3", 9_999)[0].ends_with("sum=null"));
+
+        // The live windows keep the events of rows that expire from now on.
+        expire(&mut map, "a3", 10_000);
+        assert_eq!(map.pay("a4", 10_000), ["a4 n=2 sum=2"]);
+    }
 }
 
 #[test]

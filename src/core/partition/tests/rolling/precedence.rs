@@ -9,7 +9,8 @@ use crate::catalog::WhenFull;
 
 /// A payment with the tokens of its predecessor and of itself; 0 is none.
 fn chained(map: &mut Payments, row: &str, ms: i64, [after, token]: [u64; 2]) -> Vec<String> {
-    let precedence = Precedence { after: NonZeroU64::new(after), token: NonZeroU64::new(token) };
+    let precedence =
+        Precedence { after: NonZeroU64::new(after), token: NonZeroU64::new(token), batch_time_us: None };
     map.request(Request { precedence, ..map.payment(row, ms, 1.0) })
 }
 

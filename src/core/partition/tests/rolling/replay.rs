@@ -1,4 +1,4 @@
-//! Rule 67: history is seeded once, and replayed in time order.
+//! Rule 67: history is seeded once, and replayed in the order of its times.
 
 use embergrid_base::{
     row::CONTEXT,
@@ -35,15 +35,7 @@ fn start(recompute: bool) -> Command {
 }
 
 fn report(round: u32, failure: Option<&str>) -> Command {
-    let (tally, failure) = (JobTally::default(), failure.map(str::to_owned));
-    let finished = vec![JobPart {
-        partition: PartitionId(0),
-        tally,
-        refusal: None,
-        failure,
-        result: None,
-        changed_rows: Default::default(),
-    }];
+    let finished = vec![JobPart { failure: failure.map(str::to_owned), ..JobPart::new(PartitionId(0)) }];
     Command::Job(JobId(1), JobChange::Progress(round, finished), Timestamp(0))
 }
 
@@ -97,7 +89,8 @@ impl Payments {
     ) -> (Vec<JobWork>, usize) {
         let host = self.replay_upto(LATEST, mode, budget, own, others);
         let log = host.log();
-        (log.submitted.clone(), log.pulls)
+        let steps = log.submitted.iter().filter(|work| !matches!(work, JobWork::Barrier(_)));
+        (steps.cloned().collect(), log.pulls)
     }
 
     fn replay_upto(
@@ -111,7 +104,7 @@ impl Payments {
         let (host, pass) = Recorder::with_any_job(&self.bench, "payments");
         host.log().remote_rows = others.to_vec();
         let mut replay = WindowReplay::new(self.map_view(), mode, budget).unwrap();
-        replay.add_partition(own.to_vec(), barrier, self.bench.now().wall);
+        replay.add_partition(PartitionId(0), own.to_vec(), barrier, self.bench.now().wall);
         let rows = finish(replay.compute(&pass, &[PartitionId(1)])).unwrap().remove(0);
         finish(results::store(&pass.target(PartitionId(0)).unwrap(), mode, rows)).unwrap();
         host
@@ -265,6 +258,7 @@ fn a_recompute_leaves_the_rows_that_were_created_after_its_barrier() {
         .log()
         .submitted
         .drain(..)
+        .filter(|work| !matches!(work, JobWork::Barrier(_)))
     {
         map.amend(step);
     }
@@ -279,17 +273,6 @@ fn no_later_backfill_resumes_a_paused_recompute() {
     map.apply(payments(&with_peers()));
     assert_eq!(map.bench.catalog.apply(&start(false)).unwrap_err().class, Class::Conflict);
     assert_eq!(map.bench.catalog.job(JobId(1)).unwrap().state, JobState::Paused);
-}
-
-#[test]
-fn a_recompute_is_refused_where_rows_may_have_expired() {
-    let mut map = Payments::new();
-    map.apply(start(true));
-    map.apply(report(0, Some("a row expires")));
-    assert_eq!(map.bench.catalog.job(JobId(1)).unwrap().state, JobState::Failed);
-    map.apply(payments(&format!("ttl = '1d'\n{}", rolling(&[COUNT]))));
-    map.apply(payments(&rolling(&[COUNT])));
-    assert_eq!(map.bench.catalog.apply(&start(true)).unwrap_err().class, Class::Conflict);
 }
 
 #[test]

@@ -30,15 +30,8 @@ fn batch(after: u64, upto: u64, requests: Vec<Request>) -> Input {
     let record = |(request, offset): (Request, u64)| {
         let op = if let Op::Put { value, .. } = request.op { RecordOp::Put(value) } else { RecordOp::Remove };
         SourceRecord {
-            split: SPLIT,
-            offset: Offset::new(offset),
-            key: request.key,
-            op,
-            guard: None,
-            absent: Vec::new(),
-            is_filtered: false,
-            position: None,
             turns: request.turns,
+            ..SourceRecord::new(SPLIT, Offset::new(offset), request.key, op)
         }
     };
     let ranges = vec![SplitRange { split: SPLIT, after: Offset::new(after), upto: Offset::new(upto) }];

@@ -1,11 +1,11 @@
-//! A replay gives a row the events that precede it by time, then labels first, then by key, each once (rule 67).
+//! A replay gives a row the events that were admitted before it, each once. A recompute gives it all earlier events (rule 67).
 //!
 //! The oracle does not know when a replay has read a partition. So an event must count if it was committed before the replay began
 //! or before the row was, and may count if it was committed later. The same holds for the reversal of a label.
 
 use std::collections::BTreeMap;
 
-use embergrid_base::row::RowRef;
+use embergrid_base::row::{ADMITTED, CREATED, LABELS_ADMITTED, RowRef};
 use embergrid_base::types::{JobId, Key, PartitionId};
 use embergrid_core::catalog::Job;
 use embergrid_core::enrich::Enricher;
@@ -29,14 +29,56 @@ pub(super) struct Replays {
 
 #[derive(Debug)]
 struct Event {
-    time: i64,
-    /// The packed key of its row; none for a label.
-    key: Option<Vec<u8>>,
+    place: Place,
     weight: i64,
     source: PartitionId,
     committed_us: u64,
-    /// The time at which this label was taken back, and when that was committed.
-    reversal: Option<(i64, u64)>,
+    /// The reversal of this label, and when that was committed.
+    reversal: Option<(Place, u64)>,
+}
+
+/// The position of a row, or of a change of its label.
+#[derive(Debug)]
+struct Place {
+    time: i64,
+    /// Its admission time; among the rows of a card, the version of its creation.
+    arrival: i64,
+    /// The packed key of the row; none for a label.
+    key: Option<Vec<u8>>,
+}
+
+impl Place {
+    fn of_row(key: &Key, row: RowRef<'_>, entity: &str) -> Self {
+        let arrival = integer(row, if entity == "card" { CREATED } else { ADMITTED }).unwrap();
+        Place { time: integer(row, "time").unwrap(), arrival, key: Some(key.packed().to_vec()) }
+    }
+
+    fn of_labels(row: RowRef<'_>) -> Vec<Self> {
+        let text = value(row, LABELS_ADMITTED).as_str().unwrap_or("{}");
+        let mut admitted: BTreeMap<String, Vec<i64>> = serde_json::from_str(text).unwrap();
+        let admitted = admitted.remove("is_fraud").unwrap_or_default();
+        let changes = purchases::label_changes(row);
+        assert_eq!(admitted.len(), changes.len(), "a change of a label lacks its admission: {row:?}");
+
+        // No change is known before its row, or before the change that it follows.
+        let mut arrival = integer(row, ADMITTED).unwrap();
+        let place = |(time, admitted): (i64, i64)| {
+            arrival = arrival.max(admitted);
+            Place { time, arrival, key: None }
+        };
+        changes.into_iter().zip(admitted).map(place).collect()
+    }
+
+    /// Whether the row at `reader` sees it.
+    fn precedes(&self, reader: &Place, is_recompute: bool) -> bool {
+        if is_recompute {
+            let order = |place: &Place| (place.time, place.key.is_some(), place.arrival);
+            (order(self), &self.key) < (order(reader), &reader.key)
+        } else {
+            self.time <= reader.time
+                && (self.arrival, self.time, &self.key) < (reader.arrival, reader.time, &reader.key)
+        }
+    }
 }
 
 impl Oracles {
@@ -76,21 +118,21 @@ impl Replays {
         // An added series has the events of an older one.
         let columns = SERIES.iter().filter(|series| !series.is_added).map(columns_of);
         for (entity, at) in columns.chain([("card", "time")]) {
-            let times_of = |row: RowRef<'_>| {
-                if at == "time" { Vec::from_iter(integer(row, at)) } else { purchases::label_changes(row) }
+            let places_of = |row: RowRef<'_>| {
+                if at == "time" { vec![Place::of_row(key, row, entity)] } else { Place::of_labels(row) }
             };
             let Some(id) = integer(new, entity) else { continue };
-            let (times, weight) = (times_of(new), purchases::weight(new, entity).unwrap_or(0));
+            let weight = purchases::weight(new, entity).unwrap_or(0);
             let events = self.streams.entry((entity, at, id)).or_default();
-            for (index, &time) in times.iter().enumerate().skip(old.map_or(0, |old| times_of(old).len())) {
+            let noted = old.map_or(0, |old| places_of(old).len());
+            for (index, place) in places_of(new).into_iter().enumerate().skip(noted) {
                 if index % 2 == 0 {
-                    let key = (at == "time").then(|| key.packed().to_vec());
-                    events.push(Event { time, key, weight, source, committed_us: now_us, reversal: None });
+                    events.push(Event { place, weight, source, committed_us: now_us, reversal: None });
                 } else {
-                    let label = events
-                        .iter_mut()
-                        .rfind(|label| (label.weight, label.time) == (weight, times[index - 1]));
-                    label.unwrap().reversal = Some((time, now_us));
+                    let from = purchases::label_changes(new)[index - 1];
+                    let label =
+                        events.iter_mut().rfind(|label| (label.weight, label.place.time) == (weight, from));
+                    label.unwrap().reversal = Some((place, now_us));
                 }
             }
         }
@@ -124,7 +166,11 @@ impl Replays {
         let read = Read { replays: self, partitions, enricher, key, row: new };
         for series in &SERIES {
             if is_changed(series) || is_filled(series, new) && (is_recomputed || !is_filled(series, old)) {
-                seen.replayed_events += read.check_series(series)?;
+                // A recompute also fills the series that a row lacks, and nothing shows which kind of job has done that.
+                seen.replayed_events += match read.check_series(series, is_recomputed) {
+                    Err(_) if self.is_recompute && !is_recomputed => read.check_series(series, true),
+                    checked => checked,
+                }?;
             }
         }
         seen.recomputed += u64::from(is_recomputed);
@@ -143,11 +189,16 @@ struct Read<'a> {
 
 impl Read<'_> {
     /// The events that the row must count, and those that it may.
-    fn bounds(&self, (entity, at): (&'static str, &'static str), id: i64) -> [Vec<&Event>; 2] {
+    fn bounds(
+        &self,
+        (entity, at): (&'static str, &'static str),
+        id: i64,
+        is_recompute: bool,
+    ) -> [Vec<&Event>; 2] {
         let Replays { streams, created_us, began, .. } = self.replays;
-        let place = (integer(self.row, "time").unwrap(), Some(self.key.packed()));
+        let place = Place::of_row(self.key, self.row, entity);
         let events = streams.get(&(entity, at, id)).into_iter().flatten();
-        let earlier = events.filter(|event| (event.time, event.key.as_deref()) < place);
+        let earlier = events.filter(|event| event.place.precedes(&place, is_recompute));
         // A recovery may commit the entry of a row, or of an earlier job, long after it was appended.
         let is_intact = |partition: PartitionId| !self.partitions[usize::from(partition.0)].is_waived();
         let own = self.enricher.partition_of(self.key);
@@ -155,19 +206,23 @@ impl Read<'_> {
         let is_read = |event: &Event, committed_us: u64| {
             committed_us < read_us && is_intact(event.source) && is_intact(own)
         };
-        let reversal = |event: &Event| event.reversal.filter(|(until, _)| *until <= place.0);
+        // When a reversal that the row sees was committed.
+        let reversal = |event: &Event| {
+            let (until, committed_us) = event.reversal.as_ref()?;
+            until.precedes(&place, is_recompute).then_some(*committed_us)
+        };
         let is_owed = |event: &&Event| is_read(event, event.committed_us) && reversal(event).is_none();
-        let is_possible = |event: &&Event| reversal(event).is_none_or(|(_, at_us)| !is_read(event, at_us));
+        let is_possible = |event: &&Event| reversal(event).is_none_or(|at_us| !is_read(event, at_us));
         [earlier.clone().filter(is_owed).collect(), earlier.filter(is_possible).collect()]
     }
 
     /// Returns the number of events that the row had to count.
-    fn check_series(&self, series: &Series) -> Result<u64, String> {
+    fn check_series(&self, series: &Series, is_recompute: bool) -> Result<u64, String> {
         let values = series.columns.map(|column| integer(self.row, column));
         let Some(id) = integer(self.row, series.entity) else {
             return ensure(values == [None; 3], || "replayed values without an entity".into()).map(|()| 0);
         };
-        let [owed, possible] = self.bounds(columns_of(series), id);
+        let [owed, possible] = self.bounds(columns_of(series), id, is_recompute);
         let [least, most] =
             [&owed, &possible].map(|events| events.iter().fold(0, |sum, event| sum | event.weight));
         let fits = matches!(values, [Some(count), Some(sum), entity]
@@ -183,7 +238,7 @@ impl Read<'_> {
 
     fn check_card(&self) -> Verdict {
         let [least, most] = self
-            .bounds(("card", "time"), integer(self.row, "card").unwrap())
+            .bounds(("card", "time"), integer(self.row, "card").unwrap(), true)
             .map(|events| events.len() as i64);
         let fits = integer(self.row, "card_count").is_some_and(|count| (least..=most).contains(&count));
         ensure(fits, || format!("`card_count` is not recomputed as {least} to {most}"))

@@ -1,4 +1,7 @@
 //! A feature that is added counts the rows that its job has found, and all events since (rule 36).
+//!
+//! A stored row gets what it would have been served by the rows that were created before it, or nothing where its window reaches
+//! back to an expired row (rule 67).
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -6,15 +9,17 @@ use embergrid_base::types::{Seq, Timestamp};
 use embergrid_core::partition::Entry;
 use embergrid_core::store::Record;
 
-use super::windows::{Values, agree, in_time, nulls, stored};
+use super::windows::{Values, agree, complete, expected, nulls, stored};
 use super::{AHEAD_MS, Ledger, Verdict, created, ensure};
-use crate::payments::{self, Payment};
+use crate::payments::{self, LATENESS_MS, Payment};
 
 /// The rows that a job has read.
 #[derive(Default)]
 pub(super) struct Snapshot {
     as_of: Seq,
-    /// By card, in the order of time and key, each with the entry that created it.
+    /// The horizon when they were read. The job asks for it a little later.
+    horizon: Option<i64>,
+    /// By card, in the order of their creation, each with the entry that created it.
     rows: BTreeMap<i64, Vec<(Seq, Payment)>>,
     /// The cards whose window states are yet to be rebuilt from them.
     left: BTreeSet<i64>,
@@ -32,7 +37,7 @@ impl Ledger {
         Timestamp(now): Timestamp,
         is_again: bool,
     ) {
-        let mut snapshot = Snapshot { as_of, ..Snapshot::default() };
+        let mut snapshot = Snapshot { as_of, horizon: self.horizon, ..Snapshot::default() };
         for row in rows.iter().map(|row| self.row(row.value())) {
             let payment = Payment::of(row);
             snapshot.left.extend((created(row) <= as_of).then_some(payment.card));
@@ -40,7 +45,16 @@ impl Ledger {
             let event = (payment.time <= now + AHEAD_MS).then_some((created(row), payment));
             snapshot.rows.entry(payment.card).or_default().extend(event);
         }
-        snapshot.rows.values_mut().for_each(|rows| rows.sort_by_key(|(_, payment)| payment.time));
+        for rows in snapshot.rows.values_mut() {
+            rows.sort_by_key(|(created, _)| *created);
+            let mut newest = i64::MIN;
+            for (created, payment) in rows.iter() {
+                newest = newest.max(payment.time);
+                if newest - payment.time > LATENESS_MS {
+                    self.replayed_late.insert(*created);
+                }
+            }
+        }
         if is_again {
             snapshot.left.retain(|card| self.snapshot.left.contains(card));
             snapshot.rebuilt = std::mem::take(&mut self.snapshot.rebuilt);
@@ -76,6 +90,7 @@ impl Ledger {
                 versions.last_mut().unwrap().card.is_unknown[self.ready..self.defined].fill(true);
             }
         }
+        self.seed_horizons[self.ready..self.defined].fill(self.horizon);
         self.ready = self.defined;
         self.seen.backfills += 1;
         Ok(())
@@ -92,25 +107,44 @@ impl Ledger {
         self.check_filled(old, new, self.snapshot.as_of)
     }
 
-    /// The last job is done: all features are ready, and no row that a finished pass has read lacks one.
+    /// The last job is done: all features are ready, and no row that a finished pass has read lacks one without a reason.
     pub(crate) fn check_backfilled(&self, rows: &[Record]) -> Verdict {
         ensure(self.ready == self.defined, || "the backfill is done, and features are not ready".into())?;
-        rows.iter().try_for_each(|row| self.check_filled(row, row, self.backfilled_up_to))
+        // The row that has made another one late may be gone by now.
+        let mut timely =
+            rows.iter().filter(|row| !self.replayed_late.contains(&created(self.row(row.value()))));
+        timely.try_for_each(|row| self.check_filled(row, row, self.backfilled_up_to))
     }
 
     /// `new` is `old` with its missing features filled, if the row was created up to the `barrier` of a pass.
     fn check_filled(&self, old: &Record, new: &Record, barrier: Seq) -> Verdict {
         let (old, new) = (self.row(old.value()), self.row(new.value()));
         (0..self.defined).try_for_each(|stage| {
-            let backfilled = self.backfilled(stage, Payment::of(old).card, created(old), barrier);
-            let filled = stored(stage, old).into_iter().zip(backfilled.unwrap_or_else(|| nulls(stage)));
+            let payment = Payment::of(old);
+            let backfilled =
+                self.backfilled(stage, payment.card, created(old), barrier).unwrap_or_else(|| nulls(stage));
             // A null that was served is a value, and stays.
             let is_missing = |name| old.lacks(old.schema().column(name).unwrap());
-            let expected: Values = filled
-                .zip(payments::STAGES[stage])
-                .map(|((stored, filled), feature)| stored.or(filled.filter(|_| is_missing(feature.name))))
-                .collect();
-            ensure(agree(&stored(stage, new), &expected), || {
+            let expected_at = |horizon| -> Values {
+                let filled = stored(stage, old).into_iter().zip(complete(
+                    stage,
+                    backfilled.clone(),
+                    &payment,
+                    horizon,
+                ));
+                filled
+                    .zip(payments::STAGES[stage])
+                    .map(|((stored, filled), feature)| stored.or(filled.filter(|_| is_missing(feature.name))))
+                    .collect()
+            };
+
+            // The job has learned a horizon between that of the snapshot and the present one.
+            let expected = expected_at(self.snapshot.horizon);
+            let mut values = stored(stage, new).into_iter().zip(&expected).zip(expected_at(self.horizon));
+            let fits = values.all(|((value, most), least)| {
+                [*most, least].into_iter().any(|one| agree(&vec![value], &vec![one]))
+            });
+            ensure(fits, || {
                 let rows = self.snapshot.rows.get(&Payment::of(old).card);
                 format!("a wrong backfill of stage {stage}: {new:?} lacks {expected:?}, by {rows:?}")
             })
@@ -125,6 +159,6 @@ impl Ledger {
 
         let rows = self.snapshot.rows.get(&card)?;
         let at = rows.iter().position(|(seq, _)| *seq == created)?;
-        Some(in_time(stage, &Vec::from_iter(rows[..at].iter().map(|(_, payment)| *payment)), &rows[at].1))
+        Some(expected(stage, &Vec::from_iter(rows[..at].iter().map(|(_, payment)| *payment)), &rows[at].1))
     }
 }

@@ -7,7 +7,7 @@ mod backfill;
 mod reads;
 mod windows;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use embergrid_base::row::{CREATED, RowRef, Schema};
@@ -19,7 +19,7 @@ use super::{Verdict, ensure};
 use crate::cluster::Seen;
 use crate::payments::{self, LATENESS_MS, Payment, STAGES, number};
 use backfill::Snapshot;
-use windows::{agree, expected, in_time, is_too_late, nulls, stored};
+use windows::{agree, complete, expected, in_time, is_too_late, nulls, stored};
 
 /// How far an event may be ahead of partition time.
 const AHEAD_MS: i64 = 60_000;
@@ -37,6 +37,11 @@ pub(crate) struct Ledger {
     snapshot: Snapshot,
     /// The barrier of the last finished pass. Another pass may begin while that one's report is in flight, and need not finish.
     backfilled_up_to: Seq,
+    /// The rows that a job has found to be too late, by the entries that created them.
+    replayed_late: BTreeSet<Seq>,
+    /// The latest time of an expired row, rounded up to seconds: now, and when each stage became ready.
+    horizon: Option<i64>,
+    seed_horizons: [Option<i64>; STAGES.len()],
     pub(crate) seen: Seen,
 }
 
@@ -62,26 +67,34 @@ struct Card {
 }
 
 impl Card {
-    /// Whether a payment may get these values.
-    fn allows(&self, stage: usize, payment: &Payment, values: &windows::Values) -> bool {
+    /// Whether a payment may get these values. `horizon` is that of the stage's backfill.
+    fn allows(
+        &self,
+        stage: usize,
+        payment: &Payment,
+        values: &windows::Values,
+        horizon: Option<i64>,
+    ) -> bool {
+        let is = |expected| agree(values, &complete(stage, expected, payment, horizon));
+        let is_in_time = || is(in_time(stage, &self.counted[stage], payment));
         let is_null = *values == nulls(stage);
         if is_too_late(&self.counted[0], payment) {
             // Nulls remain right: another event or a backfill may have dropped the fallback.
-            return is_null || self.fallback_allows(stage, payment, values);
+            return is_null
+                || self.is_served_by_fallback(payment) && (self.is_unknown[stage] || is_in_time());
         }
         // It may have been admitted before the backfill's entry, or after it.
         is_null && is_too_late(&self.backfilled, payment)
             || self.is_unknown[stage]
-            || agree(values, &expected(stage, &self.counted[stage], payment))
+            || is(expected(stage, &self.counted[stage], payment))
             // The fallback may lack a corrected row that is ahead.
-            || !self.replaced.is_empty() && agree(values, &in_time(stage, &self.counted[stage], payment))
+            || !self.replaced.is_empty() && is_in_time()
     }
 
-    /// Whether only events whose times were replaced make a payment too late, and these are its values without them.
-    fn fallback_allows(&self, stage: usize, payment: &Payment, values: &windows::Values) -> bool {
+    /// Whether only events whose times were replaced make a payment too late.
+    fn is_served_by_fallback(&self, payment: &Payment) -> bool {
         let mut ahead = self.counted[0].iter().filter(|other| other.time - payment.time > LATENESS_MS);
         ahead.all(|outlier| self.replaced.contains(outlier))
-            && (self.is_unknown[stage] || agree(values, &in_time(stage, &self.counted[stage], payment)))
     }
 }
 
@@ -101,7 +114,13 @@ impl Ledger {
             Change::Put { old: Some(old), new, .. }
             | Change::Scored { old, new, .. }
             | Change::Ttl { old, new, .. } => self.keeps_features(old, new),
-            Change::Define { .. } if entry.changes.len() == 1 => self.activate(),
+            Change::Expire { old, .. } => {
+                let time = Payment::of(self.row(old.value())).time.min(entry.time.0 + AHEAD_MS);
+                self.horizon = self.horizon.max(Some(time.unsigned_abs().next_multiple_of(1_000) as i64));
+                Ok(())
+            }
+            // The definition of a cut-over follows its catalog.
+            Change::Define { .. } if matches!(entry.changes[0], Change::Define { .. }) => self.activate(),
             Change::Window { change: WindowChange::Backfill(of), .. } => self.rebuild(entry, card_of(of)),
             Change::Window { change: WindowChange::Drop(of), .. } => self.forget(entry, card_of(of)),
             _ => Ok(()),
@@ -143,7 +162,7 @@ impl Ledger {
         for stage in 0..self.defined {
             let values = stored(stage, row);
             let fits = stage >= self.settled && values == nulls(stage)
-                || stage < self.ready && card.allows(stage, &payment, &values);
+                || stage < self.ready && card.allows(stage, &payment, &values, self.seed_horizons[stage]);
             ensure(fits, || {
                 let expected = expected(stage, &card.counted[stage], &payment);
                 let expected = if stage < self.ready { expected } else { nulls(stage) };

@@ -24,7 +24,7 @@ impl Ledger {
                 let tip = self.stated(op).and_then(|payment| payment.tip);
                 let payment = Payment { amount: 0, card, time: row.i64(2).unwrap(), tip };
                 let known = versions.partition_point(|version| version.seq <= asked);
-                (known..=versions.len()).any(|changes| after(changes).allows(0, &payment, &values))
+                (known..=versions.len()).any(|changes| after(changes).allows(0, &payment, &values, None))
             }
         };
         ensure(fits, || format!("features that card {card} has not had since entry {asked}: {row:?}"))
@@ -35,12 +35,12 @@ impl Ledger {
 /// that the oracle does not know.
 fn shows_first_write(card: &Card, first: &Payment, tip: Option<i64>, mut values: Values) -> bool {
     if tip == first.tip {
-        return card.allows(0, first, &values);
+        return card.allows(0, first, &values, None);
     }
 
     let unseen = STAGES[0].iter().position(|feature| feature.aggregate == Some("unseen")).unwrap();
     [None, Some(0.0), Some(1.0)].into_iter().any(|value| {
         values[unseen] = value;
-        card.allows(0, first, &values)
+        card.allows(0, first, &values, None)
     })
 }

@@ -37,6 +37,17 @@ pub(super) fn is_too_late(earlier: &[Payment], payment: &Payment) -> bool {
     earlier.iter().any(|other| other.time - payment.time > LATENESS_MS)
 }
 
+/// The values of a payment without those whose windows reach back to `horizon`, the time of an expired row.
+pub(super) fn complete(stage: usize, values: Values, payment: &Payment, horizon: Option<i64>) -> Values {
+    let is_complete =
+        |feature: &Feature| horizon.is_none_or(|expired| expired <= payment.time - feature.window_ms);
+    values
+        .into_iter()
+        .zip(STAGES[stage])
+        .map(|(value, feature)| value.filter(|_| is_complete(feature)))
+        .collect()
+}
+
 /// Equal but for rounding.
 pub(super) fn agree(a: &Values, b: &Values) -> bool {
     a.iter().zip(b).all(|(a, b)| a.zip(*b).map_or(a == b, |(a, b)| (a - b).abs() < 1e-9))

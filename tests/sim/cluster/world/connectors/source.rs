@@ -249,6 +249,9 @@ impl World {
     }
 
     fn send_calls(&mut self, node: NodeId, attempt: &mut Attempt) {
+        if let Some(now) = self.now_at(node) {
+            attempt.reader.set_time(now);
+        }
         while let Some((partition, mut batch)) = attempt.reader.next_batch(self.mono_us(node)) {
             if self.reads_table() {
                 self.require_older_splits(attempt, partition, &mut batch);

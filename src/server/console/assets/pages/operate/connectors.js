@@ -82,8 +82,8 @@ async function retry(name) {
     after = part.next;
   } while (after);
   const { late, ...outcomes } = total;
-  const repair = late > 0 && html` ${count(late)} came after later events, whose stored features lack them: unless rows expire, <code>embergrid job backfill MAP --recompute</code> repairs those.`;
-  return html`<p>${Object.entries(outcomes).map(([outcome, number]) => `${count(number)} ${outcome}`).join(", ")}.${repair}</p>`;
+  const lateNote = late > 0 && html` ${count(late)} came after later events, which were served without them.`;
+  return html`<p>${Object.entries(outcomes).map(([outcome, number]) => `${count(number)} ${outcome}`).join(", ")}.${lateNote}</p>`;
 }
 
 function DeadLetters({ connector: { name, kind, spec, status: { dead_letter_map: map, dead_letters: total } } }) {

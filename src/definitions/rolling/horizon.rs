@@ -1,0 +1,71 @@
+//! The horizon: the latest event time among the rows that have expired (protocol rule 67).
+//!
+//! A job that computes windows from the stored rows cannot count the events of expired rows. So a value whose window reaches back
+//! to the horizon is missing: it might be too low.
+
+use std::{collections::BTreeMap, ops::Range};
+
+use embergrid_base::types::{MapId, Timestamp};
+use serde::{Deserialize, Serialize};
+
+use super::Plan;
+
+/// The horizons of a map's own windows and of its sections, by their ids. An id has none if no row with an event for it has expired.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Horizons(BTreeMap<MapId, Timestamp>);
+
+impl Horizons {
+    /// The horizon of a map or a section.
+    pub fn get(&self, id: MapId) -> Option<Timestamp> {
+        self.0.get(&id).copied()
+    }
+
+    /// Moves a horizon on to `time`, unless it is later.
+    pub fn raise(&mut self, id: MapId, time: Timestamp) {
+        let horizon = self.0.entry(id).or_insert(time);
+        *horizon = time.max(*horizon);
+    }
+
+    /// Adds the horizons of other partitions.
+    pub fn merge(&mut self, other: &Horizons) {
+        for (id, time) in &other.0 {
+            self.raise(*id, *time);
+        }
+    }
+}
+
+impl Plan {
+    /// The columns of the features in these series whose windows at the time `at` reach back to `horizon`.
+    pub fn incomplete_columns(
+        &self,
+        series: Range<usize>,
+        at: Timestamp,
+        horizon: Timestamp,
+    ) -> impl Iterator<Item = usize> + '_ {
+        let complete_ms = at.0.saturating_sub(horizon.0);
+        let features = self.series.get(series).unwrap_or_default().iter().flat_map(|series| &series.features);
+        features.filter(move |feature| feature.window_ms > complete_ms).flat_map(|feature| feature.columns())
+    }
+
+    /// The ranges of the series that were added together, and so were backfilled together.
+    pub fn additions(&self) -> impl Iterator<Item = Range<usize>> + '_ {
+        self.series.chunk_by(|one, next| one.since == next.since).scan(0, |end, added| {
+            let start = *end;
+            *end += added.len();
+            Some(start..*end)
+        })
+    }
+
+    /// Each series that lacks the events of expired rows, with its horizon. `horizons` has those by the names of the features.
+    pub(crate) fn series_horizons(&self, horizons: &BTreeMap<String, Timestamp>) -> Vec<(usize, Timestamp)> {
+        let mut found = Vec::new();
+        for (index, series) in self.series.iter().enumerate() {
+            // The features of a series were added together, so any of them tells.
+            let Some(feature) = series.features.first() else { continue };
+            if let Some(horizon) = horizons.get(&self.schema.columns()[feature.column].name) {
+                found.push((index, *horizon));
+            }
+        }
+        found
+    }
+}
