@@ -490,3 +490,31 @@ tests:
             exp_annotations:
               summary: the last backup of hourly is older than two intervals
               description: A restore would lose all writes since then. `embergrid get backup` has the node and its error.
+
+  - name: a feature differs above its map's share, and the verifications stop
+    interval: 1m
+    input_series:
+      - { series: 'embergrid_verify_differing_ratio{job="grid", instance="a", map="payments", feature="n", check="states"}', values: 0.01x10 0.02x190 }
+      - { series: 'embergrid_verify_differing_ratio{job="grid", instance="a", map="payments", feature="seen", check="context"}', values: 0.5x200 }
+      - { series: 'embergrid_verify_max_ratio{job="grid", instance="a", map="payments"}', values: 0.01x200 }
+      - { series: 'embergrid_verify_age_seconds{job="grid", instance="a", map="payments"}', values: 0+60x200 }
+      - { series: 'embergrid_verify_interval_seconds{job="grid", instance="a", map="payments"}', values: 3600x200 }
+      - { series: 'embergrid_verify_age_seconds{job="grid", instance="a", map="unscheduled"}', values: 0+60x200 }
+      - { series: 'embergrid_verify_interval_seconds{job="grid", instance="a", map="unscheduled"}', values: 0x200 }
+    alert_rule_test:
+      - { eval_time: 5m, alertname: EmbergridFeaturesDiffer, exp_alerts: [] }
+      - eval_time: 15m
+        alertname: EmbergridFeaturesDiffer
+        exp_alerts:
+          - exp_labels: { job: grid, map: payments, feature: "n", check: states, severity: warning }
+            exp_annotations:
+              summary: the served feature n of payments differs from the recomputed one
+              description: Training and serving disagree. `embergrid job list` has the last verification, and `embergrid job show` its examples.
+      - { eval_time: 130m, alertname: EmbergridVerificationOverdue, exp_alerts: [] }
+      - eval_time: 140m
+        alertname: EmbergridVerificationOverdue
+        exp_alerts:
+          - exp_labels: { job: grid, map: payments, severity: warning }
+            exp_annotations:
+              summary: the last complete verification of payments is older than two intervals
+              description: Differences would go unnoticed. `embergrid job list` shows whether the job is paused, stalled or slow.

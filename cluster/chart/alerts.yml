@@ -176,6 +176,24 @@ groups:
           summary: "the computed column {{ $labels.column }} of {{ $labels.map }} fails"
           description: It is null in those rows. Guard its expression, for example a divisor with `nullif`.
 
+      # The check `context` is left out: windows of other entities differ for events that were in flight together.
+      - alert: EmbergridFeaturesDiffer
+        expr: |
+          max by (job, map, feature, check) (embergrid_verify_differing_ratio{check!="context"})
+            > on (job, map) group_left max by (job, map) (embergrid_verify_max_ratio)
+        labels: { severity: warning }
+        annotations:
+          summary: "the served feature {{ $labels.feature }} of {{ $labels.map }} differs from the recomputed one"
+          description: Training and serving disagree. `embergrid job list` has the last verification, and `embergrid job show` its examples.
+
+      - alert: EmbergridVerificationOverdue
+        expr: min by (job, map) (embergrid_verify_age_seconds) > 2 * max by (job, map) (embergrid_verify_interval_seconds > 0)
+        for: 15m
+        labels: { severity: warning }
+        annotations:
+          summary: "the last complete verification of {{ $labels.map }} is older than two intervals"
+          description: Differences would go unnoticed. `embergrid job list` shows whether the job is paused, stalled or slow.
+
       - alert: EmbergridRolloutRolledBack
         expr: time() - max by (job, binding) (embergrid_rollout_rollback_timestamp_seconds) < 3600
         labels: { severity: warning }

@@ -31,6 +31,7 @@ from ._results import (
     StoredRow,
     StoredValue,
     Updated,
+    Verification,
 )
 from ._sql import AsyncQuery, Query
 from ._subscription import AsyncSubscription, Subscription
@@ -98,6 +99,7 @@ __all__ = [
     "UnavailableError",
     "UpdateAllError",
     "Updated",
+    "Verification",
     "connect",
     "connect_async",
     "local",

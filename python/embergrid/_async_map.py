@@ -293,6 +293,10 @@ class AsyncMap:
         texts = [] if values is None else _entities(values)
         return await self._run_job("StartRebuild", wait, values=texts, entity=entity, force=force)
 
+    async def verify(self, *, sample: float | None = None, wait: bool = True) -> Job:
+        """See `Map.verify`."""
+        return await self._run_job("StartVerification", wait, sample=sample)
+
     async def erase(
         self,
         values: Entities,

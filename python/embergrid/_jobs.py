@@ -4,9 +4,10 @@ from __future__ import annotations
 
 import json
 import warnings
+from dataclasses import fields
 from typing import Any
 
-from ._results import Erasure, Job
+from ._results import Erasure, Job, Verification
 from ._session import Session
 from .errors import Error, JobError
 
@@ -18,8 +19,13 @@ def to_job(reply: dict[str, Any]) -> Job:
         uncounted_rows=None if reply["total"] is None else reply.get("uncounted_rows", 0),
         started_by=reply.get("started_by"),
         erasure=Erasure(erasure["counts"], erasure["unreached"]) if erasure.get("counts") else None,
+        verification=_to_verification(reply["verification"]) if "verification" in reply else None,
         **{name: reply[name] for name in ["kind", "map", "state", "total", "done", "refused", "reason", "refusal"]},
     )
+
+
+def _to_verification(report: dict[str, Any]) -> Verification:
+    return Verification(**{field.name: report[field.name] for field in fields(Verification)})
 
 
 async def follow(session: Session, started: dict[str, Any], wait: bool) -> Job:

@@ -39,7 +39,8 @@ class Map:
 
         The key names one call's writes to each row. For five minutes, a repeat by the same user gets the first answers
         and changes nothing. Another write to that row raises `InvalidError`, as do `execute_where`, `invoke_where`,
-        `backfill`, `rebuild`, `erase` and the calls that forget entities. The client's own retries need no key.
+        `backfill`, `rebuild`, `verify`, `erase` and the calls that forget entities. The client's own retries need no
+        key.
 
         Args:
             key: 1 to 255 visible ASCII characters, such as the id of an order.
@@ -396,6 +397,25 @@ class Map:
             payments.rebuild("m-4", entity="merchant")
         """
         return complete(self._rows.rebuild(values, entity=entity, force=force, wait=wait))
+
+    def verify(self, *, sample: float | None = None, wait: bool = True) -> Job:
+        """Compares the served features and the live windows with recomputed ones. Nothing changes.
+
+        It is a job, which continues if this call is interrupted. Its report is `Job.verification`; differences raise
+        no error. It needs the grants `admin` and `read`.
+
+        Args:
+            sample: The share of the entities to compare. Default: the map's `rolling.verify.sample`, or else all.
+
+        Raises:
+            ConflictError: The map has an unfinished verification.
+            JobError: With `wait`, if the job has refused rows, or is not done.
+
+        Example::
+
+            assert not payments.verify(sample=0.1).verification.failed
+        """
+        return complete(self._rows.verify(sample=sample, wait=wait))
 
     def erase(
         self,

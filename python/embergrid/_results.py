@@ -101,11 +101,35 @@ class Erasure:
 
 
 @dataclass(slots=True)
+class Verification:
+    """The report of `Map.verify`. It is complete once the job is done.
+
+    Attributes:
+        sample: The share of the entities that were compared.
+        max_share: The share of a feature's values that may differ without an alert.
+        failed: The names of the features that differ in a greater share, in the check `rows` or `states`.
+        features: For each `feature` and `check`: the numbers of values that were `compared`, are `differing`, are
+            `approximate` or were `skipped`, the differing `share`, and some `examples`.
+        corrected_rows: The number of rows that were corrected, which may explain a difference.
+        erasure_jobs: The ids of the map's earlier erasures, which may too.
+        recompute_jobs: The same for its backfills with `recompute`.
+    """
+
+    sample: float
+    max_share: float
+    failed: list[str]
+    features: list[dict[str, Any]]
+    corrected_rows: int
+    erasure_jobs: list[int]
+    recompute_jobs: list[int]
+
+
+@dataclass(slots=True)
 class Job:
     """The state of a job at one moment. The counts cover finished partitions, and are None without the grant `read`.
 
     Attributes:
-        kind: `score`, `backfill`, `update`, `backtest`, `rebuild` or `erasure`.
+        kind: `score`, `backfill`, `update`, `backtest`, `rebuild`, `erasure` or `verification`.
         state: `running`, `paused`, `done`, `cancelled` or `failed`.
         total: The number of rows to process; an estimate until the job is done.
         uncounted_rows: The number of rows in which an update has changed a column after a window read it.
@@ -113,6 +137,7 @@ class Job:
         refusal: The error of one of the `refused` rows.
         started_by: The user who has started it; None if the cluster had no users.
         erasure: The report of an erasure; None for other jobs, and without the grant `read`.
+        verification: The same for a verification.
     """
 
     id: int
@@ -127,6 +152,7 @@ class Job:
     refusal: str | None
     started_by: str | None
     erasure: Erasure | None
+    verification: Verification | None
 
 
 @dataclass(slots=True)

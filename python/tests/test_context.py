@@ -351,3 +351,17 @@ def test_a_job_on_entities_is_refused_if_it_could_hit_others(grid, name, start):
     create(grid, name)
     with pytest.raises(embergrid.NotFoundError):
         start(payments, "a", entity="shop")
+
+
+def test_a_verification_names_the_features_that_a_removal_has_changed(grid, name):
+    payments = create(grid, name)
+    for key, minutes_ago in enumerate([3, 2, 1]):
+        payments.put(key, payment(minutes_ago, card=key))
+    assert payments.verify().verification.failed == []
+
+    payments.remove(0, affinity=0)
+    job = payments.verify(sample=1.0)
+    assert (job.kind, job.verification.failed) == ("verification", ["buyers", "revenue", "sales"])
+    sales = {each["check"]: each for each in job.verification.features if each["feature"] == "sales"}
+    assert sales["states"]["examples"] == [{"entity": "a", "key": None, "served": "3", "recomputed": "2"}]
+    assert sales["context"]["differing"] == 2

@@ -4,10 +4,11 @@ use std::{collections::BTreeSet, sync::Arc};
 
 use serde::{Deserialize, Serialize};
 
-use super::{Action, Invocation, UserId};
+use super::{Action, Findings, Invocation, UserId};
 use embergrid_api::report::comparison::ChangedRow;
 use embergrid_api::report::erasure::ErasureCounts;
 pub use embergrid_api::report::job::JobState;
+use embergrid_base::row::rolling_file::Finite;
 use embergrid_base::types::{
     BindingId, CatalogVersion, Error, JobId, Key, MapId, PartitionId, SchemaId, Timestamp,
 };
@@ -109,6 +110,8 @@ pub struct Job {
     /// The horizons that the partitions have reported after their seeds.
     #[serde(default)]
     pub(super) horizons: Horizons,
+    /// The findings of a verification, in all of its stages so far.
+    pub findings: Findings,
     /// Rises when its partitions start over: for its next stage, to replay rows that were loaded meanwhile, or to repeat work
     /// that a partition has lost.
     pub round: u32,
@@ -170,6 +173,11 @@ pub enum JobTask {
         update: RowUpdate,
         /// What it may change beside the values that any write can.
         mode: UpdateMode,
+    },
+    /// A comparison of served features and live window states with recomputed ones.
+    Verify {
+        /// The share of the entities that it compares.
+        sample: Finite,
     },
 }
 
@@ -238,17 +246,37 @@ pub enum JobStage {
     EraseCopies,
     /// Each node waits until all have purged their logs.
     Purge,
+    /// Each node compares the features in its rows with those of a replay.
+    VerifyRows,
+    /// Each node compares its live window states with rebuilt ones.
+    VerifyStates,
 }
 
 impl JobStage {
     /// Whether its passes collect events, within the memory budget of their node.
     pub fn holds_events(self) -> bool {
-        matches!(self, Self::Seed | Self::Replay | Self::RebuildContext | Self::RebuildRolling)
+        matches!(
+            self,
+            Self::Seed
+                | Self::Replay
+                | Self::RebuildContext
+                | Self::RebuildRolling
+                | Self::VerifyRows
+                | Self::VerifyStates
+        )
     }
 
     /// Whether one pass takes all partitions of a node, because it asks all other nodes.
     pub fn spans_node(self) -> bool {
-        matches!(self, JobStage::Replay | JobStage::RebuildContext | JobStage::Purge | JobStage::Backtest)
+        matches!(
+            self,
+            JobStage::Replay
+                | JobStage::RebuildContext
+                | JobStage::Purge
+                | JobStage::Backtest
+                | JobStage::VerifyRows
+                | JobStage::VerifyStates
+        )
     }
 
     /// The name in messages and in JSON.
@@ -261,10 +289,11 @@ impl JobStage {
             JobStage::RebuildRolling => "rolling",
             JobStage::Seed => "seed",
             JobStage::Replay => "replay",
-            JobStage::EraseRows => "rows",
+            JobStage::EraseRows | JobStage::VerifyRows => "rows",
             JobStage::EraseWindows => "windows",
             JobStage::EraseCopies => "copies",
             JobStage::Purge => "purge",
+            JobStage::VerifyStates => "states",
         }
     }
 }
@@ -303,6 +332,8 @@ pub struct JobPart {
     pub changed_rows: Vec<ChangedRow>,
     /// After a seed: the latest event times among the rows that it could not send, because they had expired.
     pub horizons: Horizons,
+    /// The findings of a verification. A pass reports those of all its partitions with the first.
+    pub findings: Findings,
 }
 
 impl JobPart {
@@ -319,6 +350,7 @@ impl JobPart {
             result: None,
             changed_rows: Vec::new(),
             horizons: Horizons::default(),
+            findings: Findings::default(),
         }
     }
 
@@ -349,6 +381,7 @@ impl JobTask {
                 (has_condition || includes_decided).then_some(Action::Read(map))
             }
             JobTask::Backfill { recompute, .. } => recompute.then_some(Action::Read(map)),
+            JobTask::Verify { .. } => Some(Action::Read(map)),
             JobTask::Update { .. } | JobTask::Rebuild { .. } | JobTask::Erase(_) => Some(Action::Update(map)),
         };
         std::iter::once(Action::Define(map)).chain(on_rows)
@@ -379,6 +412,11 @@ impl Job {
     /// Whether it is a rebuild.
     pub fn is_rebuild(&self) -> bool {
         matches!(self.task, JobTask::Rebuild { .. })
+    }
+
+    /// Whether it is a verification.
+    pub fn is_verification(&self) -> bool {
+        matches!(self.task, JobTask::Verify { .. })
     }
 
     /// The entities and the progress, if the job is an erasure.

@@ -50,6 +50,7 @@ mod state;
 mod submission;
 pub mod supervisor;
 mod user;
+mod verification;
 pub mod voters;
 
 pub use adaptive_timeout::AdaptiveTimeout;
@@ -105,6 +106,7 @@ pub use startup::Holdup;
 pub use state::Catalog;
 pub use submission::{ResponseCache, Submission, SubmissionId};
 pub use user::{Action, PreviousToken, User, UserId};
+pub use verification::{FeatureFindings, Findings};
 
 pub use embergrid_api::resource::{
     binding::{BindingFile, BindingSpec, Mode, ModelReference, Nan, OnDeadline, Target},
@@ -148,6 +150,8 @@ pub const MAX_BACKUPS: u8 = 6;
 pub const MAX_CONFIGURATION_CHANGES: usize = MAX_PARTITIONS as usize;
 /// The number of ended jobs that are kept, and the most unfinished erasures of a map.
 pub const MAX_JOBS: usize = 64;
+/// The number of verifications of one map that are kept.
+pub const MAX_VERIFICATIONS_OF_A_MAP: usize = 8;
 /// The most jobs that are running or paused.
 pub const MAX_RUNNING_JOBS: usize = 16;
 /// The most unfinished backtests of one user.

@@ -104,6 +104,8 @@ impl Job {
         let names_values = match &self.task {
             JobTask::Update { .. } | JobTask::Backtest { .. } => true,
             JobTask::Rebuild { scope, .. } => scope.entities().is_some(),
+            // One that is under way may yet report a row that it has read.
+            JobTask::Verify { .. } => !self.state.is_over() || self.findings.has_examples(),
             JobTask::Score { .. } | JobTask::Backfill { .. } | JobTask::Erase(_) => false,
         };
         let has_error = self.refusal.is_some() || (self.pause_reason.is_some() && self.erasure().is_none());
@@ -121,6 +123,7 @@ impl Job {
             JobTask::Update { update: RowUpdate::Invoke(call), .. } => Arc::make_mut(call).argument.clear(),
             JobTask::Backtest { request, .. } => request.clear(),
             JobTask::Rebuild { scope, .. } => scope.redact(),
+            JobTask::Verify { .. } => self.findings.remove_examples(),
             JobTask::Score { .. } | JobTask::Backfill { .. } | JobTask::Erase(_) => {}
         }
     }

@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, sync::Arc};
 use serde::{Deserialize, Serialize};
 
 use super::{Catalog, name::unknown};
-use embergrid_api::resource::backup::{BackupSpec, Cadence};
+use embergrid_api::resource::{backup::BackupSpec, cadence::Cadence};
 use embergrid_base::types::{ConnectorsVersion, Digest, NodeId, Result, Timestamp};
 
 /// A schedule as the cluster stores it.
@@ -37,15 +37,10 @@ pub struct CompleteBackup {
 }
 
 impl BackupSchedule {
-    /// The time at which the next backup is due; none if it is paused. Times that were missed give one backup, not one each.
+    /// The time at which the next backup is due; none if it is paused.
     pub fn due_at(&self, now: Timestamp) -> Option<Timestamp> {
-        let due_at = match &self.last {
-            // A clock that was far ahead must not suspend the backups until then.
-            Some(last) if last.at.0 <= now.0.saturating_add(self.cadence.every_ms) => {
-                self.cadence.next_after(last.at)
-            }
-            _ => self.applied_at.min(now),
-        };
+        let after_last = self.last.as_ref().and_then(|last| self.cadence.due_after(last.at, now));
+        let due_at = after_last.unwrap_or(self.applied_at.min(now));
         (!self.spec.paused).then_some(due_at)
     }
 

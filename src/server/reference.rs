@@ -142,7 +142,10 @@ fn limits() -> Vec<(&'static str, usize)> {
         ("bytes of a processor's memory", sandbox::MAX_MEMORY_BYTES),
         ("scores that one call of a processor asks for", sandbox::MAX_SCORES),
         ("bytes of a job's condition, SQL update or argument", catalog::MAX_CONDITION_BYTES),
-        ("unfinished jobs other than erasures; backtests count apart", catalog::MAX_RUNNING_JOBS),
+        (
+            "unfinished jobs other than erasures; backtests and verifications count apart",
+            catalog::MAX_RUNNING_JOBS,
+        ),
         ("unfinished erasures of a map", catalog::MAX_JOBS),
         ("users", catalog::MAX_USERS),
         ("grants of a user", catalog::MAX_GRANTS),

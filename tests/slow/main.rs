@@ -17,6 +17,7 @@ mod slow_reader;
 mod stale;
 mod stalled_body;
 mod subscriptions;
+mod verify;
 
 #[path = "../support/mod.rs"]
 mod support;

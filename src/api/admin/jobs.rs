@@ -61,6 +61,19 @@ pub struct StartRebuild {
     pub expected: Option<MapIdentity>,
 }
 
+/// Starts a job that compares served features and live window states with recomputed ones. It changes nothing.
+#[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct StartVerification {
+    /// The map's name.
+    pub map: String,
+    /// The share of the entities to compare, above 0 and up to 1. By default the map's `rolling.verify.sample`, or else all.
+    pub sample: Option<f64>,
+    /// Fails if the name has passed to another map than this one.
+    #[schemars(skip)]
+    pub expected: Option<MapIdentity>,
+}
+
 /// Starts a job that runs a SQL update or a processor on each stored row, exactly once.
 ///
 /// It takes either `update` or `processor`, and either `where` or `all`.

@@ -78,6 +78,7 @@ calls! {
     StartScoring(map)          -> Job,                Once,       Map(&[Admin]),              202 POST "/v1/maps/{map}/jobs/score";
     StartBackfill(map)         -> Job,                Idempotent, Map(&[Admin]),              202 POST "/v1/maps/{map}/jobs/backfill";
     StartRebuild(map)          -> Job,                Once,       Map(&[Admin, Update]),      202 POST "/v1/maps/{map}/jobs/rebuild";
+    StartVerification(map)     -> Job,                Once,       Map(&[Admin, Read]),        202 POST "/v1/maps/{map}/jobs/verify";
     StartUpdate(map)           -> Job,                Once,       Map(&[Admin, Update]),      202 POST "/v1/maps/{map}/jobs/update";
     StartErasure(map)          -> Job,                Idempotent, Map(&[Admin, Update]),      202 POST "/v1/maps/{map}/jobs/erase";
     ListJobs()                 -> JobList,            Read,       Any,                        200 GET "/v1/jobs";

@@ -5,7 +5,7 @@ use std::fmt;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::erasure::Erasure;
+use super::{erasure::Erasure, verification::Verification};
 use crate::resource::Json;
 
 /// A job over the stored rows of a map. `where`, `total`, `done`, `refused` and `refusal` are null for a
@@ -63,6 +63,9 @@ pub struct Job {
     /// The report of an erasure; absent for other jobs.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub erasure: Option<Erasure>,
+    /// The report of a verification, which is complete once the job is done. Absent for other jobs, and without the grant `read`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub verification: Option<Verification>,
     /// The SQL condition that selects the rows; null for all rows.
     #[serde(rename = "where")]
     pub condition: Option<String>,
@@ -108,6 +111,8 @@ pub enum JobKind {
     Rebuild,
     /// Erases entities.
     Erasure,
+    /// Compares served features with recomputed ones, and stores nothing.
+    Verification,
 }
 
 /// Recent jobs on the maps that the caller administers, and its own backtests.

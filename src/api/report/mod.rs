@@ -10,3 +10,4 @@ pub mod query;
 pub mod reasons;
 pub mod revisions;
 pub mod status;
+pub mod verification;

@@ -5,18 +5,15 @@ use serde::{Deserialize, Serialize};
 
 use super::{
     Spec, SpecError,
+    cadence::Cadence,
     connection::{ConnectionSpec, Serves},
     connector_check::{expect, is_text},
     map::Checked,
 };
-use embergrid_base::{
-    row::duration,
-    types::{Result, Timestamp, check_name},
-};
+use embergrid_base::types::{Result, check_name};
 
 /// The most complete backups that a schedule keeps.
 const MAX_KEPT: u32 = 1_000;
-const DAY_MS: i64 = 86_400_000;
 
 /// A schedule by which the cluster backs itself up. The first backup is taken at once.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -63,23 +60,6 @@ pub struct BackupStatus {
     pub error: Option<String>,
 }
 
-/// The times at which backups are due: all that are a multiple of an interval after an offset.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Cadence {
-    /// The interval in milliseconds.
-    pub every_ms: i64,
-    /// The offset from the Unix epoch, in milliseconds.
-    pub offset_ms: i64,
-}
-
-impl Cadence {
-    /// The first of its times after `time`.
-    pub fn next_after(self, time: Timestamp) -> Timestamp {
-        let since_last_ms = time.0.saturating_sub(self.offset_ms).rem_euclid(self.every_ms.max(1));
-        Timestamp(time.0.saturating_add(self.every_ms - since_last_ms))
-    }
-}
-
 impl BackupSpec {
     /// Checks everything that does not depend on the connection, and returns the times of the backups.
     pub fn check(&self) -> Checked<Cadence> {
@@ -92,17 +72,7 @@ impl BackupSpec {
         let expected = "a relative directory such as `prod/nightly`, whose names have letters, digits, `-`, `_`, `.` and `=`";
         expect("path", self.path.as_deref().is_none_or(is_directory), expected)?;
         expect("keep", (1..=MAX_KEPT).contains(&self.keep), "1 to 1,000 backups")?;
-        let every_ms = duration::parse(&self.every, 365).map_err(SpecError::at("every"))?;
-        expect("every", every_ms >= 1_000, "at least `1s`")?;
-        let offset_ms = self.at.as_deref().map_or(Some(0), time_of_day_ms);
-        expect("at", offset_ms.is_some(), "a time of day in UTC, such as `02:30`")?;
-        let recurs_daily = DAY_MS % every_ms == 0 || every_ms % DAY_MS == 0;
-        expect(
-            "every",
-            self.at.is_none() || recurs_daily,
-            "whole days, or an interval that divides a day, because `at` is given",
-        )?;
-        Ok(Cadence { every_ms, offset_ms: offset_ms.unwrap_or(0) })
+        Cadence::parse("", &self.every, self.at.as_deref())
     }
 
     /// The directory of the schedule of this name, relative to its connection.
@@ -116,45 +86,5 @@ impl BackupSpec {
     /// `invalid` if it does not.
     pub fn check_against(&self, name: &str, connection: &ConnectionSpec) -> Result<()> {
         connection.check_scope(Serves::Backups, self.directory(name))
-    }
-}
-
-/// Parses `HH:MM`.
-fn time_of_day_ms(text: &str) -> Option<i64> {
-    let time = Timestamp::from_rfc3339(&format!("1970-01-01T{text}:00Z"))?;
-    (text.len() == 5 && time.0 < DAY_MS).then_some(time.0)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use embergrid_base::types::Error;
-
-    fn cadence(every: &str, at: Option<&str>) -> Result<Cadence> {
-        let (connection, every, at) = ("c".into(), every.into(), at.map(Into::into));
-        BackupSpec { connection, path: None, every, at, keep: 1, paused: false }.check().map_err(Error::from)
-    }
-
-    #[test]
-    fn backups_are_due_at_the_multiples_of_the_interval_after_the_time_of_day() {
-        for (every, at, last, next) in [
-            ("6h", None, "2025-03-01T07:10:00Z", "2025-03-01T12:00:00Z"),
-            ("6h", None, "2025-03-01T12:00:00Z", "2025-03-01T18:00:00Z"),
-            ("1d", Some("02:30"), "2025-03-01T02:29:59Z", "2025-03-01T02:30:00Z"),
-            ("1d", Some("02:30"), "2025-03-01T02:30:01Z", "2025-03-02T02:30:00Z"),
-            ("12h", Some("23:00"), "2025-03-01T00:00:00Z", "2025-03-01T11:00:00Z"),
-        ] {
-            let last = Timestamp::from_rfc3339(last).unwrap();
-            assert_eq!(cadence(every, at).unwrap().next_after(last).to_string(), next);
-        }
-    }
-
-    #[test]
-    fn a_schedule_that_cannot_be_kept_is_refused() {
-        for (every, at) in
-            [("0", None), ("daily", None), ("7h", Some("02:30")), ("1d", Some("24:00")), ("1d", Some("2:30"))]
-        {
-            assert!(cadence(every, at).is_err(), "{every} {at:?}");
-        }
     }
 }

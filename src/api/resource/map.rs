@@ -25,7 +25,7 @@ use embergrid_base::{
 pub(super) type Checked<T> = std::result::Result<T, SpecError>;
 
 /// Rows by key. An existing map takes new nullable columns, new scores, new labels, other rolling features, windows, lookups and
-/// computed columns, a new or extended `rolling.latest`, and other values of `ttl`, `max_idle`, `max_memory`, `lateness`, `keep`, `future`, `deadline_ms` and `static`. Any other change
+/// computed columns, a new or extended `rolling.latest`, and other values of `ttl`, `max_idle`, `max_memory`, `lateness`, `keep`, `future`, `verify`, `deadline_ms` and `static`. Any other change
 /// is a conflict.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]

@@ -7,6 +7,7 @@
 mod applied;
 pub mod backup;
 pub mod binding;
+pub mod cadence;
 pub mod connection;
 mod connection_scope;
 pub mod connector;
@@ -32,6 +33,7 @@ pub mod sink;
 pub mod source;
 mod tree;
 pub mod user;
+pub mod verify;
 pub mod warning;
 
 use schemars::JsonSchema;

@@ -3,7 +3,7 @@
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::{SpecError, feature::FeatureSpec, latest::LatestSpec};
+use super::{SpecError, feature::FeatureSpec, latest::LatestSpec, verify::VerifySpec};
 use embergrid_base::{
     row::{
         Kind, Schema, duration,
@@ -13,7 +13,7 @@ use embergrid_base::{
 };
 
 /// Aggregates over the earlier events of a row's entity.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct RollingSpec {
     /// The column of the entity, which is the affinity of the key.
@@ -35,6 +35,9 @@ pub struct RollingSpec {
     /// A second map with the newest event of each entity.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub latest: Option<LatestSpec>,
+    /// The schedule and the threshold of `job verify`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub verify: Option<VerifySpec>,
 }
 
 fn default_lateness() -> String {
@@ -56,6 +59,7 @@ impl RollingSpec {
             future: rolling.future,
             features: rolling.active().map(FeatureSpec::of).collect(),
             latest: rolling.latest.as_ref().map(LatestSpec::of),
+            verify: VerifySpec::of(rolling.verify),
         }
     }
 
@@ -73,7 +77,16 @@ impl RollingSpec {
                 .map_err(SpecError::at(format!("rolling.features.{at}")))?;
         }
         let latest = self.latest.as_ref().map(|latest| latest.check(self)).transpose()?;
-        Ok(Rolling { time: self.time.clone(), lateness_ms, keep, future: self.future, features, latest })
+        let verify = self.verify.as_ref().map(VerifySpec::check).transpose()?.unwrap_or_default();
+        Ok(Rolling {
+            time: self.time.clone(),
+            lateness_ms,
+            keep,
+            future: self.future,
+            features,
+            latest,
+            verify,
+        })
     }
 }
 

@@ -34,6 +34,11 @@ pub fn parse_entity(name: &str, kind: Kind, text: &str) -> Result<Vec<u8>> {
     Ok(text.into())
 }
 
+/// The text of an entity of the type `kind`, as [`parse_entity`] takes it.
+pub fn format_entity(kind: Kind, bytes: &[u8]) -> String {
+    if kind == Kind::Bytes { STANDARD.encode(bytes) } else { String::from_utf8_lossy(bytes).into_owned() }
+}
+
 /// Refuses an affinity that is no value of the entity `name`, which is of type `kind`. Affinities are compared as text, so an
 /// integer has one spelling: `17.0` and `017` would find nothing of `17`.
 pub fn check_entity(name: &str, kind: Kind, affinity: &[u8]) -> Result<()> {

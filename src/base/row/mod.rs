@@ -53,7 +53,7 @@ pub use cells::Cells;
 pub use column::Column;
 pub use de::{from_row, from_values};
 pub use editor::{Editor, keep_missing, with_known, with_scores};
-pub use entity::{check_entity, entity_key, parse_entity};
+pub use entity::{check_entity, entity_key, format_entity, parse_entity};
 pub use event_order::{EventOrder, SortKey, event_order};
 pub use expiry::Expiry;
 pub use inference::Observed;

@@ -32,6 +32,28 @@ pub struct Rolling {
     pub features: Vec<Feature>,
     /// The map with one row for each entity.
     pub latest: Option<Latest>,
+    /// The settings of `job verify`.
+    #[serde(default)]
+    pub verify: VerifySettings,
+}
+
+/// The settings of the jobs that compare a map's served features with recomputed ones.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct VerifySettings {
+    /// The interval of scheduled jobs in milliseconds; none without a schedule.
+    pub every_ms: Option<i64>,
+    /// The time of day in UTC from which the intervals count, in milliseconds.
+    pub offset_ms: i64,
+    /// The share of the entities that a job compares.
+    pub sample: Finite,
+    /// The share of a feature's values that may differ without an alert.
+    pub max_share: Finite,
+}
+
+impl Default for VerifySettings {
+    fn default() -> Self {
+        VerifySettings { every_ms: None, offset_ms: 0, sample: Finite(1.0), max_share: Finite(0.001) }
+    }
 }
 
 /// One aggregate over one window: a column that the grid fills.

@@ -1,6 +1,6 @@
 //! The start of a job: the checks and the stages of each kind.
 
-use std::{collections::BTreeSet, sync::Arc};
+use std::{collections::BTreeSet, mem::discriminant, sync::Arc};
 
 use super::{
     Change, check_limit, erasures,
@@ -8,8 +8,9 @@ use super::{
     take,
 };
 use crate::{
-    Catalog, Job, JobStage, JobState, JobTally, JobTask, MAX_BACKTEST_BYTES, MAX_BACKTESTS_OF_A_USER,
-    MAX_CONDITION_BYTES, MAX_JOBS, MAX_RUNNING_JOBS, Map, NewJob, RowUpdate,
+    Catalog, Findings, Job, JobStage, JobState, JobTally, JobTask, MAX_BACKTEST_BYTES,
+    MAX_BACKTESTS_OF_A_USER, MAX_CONDITION_BYTES, MAX_JOBS, MAX_RUNNING_JOBS, MAX_VERIFICATIONS_OF_A_MAP,
+    Map, NewJob, RowUpdate,
 };
 use embergrid_base::types::{BindingId, Error, JobId, MapId, Result, unversioned};
 use embergrid_definitions::{expr::is_same_sql, rolling::Horizons};
@@ -38,6 +39,7 @@ pub(crate) fn start(catalog: &mut Catalog, mut new: NewJob) -> Change {
         }
         JobTask::Backtest { .. } => add(catalog, new, &[JobStage::Backtest], None),
         JobTask::Rebuild { scope, .. } => start_rebuild(catalog, &map, &scope.ids.clone(), new),
+        JobTask::Verify { .. } => start_verification(catalog, &map, new),
         JobTask::Update { update, .. } => {
             check_update(catalog, &map, update, condition)?;
             add(catalog, new, &[JobStage::Update], None)
@@ -53,9 +55,12 @@ pub(crate) fn start(catalog: &mut Catalog, mut new: NewJob) -> Change {
 }
 
 /// Each class of jobs has limits of its own. Any reader may start backtests, and must not displace the jobs of administrators.
+/// Nor must the verifications that a schedule starts.
 fn is_same_class(one: &JobTask, other: &JobTask) -> bool {
-    let class =
-        |task: &JobTask| (matches!(task, JobTask::Backtest { .. }), matches!(task, JobTask::Erase(_)));
+    let class = |task: &JobTask| match task {
+        JobTask::Backtest { .. } | JobTask::Erase(_) | JobTask::Verify { .. } => Some(discriminant(task)),
+        _ => None,
+    };
     class(one) == class(other)
 }
 
@@ -105,19 +110,35 @@ fn add(catalog: &mut Catalog, new: NewJob, stages: &[JobStage], binding: Option<
         result: None,
         changed_rows: Vec::new(),
         horizons: Horizons::default(),
+        findings: Findings::default(),
         round: 0,
         generations: jobs::sum_of_generations(catalog),
         finished: BTreeSet::new(),
         ran_ms: 0,
         since: Some(new.at),
     };
-    let is_ended = |old: &&Arc<Job>| old.state.is_over() && is_same_class(&old.task, &job.task);
-    let ended = Vec::from_iter(catalog.jobs.values().filter(is_ended).map(|old| old.id));
-    for old in ended.iter().rev().skip(MAX_JOBS - 1) {
-        catalog.jobs.remove(old);
-    }
+    remove_old_jobs(catalog, &job);
     catalog.jobs.insert(id, Arc::new(job));
     jobs::entered(catalog, id)
+}
+
+/// Removes the oldest ended jobs of a new job's class, so that their number stays bounded.
+fn remove_old_jobs(catalog: &mut Catalog, new: &Job) {
+    let mut ended = Vec::from_iter(
+        catalog.jobs.values().filter(|old| old.state.is_over() && is_same_class(&old.task, &new.task)),
+    );
+    let mut limit = MAX_JOBS;
+
+    // The metrics and the schedule of a map rest on its last verification, so those of other maps must not displace it.
+    if new.is_verification() {
+        ended.retain(|old| old.map == new.map || catalog.map_by_id(old.map).is_none());
+        limit = MAX_VERIFICATIONS_OF_A_MAP;
+    }
+
+    let surplus = Vec::from_iter(ended.iter().rev().skip(limit - 1).map(|old| old.id));
+    for old in surplus {
+        catalog.jobs.remove(&old);
+    }
 }
 
 fn check_length(what: &str, text: &str) -> Result<()> {
@@ -244,6 +265,17 @@ fn start_rebuild(catalog: &mut Catalog, map: &Map, ids: &[MapId], new: NewJob) -
     let stages =
         Vec::from_iter(context.into_iter().chain(ids.contains(&map.id).then_some(JobStage::RebuildRolling)));
     add(catalog, new, &stages, None)
+}
+
+fn start_verification(catalog: &mut Catalog, map: &Map, new: NewJob) -> Change {
+    if map.features().next().is_none() {
+        return Err(Error::invalid(format!("the map `{}` has no windows to verify", map.name))
+            .hint("declare features under [rolling] or [context] in its spec"));
+    }
+    if let Some(twin) = active(catalog).find(|job| job.map == map.id && job.is_verification()) {
+        return Err(conflict(twin, format!("verifies `{}` already: it is {}", map.name, twin.state)));
+    }
+    add(catalog, new, &[JobStage::VerifyRows, JobStage::VerifyStates], None)
 }
 
 /// Answers with a backfill that is under way. A replay that has begun starts over, because rows may have been loaded since.

@@ -77,8 +77,8 @@ fn stall(catalog: &mut Catalog, id: JobId, reason: &str, at: Timestamp) -> Chang
 
 /// Pauses running jobs. The caller must raise the catalog's version, so that partitions stop their updates.
 pub(super) fn pause_all(catalog: &mut Catalog, is_affected: impl Fn(&Job) -> bool, reason: &str) {
-    // A backtest leaves no rows half changed, and if paused would take the place of another for ever.
-    fail(catalog, |job| job.is_backtest() && is_affected(job), reason);
+    // A backtest or a verification leaves no rows half changed, and if paused would take the place of another for ever.
+    fail(catalog, |job| (job.is_backtest() || job.is_verification()) && is_affected(job), reason);
     for job in jobs_mut(catalog, |job| job.state == JobState::Running && is_affected(job)) {
         // The command has no time, so the time since the last start or resume is not counted.
         (job.state, job.since, job.pause_reason) = (JobState::Paused, None, Some(reason.to_owned()));
@@ -124,6 +124,7 @@ fn set_state(catalog: &mut Catalog, id: JobId, state: JobState, at: Timestamp) -
             JobTask::Score { .. } => "start another: `embergrid job score MAP --binding NAME`",
             JobTask::Backtest { .. } => "start another: `embergrid binding backtest NAME`",
             JobTask::Rebuild { .. } => "start another: `embergrid job rebuild MAP`",
+            JobTask::Verify { .. } => "start another: `embergrid job verify MAP`",
             JobTask::Erase(_) => "start another: `embergrid map erase MAP VALUE`",
             JobTask::Backfill { .. } => "start another: `embergrid job backfill MAP`",
             JobTask::Update { .. } => {
@@ -152,6 +153,8 @@ fn progress(catalog: &mut Catalog, id: JobId, round: u32, parts: &[JobPart], at:
     let job = job_mut(catalog, id)?;
     job.pause_reason.take_if(|_| job.state == JobState::Running);
     for part in parts {
+        // A part has the findings of other partitions too, so they count even if another node has finished its own meanwhile.
+        job.findings.merge(&part.findings);
         if job.finished.insert(part.partition) {
             job.tally += part.tally;
             job.result = job.result.take().or_else(|| part.result.clone());
@@ -181,7 +184,8 @@ fn progress(catalog: &mut Catalog, id: JobId, round: u32, parts: &[JobPart], at:
 
 /// Begins the next stage of a job, or ends the job.
 fn end_stage(job: &mut Job, at: Timestamp) {
-    if job.binding.is_none() && !job.is_rebuild() && job.tally.done == 0 && job.tally.refused > 0 {
+    let changes_no_rows = job.is_rebuild() || job.is_verification();
+    if job.binding.is_none() && !changes_no_rows && job.tally.done == 0 && job.tally.refused > 0 {
         let reason = match job.is_update() {
             true => "it has refused rows, and has updated none",
             false => {

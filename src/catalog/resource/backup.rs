@@ -9,7 +9,8 @@ use super::{ChangeSet, Definition, KindInfo, Need, connection::check_members, ki
 use crate::{Action, BackupSchedule, Catalog, MAX_BACKUP_SCHEDULES, change::check_limit, name::unknown};
 use embergrid_api::resource::{
     Spec, SpecError,
-    backup::{BackupSpec, BackupStatus, Cadence},
+    backup::{BackupSpec, BackupStatus},
+    cadence::Cadence,
     connection::ConnectionSpec,
 };
 use embergrid_base::types::{Error, Result, Timestamp};

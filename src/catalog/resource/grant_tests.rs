@@ -22,6 +22,7 @@ const PLAIN: &[(&str, &str)] = &[
     ("map.computed", "name"),
     ("map.rolling", "entity time lateness keep future"),
     ("map.rolling.features", "name agg over n pad q half_life"),
+    ("map.rolling.verify", "every at sample max_share"),
     ("map.context", "deadline_ms"),
     ("map.context.windows", "on"),
     ("map.context.windows.features", "name agg over n pad q half_life"),

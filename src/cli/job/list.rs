@@ -33,6 +33,7 @@ impl List {
                     JobKind::Update => job.update.or(job.processor).unwrap_or_else(|| "(update)".to_owned()),
                     JobKind::Rebuild => "(rebuild)".to_owned(),
                     JobKind::Erasure => "(erasure)".to_owned(),
+                    JobKind::Verification => "(verify)".to_owned(),
                 },
                 job.condition.unwrap_or_default(),
                 job.state.to_string(),

@@ -19,10 +19,11 @@ mod progress;
 mod rebuild;
 mod score;
 mod update;
+mod verify;
 
 pub(super) use self::progress::{check_outcome, follow, watch};
 
-/// Score, backfill or update stored rows in the background, and manage those jobs.
+/// Score, backfill, verify or update stored rows in the background, and manage those jobs.
 #[derive(Debug, Args)]
 #[command(after_help = "Example:\n  embergrid job score screening --binding screening-malignant")]
 pub(super) struct Job {
@@ -35,6 +36,7 @@ enum Command {
     Score(score::Score),
     Backfill(backfill::Backfill),
     Rebuild(rebuild::Rebuild),
+    Verify(verify::Verify),
     Update(update::Update),
     List(list::List),
     /// Show the state and progress of a job.
@@ -64,6 +66,7 @@ impl Job {
             Command::Score(command) => command.run(env).await,
             Command::Backfill(command) => command.run(env).await,
             Command::Rebuild(command) => command.run(env).await,
+            Command::Verify(command) => command.run(env).await,
             Command::Update(command) => command.run(env).await,
             Command::List(command) => command.run(env).await,
             Command::Show(Id { job }) => answer(env, &env.connect().await?.call(GetJob { job }).await?),
@@ -100,6 +103,7 @@ pub(super) fn text(job: &report::Job) -> String {
                 "read",
             )
         }
+        JobKind::Verification => (format!("verifies the features of {}", job.map), "read"),
         JobKind::Erasure => (format!("erases entities of {}", job.map), "done"),
         JobKind::Backfill if job.recompute => (format!("recomputes the windows of {}", job.map), "done"),
         JobKind::Backfill if job.features.is_empty() => {
@@ -136,7 +140,7 @@ pub(super) fn text(job: &report::Job) -> String {
 
 /// Prints a job to stdout, and the error of its first refused row to stderr.
 fn answer(env: &CommandEnv, job: &report::Job) -> Result {
-    env.output.answer(job, text(job) + &erasure::details(job))?;
+    env.output.answer(job, text(job) + &erasure::details(job) + &verify::details(job))?;
     note_refusal(env, job);
     Ok(())
 }

@@ -31,7 +31,8 @@ pub(crate) async fn watch(
     check_outcome(&job)
 }
 
-/// Fails if the job has failed, was cancelled or is paused, or is an update that has refused rows.
+/// Fails if the job has failed, was cancelled or is paused, is an update that has refused rows, or is a verification that has
+/// found too many differences.
 pub(crate) fn check_outcome(job: &Job) -> Result {
     let reason = job.reason.as_deref().unwrap_or("unknown reason");
     let [refused, total] = [job.refused, job.total].map(Option::unwrap_or_default);
@@ -54,6 +55,7 @@ pub(crate) fn check_outcome(job: &Job) -> Result {
                 .hint("stop their writes, and erase them again")
                 .into())
         }
+        JobState::Done if let Some(error) = super::verify::failure(job) => Err(error.into()),
         JobState::Done if job.kind == JobKind::Update && refused > 0 => Err(Error::invalid(format!(
             "job {} has refused {} of {} rows",
             job.job,

@@ -15,6 +15,7 @@ pub(crate) mod seed;
 #[cfg(test)]
 pub(crate) mod tests;
 mod update;
+mod verify;
 
 pub use self::{
     host::{Host, Pending, WantedRow},

@@ -4,7 +4,9 @@ use std::{future::ready, sync::Arc, time::Duration};
 
 use embergrid_base::types::{Backoff, Class, Error, ErrorDetail, MapId, PartitionId, Result, Timestamp};
 
-use super::{Host, erase, rebuild::rebuild, replay::replay, score::score, seed::seed, update::update};
+use super::{
+    Host, erase, rebuild::rebuild, replay::replay, score::score, seed::seed, update::update, verify,
+};
 use crate::{
     catalog::{Job, JobPart, JobStage},
     partition::{Amendment, Barrier, JobWork, MapView, Mark, Rebase, View, WorkReply},
@@ -49,6 +51,8 @@ impl Pass {
             JobStage::EraseCopies => erase::copies(&target()?).await?,
             JobStage::Purge => return erase::purge(&self, &partitions).await,
             JobStage::Replay => return replay(&self, &partitions).await,
+            JobStage::VerifyRows => return verify::rows::verify(&self, &partitions).await,
+            JobStage::VerifyStates => return verify::states::verify(&self, &partitions).await,
         };
         self.host.report(part);
         Ok(())

@@ -197,6 +197,8 @@ pub enum WorkReply {
     Forgotten(usize),
     /// To a swap: for each window state, the journalled events that the job must fold first; none if it is swapped.
     Behind(Vec<Option<Vec<u8>>>),
+    /// To a read of a journal: the events of each window state; none if it was forgotten since the journal was opened.
+    Journal(Vec<Option<super::JournalReading>>),
 }
 
 impl WorkReply {

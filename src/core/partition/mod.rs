@@ -54,7 +54,7 @@ pub use jobs::{
     barrier::{Barrier, Mark},
     batch::{JobBatch, JobWork},
     erase::EraseStep,
-    journal::Rebuild,
+    journal::{JournalPosition, JournalReading, Rebuild},
     renumber::Renumbering,
     restore::{is_saved, restored_partitions},
     swap::RebuiltState,

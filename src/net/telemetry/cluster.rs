@@ -7,6 +7,7 @@ use super::{
     family::Family,
     rollouts::{RolloutState, Rollouts},
     series::Gauge,
+    verifications::{VerificationState, Verifications},
 };
 use embergrid_types::NodeId;
 
@@ -33,6 +34,8 @@ pub struct ClusterState<'a> {
     pub rollouts: Vec<RolloutState<'a>>,
     /// The backup schedules.
     pub backups: Vec<BackupState<'a>>,
+    /// The maps that have had a verification.
+    pub verifications: Vec<VerificationState>,
 }
 
 /// The metric families of the cluster's state.
@@ -49,6 +52,7 @@ pub(super) struct Cluster {
     partitions_ahead: Family<Gauge>,
     rollouts: Rollouts,
     backups: Backups,
+    verifications: Verifications,
 }
 
 impl Cluster {
@@ -57,6 +61,7 @@ impl Cluster {
         Cluster {
             rollouts: Rollouts::new(),
             backups: Backups::new(),
+            verifications: Verifications::default(),
             partitions: Family::new(
                 "embergrid_partitions",
                 "Partitions by health, as this node finds them now: `healthy`, `under_replicated`, `unavailable`, `lost`.",
@@ -135,6 +140,7 @@ impl Cluster {
         self.voters.with(&["down"]).set((voters - up) as u64);
         self.rollouts.observe(&state.rollouts);
         self.backups.observe(&state.backups);
+        self.verifications.observe(&state.verifications);
     }
 
     pub(super) fn write(&self, out: &mut String) -> fmt::Result {
@@ -148,6 +154,7 @@ impl Cluster {
         self.leader.write(out)?;
         self.voters.write(out)?;
         self.backups.write(out)?;
+        self.verifications.write(out)?;
         self.rollouts.write(out)
     }
 }

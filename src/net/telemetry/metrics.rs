@@ -347,6 +347,7 @@ mod tests {
             clock_skew_ms: Some(2_001),
             partitions_ahead_ms: 0,
             backups: Vec::new(),
+            verifications: Vec::new(),
             rollouts: Vec::new(),
         };
         metrics.observe_cluster(&state(vec![(NodeId(10), "a", true), (NodeId(11), "b", false)]));

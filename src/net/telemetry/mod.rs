@@ -25,6 +25,7 @@ mod series;
 mod tally;
 mod traffic;
 mod usage;
+mod verifications;
 
 pub use available::available_bytes;
 pub use backups::BackupState;
@@ -43,3 +44,4 @@ pub use series::{Counter, Gauge};
 pub use tally::{Kind, Tally};
 pub use traffic::Traffic;
 pub use usage::MapUsage;
+pub use verifications::{DifferingShare, VerificationState};

@@ -349,6 +349,7 @@ async fn start_workers(
     tasks.spawn(drift::export(grid.clone()));
     tasks.spawn(models::repair(grid.clone()));
     tasks.spawn(job::run(grid.clone()));
+    tasks.spawn(job::start_scheduled(grid.clone()));
     tasks.spawn(processors::run(grid.clone(), unfinished));
     #[cfg(feature = "next-release")]
     tasks.spawn(upkeep::propose_canary(grid.clone()));

@@ -1,5 +1,7 @@
 //! Health checks and metrics, for orchestrators that start and stop nodes.
 
+use std::sync::Arc;
+
 use axum::{
     Json,
     http::{StatusCode, header::CONTENT_TYPE},
@@ -11,9 +13,10 @@ use serde::Serialize;
 use super::{Service, call::Call};
 use embergrid_base::types::{CatalogVersion, NodeId, PartitionId, Result};
 use embergrid_core::catalog::{
-    Catalog, ClusterHealth, Configuration, Health, Holdup, NodeState, supervisor::Headroom,
+    Catalog, ClusterHealth, Configuration, Health, Holdup, Job, JobState, Map, NodeState,
+    supervisor::Headroom,
 };
-use embergrid_net::telemetry::{BackupState, ClusterState, RolloutState};
+use embergrid_net::telemetry::{BackupState, ClusterState, DifferingShare, RolloutState, VerificationState};
 use embergrid_node::runtime::Grid;
 
 const NOT_LOADED: &str = "the node has not loaded the maps and models of its cluster yet";
@@ -280,7 +283,33 @@ fn measure(grid: &Grid) {
         partitions_ahead_ms: clock.partitions_ahead_ms.unwrap_or(0),
         rollouts: rollouts.collect(),
         backups: backups.collect(),
+        verifications: catalog.maps().filter_map(|map| verification_state(grid, &catalog, map)).collect(),
     });
+}
+
+/// None for a map that has had no verification.
+fn verification_state(grid: &Grid, catalog: &Catalog, map: &Map) -> Option<VerificationState> {
+    let settings = map.rolling.as_ref()?.verify;
+    let oldest = catalog.verifications(map.id).next()?;
+    let last_done = catalog.verifications(map.id).rfind(|job| job.state == JobState::Done);
+
+    // A sample without any entity is no evidence, and must not end an alert.
+    let has_result = |job: &&Arc<Job>| job.state == JobState::Done && job.findings.iter().next().is_some();
+    let last_result = catalog.verifications(map.id).rfind(has_result);
+    let findings = last_result.into_iter().flat_map(|job| job.findings.iter());
+    let shares = findings.map(|(check, feature, found)| DifferingShare {
+        feature: feature.to_owned(),
+        check: check.name(),
+        share: found.share(),
+    });
+    let age_ms = grid.time_of_day().0.saturating_sub(last_done.unwrap_or(oldest).started_at.0).max(0);
+    Some(VerificationState {
+        map: map.name.clone(),
+        shares: shares.collect(),
+        max_share: settings.max_share.into(),
+        age_s: age_ms as f64 / 1e3,
+        interval_s: settings.every_ms.unwrap_or(0) as f64 / 1e3,
+    })
 }
 
 #[cfg(test)]

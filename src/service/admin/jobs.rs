@@ -192,6 +192,7 @@ impl Service {
         Job {
             user,
             erasure,
+            verification: super::verification::report(&self.grid.catalog(), caller, &job),
             ..description(&job, caller.may(Action::Read(&job.map_name)), self.grid.time_of_day())
         }
     }
@@ -257,6 +258,7 @@ fn task(task: JobTask, may_read: bool) -> Job {
             Job { rebuilds: entities, values: scope.entities(), ..of(JobKind::Rebuild) }
         }
         JobTask::Erase(_) => of(JobKind::Erasure),
+        JobTask::Verify { .. } => of(JobKind::Verification),
         JobTask::Backfill { features, recompute } => Job { features, recompute, ..of(JobKind::Backfill) },
         JobTask::Backtest { binding, .. } => Job { binding, ..of(JobKind::Backtest) },
         JobTask::Update { update, mode } => {

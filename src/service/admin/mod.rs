@@ -13,6 +13,7 @@ mod review;
 mod rollouts;
 mod security;
 mod status;
+mod verification;
 
 pub use self::call::{Context, Handle};
 pub(crate) use self::resources::APPLY;

@@ -68,6 +68,7 @@ fn samples() -> Vec<(&'static str, Value, &'static str)> {
         ("StartBackfill", json!({ "map": MAP }), "definer"),
         ("StartBackfill", json!({ "map": MAP, "recompute": true }), "binder"),
         ("StartRebuild", json!({ "map": MAP }), ""),
+        ("StartVerification", json!({ "map": MAP }), "binder"),
         ("StartUpdate", json!({ "map": MAP }), ""),
         ("StartErasure", json!({ "map": MAP, "values": [] }), ""),
         ("ListJobs", none(), "users"),

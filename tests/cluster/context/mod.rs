@@ -6,6 +6,7 @@ mod bursts;
 mod interfaces;
 mod lost;
 mod rebuild;
+mod verify;
 
 use std::{collections::BTreeMap, ops::Range, time::Duration};
 

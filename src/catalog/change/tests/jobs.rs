@@ -34,6 +34,7 @@ fn part(partition: u16, done: u64, refused: u64, passed: u64) -> JobPart {
         result: None,
         changed_rows: Default::default(),
         horizons: Default::default(),
+        findings: Default::default(),
     }
 }
 

@@ -14,3 +14,4 @@ mod regroup;
 mod restore;
 mod upgrades;
 mod users;
+mod verifications;

@@ -2,7 +2,7 @@
 
 mod context;
 mod rolling;
-mod swap;
+pub(super) mod swap;
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -15,7 +15,7 @@ use super::{
     Pass,
     pace::TimeSlice,
     pass::Target,
-    replay::streams::{Order, StreamId, Streams},
+    replay::streams::{ALL_HASHES, Order, Stream, StreamId, Streams},
 };
 use crate::{
     catalog::{JobPart, JobStage, JobTask},
@@ -50,33 +50,19 @@ pub(super) async fn replace_states(
     mut report: impl FnMut(JobPart),
 ) -> Result<()> {
     let mut targets = Vec::from_iter(pass.await_writes(open).await?.into_iter().map(|(target, _)| target));
-    let (mut streams, mut outcome) = (Streams::new(0, pass.budget, Order::EventTime), Ok(()));
+    let (mut streams, mut outcome) = (Streams::new(ALL_HASHES, pass.budget, Order::EventTime), Ok(()));
     while !targets.is_empty() {
-        let mut journals = Vec::new();
-        for target in &targets {
-            let journal = Arc::new(rebuild.clone());
-            let reply = target.submit(JobWork::OpenJournal(journal.clone())).await?;
-            let WorkReply::Reached(opened) = reply else { return Ok(()) };
-            if !rebuild.is_backfill {
-                keep_live_states(target, &rebuild, &mut streams).await?;
-            }
-            journals.push((journal, opened));
-        }
-        let parts = match rebuild.scope.ids == [pass.job.map] {
-            true => vec![rolling::collect(&targets[0], journals[0].1, &rebuild.scope, &mut streams).await?],
-            false => context::collect(pass, &targets, &rebuild.scope, &mut streams).await?,
+        let Some(CollectedRange { journals, parts, streams: mut by_target }) =
+            collect_range(pass, &targets, &rebuild, &mut streams).await?
+        else {
+            return Ok(());
         };
         if let Some(failed) = parts.iter().find_map(|part| failure_for_refusals(pass, part)) {
             report(JobPart { partition: open[0], ..failed });
             return Ok(());
         }
-        let mut by_target = BTreeMap::<_, BTreeMap<_, _>>::new();
-        for (id, stream) in streams.drain() {
-            let home = if id.0 == pass.job.map { open[0] } else { partition_of(&id.1, pass.partition_count) };
-            by_target.entry(home).or_default().insert(id, stream);
-        }
         let has_next = streams.begin_next_pass();
-        for (target, (journal, _)) in std::mem::take(&mut targets).into_iter().zip(journals) {
+        for (target, journal) in std::mem::take(&mut targets).into_iter().zip(journals) {
             let at = target.partition;
             match swap::fold_and_swap(&target, &journal, by_target.remove(&at).unwrap_or_default()).await {
                 Ok(()) if has_next => targets.push(target),
@@ -88,6 +74,52 @@ pub(super) async fn replace_states(
     outcome.inspect_err(|error| {
         pass.host.warn(&format!("failed to rebuild some partitions; starting them over: {error}"))
     })
+}
+
+/// The events of one range of entities, and the journals of the events that have followed.
+pub(super) struct CollectedRange {
+    /// One for each target.
+    pub(super) journals: Vec<Arc<Rebuild>>,
+    /// The counts of the rows in each partition that was read.
+    pub(super) parts: Vec<JobPart>,
+    /// By the partition of their window states.
+    pub(super) streams: BTreeMap<PartitionId, BTreeMap<StreamId, Stream>>,
+}
+
+/// Opens new journals, and then reads the events of as many entities as fit into `streams`. None if there is nothing to rebuild.
+pub(super) async fn collect_range(
+    pass: &Pass,
+    targets: &[Target<'_>],
+    rebuild: &Rebuild,
+    streams: &mut Streams,
+) -> Result<Option<CollectedRange>> {
+    let mut journals = Vec::new();
+    let mut opened = Vec::new();
+    for target in targets {
+        let journal = Arc::new(rebuild.clone());
+        let reply = target.submit(JobWork::OpenJournal(journal.clone())).await?;
+        let WorkReply::Reached(mark) = reply else { return Ok(None) };
+        if !rebuild.is_backfill {
+            keep_live_states(target, rebuild, streams).await?;
+        }
+        journals.push(journal);
+        opened.push(mark);
+    }
+
+    let is_own_entity = rebuild.scope.ids == [pass.job.map];
+    let parts = if is_own_entity {
+        vec![rolling::collect(&targets[0], opened[0], &rebuild.scope, streams).await?]
+    } else {
+        context::collect(pass, targets, &rebuild.scope, streams).await?
+    };
+
+    let mut by_partition = BTreeMap::<_, BTreeMap<_, _>>::new();
+    for (id, stream) in streams.drain() {
+        let home =
+            if is_own_entity { targets[0].partition } else { partition_of(&id.1, pass.partition_count) };
+        by_partition.entry(home).or_default().insert(id, stream);
+    }
+    Ok(Some(CollectedRange { journals, parts, streams: by_partition }))
 }
 
 /// Gives each live window state a stream, so that it goes if no row has an event for it.

@@ -5,7 +5,10 @@ use std::{
     sync::Arc,
 };
 
-use embergrid_base::{mutant::Mutant, types::Result};
+use embergrid_base::{
+    mutant::Mutant,
+    types::{Key, Result},
+};
 
 use crate::{
     job::{
@@ -38,11 +41,7 @@ pub(super) async fn fold_and_swap(
     let (mut batch, mut bytes, mut slice) = (Vec::new(), 0, TimeSlice::default());
     for (StreamId(id, entity), mut stream) in streams {
         let Some((_, plan)) = target.map.plans().find(|(of, _)| *of == id) else { continue };
-        stream.sort();
-        let mut events = Vec::from_iter(stream.items().map(|(.., event)| event));
-        // Each reversal follows its label at once, so no tile has to subtract it, and every aggregate is known again.
-        events.sort_by_key(|event| event.interval());
-        let state = fold(&plan.layout, &Record::of(entity.packed(), &[]), events, &mut slice).await;
+        let state = fold_stream(&plan.layout, &entity, &mut stream, &mut slice).await;
         bytes += state.size();
         batch.push(Folded {
             rebuilt: RebuiltState { id, state, offset: 0 },
@@ -55,6 +54,20 @@ pub(super) async fn fold_and_swap(
         }
     }
     swap(target, rebuild, batch).await
+}
+
+/// The window state of the events that were read from the rows of an entity.
+pub(in crate::job) async fn fold_stream(
+    layout: &Layout,
+    entity: &Key,
+    stream: &mut Stream,
+    slice: &mut TimeSlice,
+) -> Record {
+    stream.sort();
+    let mut events = Vec::from_iter(stream.items().map(|(.., event)| event));
+    // Each reversal follows its label at once, so no tile has to subtract it, and every aggregate is known again.
+    events.sort_by_key(|event| event.interval());
+    fold(layout, &Record::of(entity.packed(), &[]), events, slice).await
 }
 
 async fn swap(target: &Target<'_>, rebuild: &Arc<Rebuild>, mut batch: Vec<Folded<'_>>) -> Result<()> {
@@ -78,7 +91,11 @@ async fn swap(target: &Target<'_>, rebuild: &Arc<Rebuild>, mut batch: Vec<Folded
 
 /// The journalled events that were not read from their rows. A row was read at one moment, so all of its events after the first such
 /// one are new too.
-fn unseen<'a>(packed: &'a [u8], pulled: Option<&Stream>, layout: &Layout) -> Vec<Event<'a>> {
+pub(in crate::job) fn unseen<'a>(
+    packed: &'a [u8],
+    pulled: Option<&Stream>,
+    layout: &Layout,
+) -> Vec<Event<'a>> {
     let mut seen: HashMap<_, _> =
         journalled(packed).filter_map(|(row, _)| Some((row?, Vec::new()))).collect();
     for (.., key, event) in
@@ -97,7 +114,12 @@ fn unseen<'a>(packed: &'a [u8], pulled: Option<&Stream>, layout: &Layout) -> Vec
     unseen
 }
 
-async fn fold(layout: &Layout, before: &Record, events: Vec<Event<'_>>, slice: &mut TimeSlice) -> Record {
+pub(in crate::job) async fn fold(
+    layout: &Layout,
+    before: &Record,
+    events: Vec<Event<'_>>,
+    slice: &mut TimeSlice,
+) -> Record {
     let mut state = before.value().to_vec();
     for event in events {
         state = WindowState(&state).fold(layout, event);

@@ -26,17 +26,7 @@ const SCORES_STALL_US: u64 = 15_000_000;
 pub(super) async fn replay(pass: &Pass, open: &[PartitionId]) -> Result<()> {
     let mode = if pass.job.recomputes() { ReplayMode::Recompute } else { ReplayMode::Fill };
     let mut replay = WindowReplay::new(pass.map()?.clone(), mode, pass.budget)?;
-    let (mut targets, mut bytes) = (Vec::new(), 0);
-    for (target, mark) in pass.await_writes(open).await? {
-        yield_now().await;
-        bytes += replay.add_partition(target.partition, target.rows()?, mark.version, pass.time().await?);
-        targets.push(target);
-        if bytes >= pass.budget {
-            break;
-        }
-    }
-    let mut others = Vec::from_iter((0..pass.partition_count).map(PartitionId));
-    others.retain(|other| !open[..targets.len()].contains(other));
+    let (targets, others) = read_partitions(pass, open, &mut replay).await?;
     let (mut is_scoring, mut outcome) = (true, Ok(()));
     for (target, rows) in targets.iter().zip(replay.compute(pass, &others).await?) {
         let finished = async {
@@ -50,6 +40,27 @@ pub(super) async fn replay(pass: &Pass, open: &[PartitionId]) -> Result<()> {
         }
     }
     outcome
+}
+
+/// Adds the rows of as many open partitions as fit the memory budget to a replay. Returns those partitions, and all others.
+pub(super) async fn read_partitions<'a>(
+    pass: &'a Pass,
+    open: &[PartitionId],
+    replay: &mut WindowReplay,
+) -> Result<(Vec<Target<'a>>, Vec<PartitionId>)> {
+    let (mut targets, mut bytes) = (Vec::new(), 0);
+    for (target, mark) in pass.await_writes(open).await? {
+        yield_now().await;
+        bytes += replay.add_partition(target.partition, target.rows()?, mark.version, pass.time().await?);
+        targets.push(target);
+        if bytes >= pass.budget {
+            break;
+        }
+    }
+
+    let mut others = Vec::from_iter((0..pass.partition_count).map(PartitionId));
+    others.retain(|other| !open[..targets.len()].contains(other));
+    Ok((targets, others))
 }
 
 /// Waits for the scores that the rows of a partition are owed now, which also keeps its rescore queue short. Returns false if

@@ -19,6 +19,9 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 use super::events::StreamEvent;
 use crate::rolling::Event;
 
+/// The hashes of all streams.
+pub(in crate::job) const ALL_HASHES: RangeInclusive<u64> = 0..=u64::MAX;
+
 /// A window state: the map or the section that keeps it, and its entity.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub(in crate::job) struct StreamId(pub(in crate::job) MapId, pub(in crate::job) Key);
@@ -60,6 +63,8 @@ impl Order {
 pub(in crate::job) struct Streams {
     by_id: HashMap<StreamId, Stream>,
     hashes: RangeInclusive<u64>,
+    /// The hash at which the last pass ends.
+    last_hash: u64,
     bytes: usize,
     budget: usize,
     order: Order,
@@ -95,9 +100,9 @@ pub(in crate::job) enum Role {
 }
 
 impl Streams {
-    /// Begins a pass over the hashes from `first` on.
-    pub(in crate::job) fn new(first: u64, budget: usize, order: Order) -> Self {
-        Streams { by_id: HashMap::new(), hashes: first..=u64::MAX, bytes: 0, budget, order }
+    /// Begins a pass over the streams with these hashes.
+    pub(in crate::job) fn new(hashes: RangeInclusive<u64>, budget: usize, order: Order) -> Self {
+        Streams { by_id: HashMap::new(), last_hash: *hashes.end(), hashes, bytes: 0, budget, order }
     }
 
     pub(in crate::job) fn hashes(&self) -> RangeInclusive<u64> {
@@ -139,8 +144,12 @@ impl Streams {
 
     /// Goes on to the hashes that this pass has left out. Returns whether there are any.
     pub(in crate::job) fn begin_next_pass(&mut self) -> bool {
-        let first = self.hashes.end().checked_add(1).filter(|_| !Mutant::ReplayEndsAfterOnePass.is_on());
-        first.map(|first| *self = Streams::new(first, self.budget, self.order)).is_some()
+        let end = *self.hashes.end();
+        if end == self.last_hash || Mutant::ReplayEndsAfterOnePass.is_on() {
+            return false;
+        }
+        *self = Streams::new(end + 1..=self.last_hash, self.budget, self.order);
+        true
     }
 
     /// Adds an event, unless nobody reads it in this pass.

@@ -6,7 +6,7 @@
 //!
 //! The events of expired rows are in no stream, so a value whose window reaches back to one of those rows is left missing.
 
-use std::sync::Arc;
+use std::{collections::BTreeMap, ops::RangeInclusive, sync::Arc};
 
 use embergrid_base::{
     mutant::Mutant,
@@ -17,7 +17,7 @@ use embergrid_base::{
 use super::{
     completion::Gaps,
     events::{StreamEvent, Wanted, event_time, pull, rolling_arrival, section_events},
-    streams::{Order, Position, Role, StreamId, Streams},
+    streams::{ALL_HASHES, Order, Position, Role, Stream, StreamId, Streams},
 };
 use crate::{
     enrich::Section,
@@ -60,9 +60,9 @@ struct ReplayedPartition {
 /// A row of a partition that is replayed.
 #[derive(Debug)]
 pub(crate) struct ReplayedRow {
-    pub(super) record: Record,
+    pub(in crate::job) record: Record,
     /// A packed row with the values so far, or the reason for its refusal. None if the row is only an event for others.
-    pub(super) values: Option<std::result::Result<Vec<u8>, Box<Error>>>,
+    pub(in crate::job) values: Option<std::result::Result<Vec<u8>, Box<Error>>>,
 }
 
 impl WindowReplay {
@@ -87,9 +87,20 @@ impl WindowReplay {
             rows: Vec::new(),
             partitions: Vec::new(),
             horizons: Horizons::default(),
-            streams: Streams::new(0, budget, order),
+            streams: Streams::new(ALL_HASHES, budget, order),
             slice: TimeSlice::default(),
         })
+    }
+
+    /// A replay for a verification: it computes all windows as a recompute does, but in the order of knowledge, and only from the
+    /// streams with these hashes.
+    pub(in crate::job) fn of_sample(
+        view: Arc<MapView>,
+        hashes: RangeInclusive<u64>,
+        budget: usize,
+    ) -> Result<Self> {
+        let streams = Streams::new(hashes, budget, Order::Knowledge);
+        Ok(WindowReplay { streams, ..WindowReplay::new(view, ReplayMode::Recompute, budget)? })
     }
 
     /// Adds all rows of the map in a partition, read by cluster time `now`. Returns about how many bytes
@@ -125,35 +136,66 @@ impl WindowReplay {
         pass: &Pass,
         others: &[PartitionId],
     ) -> Result<Vec<Vec<ReplayedRow>>> {
+        loop {
+            self.compute_range(pass, others).await?;
+            if !self.begin_next_range() {
+                return Ok(self.into_partitions());
+            }
+        }
+    }
+
+    /// Computes the values that rows read from as many streams as fit the memory budget. Returns those streams, sorted.
+    pub(in crate::job) async fn compute_range(
+        &mut self,
+        pass: &Pass,
+        others: &[PartitionId],
+    ) -> Result<BTreeMap<StreamId, Stream>> {
         for partition in &mut self.partitions {
             let horizons = pass.horizons(partition.id).await?;
             partition.horizon = horizons.get(pass.job.map);
             self.horizons.merge(&horizons);
         }
 
-        loop {
-            self.sweep(Self::add_reads).await;
-            if self.streams.has(|id| id == pass.job.map) {
-                self.sweep(Self::add_rolling_event).await;
-            }
-            if self.streams.has(|id| id != pass.job.map) {
-                self.sweep(Self::add_events).await;
-                let wanted = Wanted::Ready(self.view.map.enrichment.ready);
-                for partition in others {
-                    pull(pass, *partition, &wanted, self.now, &mut self.streams).await?;
-                    self.horizons.merge(&pass.horizons(*partition).await?);
-                }
-            }
-            self.fold().await;
-            if !self.streams.begin_next_pass() {
-                break;
+        self.sweep(Self::add_reads).await;
+        if self.streams.has(|id| id == pass.job.map) {
+            self.sweep(Self::add_rolling_event).await;
+        }
+        if self.streams.has(|id| id != pass.job.map) {
+            self.sweep(Self::add_events).await;
+            let wanted = Wanted::Ready(self.view.map.enrichment.ready);
+            for partition in others {
+                pull(pass, *partition, &wanted, self.now, &mut self.streams).await?;
+                self.horizons.merge(&pass.horizons(*partition).await?);
             }
         }
+        Ok(self.fold().await)
+    }
 
+    /// Goes on to the streams that the last range has left out. Returns whether there may be any.
+    pub(in crate::job) fn begin_next_range(&mut self) -> bool {
+        self.streams.begin_next_pass()
+    }
+
+    /// The row of a [read](Role::Read).
+    pub(in crate::job) fn row(&self, index: u32) -> &ReplayedRow {
+        &self.rows[index as usize]
+    }
+
+    pub(in crate::job) fn schema(&self) -> &Arc<Schema> {
+        &self.schema
+    }
+
+    /// Whether rows have expired that had events for a map or a section.
+    pub(in crate::job) fn has_horizon(&self, id: MapId) -> bool {
+        self.horizons.get(id).is_some()
+    }
+
+    /// The rows of each partition, in the order in which they were added.
+    pub(in crate::job) fn into_partitions(mut self) -> Vec<Vec<ReplayedRow>> {
         let mut results: Vec<_> =
             self.partitions.iter().rev().map(|partition| self.rows.split_off(partition.start)).collect();
         results.reverse();
-        Ok(results)
+        results
     }
 
     /// Visits all rows, and refuses those on which that fails.
@@ -220,8 +262,9 @@ impl WindowReplay {
         Ok(())
     }
 
-    async fn fold(&mut self) {
-        for (StreamId(id, _), mut stream) in self.streams.drain() {
+    async fn fold(&mut self) -> BTreeMap<StreamId, Stream> {
+        let mut streams = self.streams.drain();
+        for (&StreamId(id, _), stream) in &mut streams {
             let Some((_, plan)) = self.view.plans().find(|(of, _)| *of == id) else { continue };
             let series = if id == self.view.map.id {
                 usize::MAX
@@ -243,6 +286,7 @@ impl WindowReplay {
                 self.slice.spend(window_state.len() as u64).await;
             }
         }
+        streams
     }
 
     /// The horizon of a map or a section for the row with this index.

@@ -6,7 +6,9 @@ use embergrid_base::types::{JobId, Key, MapId, Timestamp};
 
 use crate::{
     erasure::Eraser,
-    partition::{Amendment, Barrier, EraseStep, MapView, Origin, Rebase, Rebuild, RebuiltState},
+    partition::{
+        Amendment, Barrier, EraseStep, JournalPosition, MapView, Origin, Rebase, Rebuild, RebuiltState,
+    },
     store::Record,
 };
 
@@ -32,6 +34,8 @@ pub enum JobWork {
     Update(JobId, Vec<Key>),
     /// A barrier from which on the events of some window states are journalled. The reply is `Done` if there is nothing to rebuild.
     OpenJournal(Arc<Rebuild>),
+    /// Reads the events in a journal, for a verification.
+    ReadJournal(Arc<Rebuild>, Vec<JournalPosition>),
     /// Replaces window states, after adding the journalled events that they lack.
     Swap {
         /// The owner of the journal.

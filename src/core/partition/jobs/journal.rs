@@ -8,7 +8,8 @@ use std::{
     },
 };
 
-use embergrid_base::types::{Error, MapId, Result};
+use embergrid_base::types::{Error, Key, MapId, Result};
+use serde::{Deserialize, Serialize};
 
 use crate::{
     catalog::RebuildScope,
@@ -34,6 +35,24 @@ impl Rebuild {
     pub(crate) fn new(scope: RebuildScope, is_backfill: bool, max_bytes: usize) -> Self {
         Rebuild { scope, is_backfill, max_bytes, total_bytes: Arc::default() }
     }
+}
+
+/// A place in the journalled events of one window state.
+#[derive(Clone, Debug)]
+pub struct JournalPosition {
+    /// The map or the section that keeps the window state.
+    pub(crate) id: MapId,
+    pub(crate) entity: Key,
+    /// The bytes of its events that the job has read.
+    pub(crate) offset: usize,
+}
+
+/// The journalled events of one window state after a [`JournalPosition`].
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct JournalReading {
+    pub(crate) events: Vec<u8>,
+    /// For the map's own entity, the number of series that this partition serves. The others await their backfill.
+    pub(crate) ready_series: usize,
 }
 
 /// The journals of a primary.

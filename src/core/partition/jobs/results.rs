@@ -51,6 +51,7 @@ impl WritePath<'_> {
             JobWork::Barrier(barrier) => self.barrier(&map, barrier),
             JobWork::Amend(kind, amendments) => self.amend(&map, &*kind, &amendments),
             JobWork::OpenJournal(rebuild) => self.open_journal(&map, &rebuild),
+            JobWork::ReadJournal(rebuild, positions) => self.read_journal(&map, &rebuild, &positions),
             JobWork::Swap { rebuild, states, allowance } => self.swap(&map, &rebuild, &states, allowance),
             JobWork::Activate => self.activate(&map),
             JobWork::Erase(eraser, step) => self.erase(&map, &eraser, step),

@@ -11,8 +11,8 @@ use smallvec::{SmallVec, smallvec};
 use super::{journal::journalled, results::Stored};
 use crate::{
     partition::{
-        Barrier, Change, Changes, Definition, MapView, Rebuild, WindowChange, WorkReply,
-        replica::window_states::Fold, write::WritePath,
+        Barrier, Change, Changes, Definition, JournalPosition, JournalReading, MapView, Rebuild,
+        WindowChange, WorkReply, replica::window_states::Fold, write::WritePath,
     },
     rolling::{Event, Layout, WindowState},
     store::Record,
@@ -38,6 +38,26 @@ impl WritePath<'_> {
         }
         self.log.maintenance.journals.open(rebuild);
         Ok(reached)
+    }
+
+    pub(super) fn read_journal(
+        &self,
+        known: &MapView,
+        rebuild: &Arc<Rebuild>,
+        positions: &[JournalPosition],
+    ) -> Result<Stored> {
+        self.unchanged(known)?;
+        let journal = self.log.maintenance.journals.of(rebuild)?;
+
+        let mut readings = Vec::new();
+        for JournalPosition { id, entity, offset } in positions {
+            let reading = JournalReading {
+                events: journal.since(*id, entity.packed(), *offset).to_vec(),
+                ready_series: self.log.head.definition(*id)?.ready,
+            };
+            readings.push((!journal.is_forgotten(*id, entity.packed())).then_some(reading));
+        }
+        Ok(Stored { reply: WorkReply::Journal(readings), ..Stored::default() })
     }
 
     pub(super) fn swap(

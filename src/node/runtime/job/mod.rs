@@ -5,9 +5,11 @@ mod backtest_sums;
 mod driver;
 mod host;
 mod remote;
+mod schedule;
 
 pub(super) use driver::run;
 pub(super) use remote::{JobCall, answer};
+pub(super) use schedule::start_scheduled;
 
 use super::{Grid, shared::Shared};
 use embergrid_base::types::{Error, JobId, MapId, PartitionId, Result};

@@ -15,6 +15,7 @@ mod replay;
 mod sections;
 mod snapshots;
 mod sources;
+mod verify;
 
 use std::sync::Arc;
 

@@ -41,12 +41,21 @@ const WORK = {
   update: ({ update, processor }) => (processor ? `run ${processor}` : html`update <code>${update}</code>`),
   rebuild: ({ rebuilds }) => `rebuild the windows by ${rebuilds.join(", ")}`,
   erasure: ({ erasure }) => (erasure?.entities.length ? `erase by ${erasure.entities.join(", ")}` : "erase"),
+  verification: () => "verify the features",
 };
+
+/** One note for each feature in which a verification has found differences. */
+function differences({ state, verification }) {
+  if (!verification || state !== "done") return [];
+  const differing = verification.features.filter(({ differing }) => differing > 0);
+  if (!differing.length) return ["no value differs"];
+  return differing.map(({ feature, check, differing, compared }) => `${feature} (${check}): ${count(differing)} of ${count(compared)} values differ`);
+}
 
 function task(job) {
   const { where, decide_again, include_decided, started_by, user, reason, refusal, erasure } = job;
   const unreached = (erasure?.unreached ?? []).map(({ note }) => `out of reach: ${note}`);
-  const notes = [started_by && `started by ${started_by}`, user && user !== started_by && `resumed by ${user}`, reason, refusal, ...unreached];
+  const notes = [started_by && `started by ${started_by}`, user && user !== started_by && `resumed by ${user}`, reason, refusal, ...unreached, ...differences(job)];
   return html`${WORK[job.kind](job)}${where && html` where <code>${where}</code>`}${decide_again && ", and decide again"}${include_decided && ", decided rows too"}${notes.map((text) => text && html`<div class="muted">${text}</div>`)}`;
 }
 

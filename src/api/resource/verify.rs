@@ -1,0 +1,84 @@
+//! The table `rolling.verify` of a map's spec.
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use super::{SpecError, cadence::Cadence, connector_check::expect, map::Checked};
+use embergrid_base::{
+    row::{
+        duration,
+        rolling_file::{Finite, VerifySettings},
+    },
+    types::{Error, Result},
+};
+
+/// The schedule and the threshold of `job verify`, which compares served features with recomputed ones.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct VerifySpec {
+    /// The interval, from `1s` to `365d`. The first job starts at once, and the others at its multiples in UTC. By default no job is scheduled.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub every: Option<String>,
+    /// A time of day in UTC, as `02:30`, from which the intervals count instead of midnight.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub at: Option<String>,
+    /// The share of the entities that a job compares, above 0 and up to 1.
+    #[serde(default = "default_sample")]
+    pub sample: f64,
+    /// The share of a feature's values that may differ without an alert, from 0 to 1.
+    #[serde(default = "default_max_share")]
+    pub max_share: f64,
+}
+
+fn default_sample() -> f64 {
+    VerifySettings::default().sample.into()
+}
+
+fn default_max_share() -> f64 {
+    VerifySettings::default().max_share.into()
+}
+
+impl VerifySpec {
+    /// None for the default settings.
+    pub(super) fn of(settings: VerifySettings) -> Option<VerifySpec> {
+        if settings == VerifySettings::default() {
+            return None;
+        }
+
+        let minutes = settings.offset_ms / 60_000;
+        Some(VerifySpec {
+            every: settings.every_ms.map(duration::format),
+            at: (minutes > 0).then(|| format!("{:02}:{:02}", minutes / 60, minutes % 60)),
+            sample: settings.sample.into(),
+            max_share: settings.max_share.into(),
+        })
+    }
+
+    pub(super) fn check(&self) -> Checked<VerifySettings> {
+        let cadence = match &self.every {
+            Some(every) => Some(Cadence::parse("rolling.verify.", every, self.at.as_deref())?),
+            None => None,
+        };
+        expect("rolling.verify.at", self.at.is_none() || cadence.is_some(), "`every` beside it")?;
+        expect("rolling.verify.max_share", (0.0..=1.0).contains(&self.max_share), "a share from 0 to 1")?;
+
+        Ok(VerifySettings {
+            every_ms: cadence.map(|cadence| cadence.every_ms),
+            offset_ms: cadence.map_or(0, |cadence| cadence.offset_ms),
+            sample: check_sample(self.sample).map_err(SpecError::at("rolling.verify.sample"))?,
+            max_share: Finite::try_from(self.max_share)?,
+        })
+    }
+}
+
+/// Checks the share of the entities that a job compares.
+///
+/// # Errors
+/// `invalid` unless it is above 0 and at most 1.
+pub fn check_sample(share: f64) -> Result<Finite> {
+    if share > 0.0 && share <= 1.0 {
+        return Finite::try_from(share);
+    }
+    Err(Error::invalid(format!("the sample is {share}, not above 0 and up to 1"))
+        .hint("write a share of the entities, such as 0.01 for one in a hundred"))
+}

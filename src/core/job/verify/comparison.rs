@@ -1,0 +1,272 @@
+//! Decides whether a served value equals a recomputed one, and counts the outcomes.
+//!
+//! Two correct window states of the same events need not give the same value. Floats are rounded by the order of their addition.
+//! Beyond `keep`, events are folded into tiles, whose bounds depend on the order of arrival and on the first event; so one state
+//! may include a step of old events that the other leaves out. Such values are counted as approximate, and not as differing.
+
+use std::{
+    cmp::Reverse,
+    collections::{BTreeMap, BinaryHeap},
+};
+
+use embergrid_api::report::verification::{Check, Difference};
+use embergrid_base::{
+    row::{
+        Kind, Scalar, format_entity,
+        rolling_file::{Aggregate, Feature},
+    },
+    types::{Key, KeyRef, MapId, Timestamp},
+};
+
+use crate::{
+    catalog::{FeatureFindings, Findings},
+    job::replay::streams::StreamId,
+    partition::MapView,
+};
+
+/// The relative error that the order of additions may cause.
+const ROUNDING: f64 = 1e-9;
+/// An approximate count or sum that is off by more than this share differs: a step is only 1/48 of its window.
+const MAX_APPROXIMATION: f64 = 0.25;
+/// From so many values on, `distinct` is an estimate.
+const ESTIMATED_DISTINCT: f64 = 512.0;
+/// The most characters of a key in an example.
+const SHOWN_CHARS: usize = 128;
+
+/// The result of comparing one value.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Outcome {
+    Equal,
+    Approximate,
+    Differing,
+    Skipped,
+}
+
+/// A served and a recomputed value of one feature. None stands for a missing value.
+#[derive(Clone, Copy)]
+pub(super) struct Pair<'a> {
+    pub(super) served: Option<Scalar<'a>>,
+    pub(super) recomputed: Option<Scalar<'a>>,
+}
+
+/// A feature with its column.
+#[derive(Clone, Copy)]
+pub(super) struct FeatureColumn<'a> {
+    pub(super) column: usize,
+    definition: &'a Feature,
+}
+
+impl FeatureColumn<'_> {
+    /// Compares two values that were read at the time `at`, after the events of `times`.
+    pub(super) fn compare(self, pair: Pair<'_>, times: &EventTimes, at: Timestamp) -> Outcome {
+        let has_exact_edge = times.has_exact_edge(at.0.saturating_sub(self.definition.window_ms));
+        compare(self.definition.aggregate, pair, has_exact_edge)
+    }
+}
+
+fn compare(aggregate: Aggregate, pair: Pair<'_>, has_exact_edge: bool) -> Outcome {
+    let (Some(served), Some(recomputed)) = (pair.served, pair.recomputed) else { return Outcome::Skipped };
+    let is_float = matches!(served, Scalar::F64(_));
+    if served.is_identical(recomputed) || (is_float && is_near(served, recomputed, ROUNDING)) {
+        return Outcome::Equal;
+    }
+
+    let is_approximate = match aggregate {
+        Aggregate::Count | Aggregate::Sum => {
+            !has_exact_edge && is_near(served, recomputed, MAX_APPROXIMATION)
+        }
+        // A single event more or less can change these by any amount.
+        Aggregate::Mean
+        | Aggregate::Stddev
+        | Aggregate::Min
+        | Aggregate::Max
+        | Aggregate::First
+        | Aggregate::Quantile => !has_exact_edge,
+        Aggregate::Distinct => {
+            let is_estimate =
+                [served, recomputed].iter().any(|count| count.as_f64() >= Some(ESTIMATED_DISTINCT));
+            is_estimate && is_near(served, recomputed, MAX_APPROXIMATION)
+        }
+        Aggregate::Last | Aggregate::Unseen | Aggregate::Sequence => false,
+    };
+    if is_approximate { Outcome::Approximate } else { Outcome::Differing }
+}
+
+/// Whether two numbers are at most `share` of the greater one apart. Numbers below 1 count as 1, because a sum may cancel to almost 0.
+fn is_near(one: Scalar<'_>, other: Scalar<'_>, share: f64) -> bool {
+    let (Some(one), Some(other)) = (one.as_f64(), other.as_f64()) else { return false };
+    if !one.is_finite() || !other.is_finite() {
+        return one.is_nan() && other.is_nan();
+    }
+    (one - other).abs() <= share * one.abs().max(other.abs()).max(1.0)
+}
+
+/// The times of an entity's events, as far as they tell whether the old edge of a window may lie within a tile.
+pub(super) struct EventTimes {
+    keep: usize,
+    /// The newest `keep` times and one more, which is the newest that may be folded.
+    newest: BinaryHeap<Reverse<i64>>,
+    oldest: i64,
+}
+
+impl EventTimes {
+    /// `has_expired` says that the entity may have had older events, whose rows are gone.
+    pub(super) fn new(view: &MapView, has_expired: bool) -> Self {
+        let keep = view.map.rolling.as_ref().map_or(0, |rolling| rolling.keep as usize);
+        EventTimes { keep, newest: BinaryHeap::new(), oldest: if has_expired { i64::MIN } else { i64::MAX } }
+    }
+
+    pub(super) fn add(&mut self, time: i64) {
+        self.oldest = self.oldest.min(time);
+        self.newest.push(Reverse(time));
+        if self.newest.len() > self.keep + 1 {
+            self.newest.pop();
+        }
+    }
+
+    /// Whether every window state of these events counts exactly those after `edge`: none of them is folded, or none is older.
+    fn has_exact_edge(&self, edge: i64) -> bool {
+        if self.newest.len() <= self.keep || self.oldest > edge {
+            return true;
+        }
+        self.newest.peek().is_some_and(|Reverse(newest_folded)| *newest_folded <= edge)
+    }
+}
+
+/// The active features of a map and of each of its sections.
+pub(super) fn feature_columns(view: &MapView) -> BTreeMap<MapId, Vec<FeatureColumn<'_>>> {
+    let mut by_id = BTreeMap::new();
+    for (id, plan) in view.plans() {
+        let features = plan.columns_of(0..plan.layout.series()).filter_map(|column| {
+            // The column of an origin has no feature of its name.
+            let name = &plan.schema.columns()[column].name;
+            let definition = view.map.features().find(|feature| feature.name == *name)?;
+            Some(FeatureColumn { column, definition })
+        });
+        by_id.insert(id, features.collect());
+    }
+    by_id
+}
+
+/// The place at which a value was read.
+#[derive(Clone, Copy)]
+pub(super) struct Place<'a> {
+    pub(super) stream: &'a StreamId,
+    /// The packed key of the row; none for a live window state.
+    pub(super) row: Option<&'a [u8]>,
+}
+
+/// The outcomes of one pass.
+pub(super) struct Outcomes<'a> {
+    view: &'a MapView,
+    /// By check and column.
+    found: BTreeMap<(Check, usize), (&'a str, FeatureFindings)>,
+}
+
+impl<'a> Outcomes<'a> {
+    pub(super) fn new(view: &'a MapView) -> Self {
+        Outcomes { view, found: BTreeMap::new() }
+    }
+
+    pub(super) fn count(
+        &mut self,
+        place: Place<'_>,
+        feature: FeatureColumn<'a>,
+        pair: Pair<'_>,
+        outcome: Outcome,
+    ) {
+        let check = match place.row {
+            None => Check::States,
+            Some(_) if place.stream.0 == self.view.map.id => Check::Rows,
+            Some(_) => Check::Context,
+        };
+        let entry = self.found.entry((check, feature.column));
+        let (_, found) = entry.or_insert_with(|| (&feature.definition.name, FeatureFindings::default()));
+
+        match outcome {
+            Outcome::Skipped => return found.skipped += 1,
+            Outcome::Equal => {}
+            Outcome::Approximate => found.approximate += 1,
+            Outcome::Differing => found.differing += 1,
+        }
+        found.compared += 1;
+
+        if outcome == Outcome::Differing && found.examples.len() < FeatureFindings::MAX_EXAMPLES {
+            found.examples.push(example(self.view, place, pair));
+        }
+    }
+
+    pub(super) fn into_findings(self) -> Findings {
+        let mut findings = Findings::default();
+        for ((check, _), (feature, found)) in &self.found {
+            findings.add(*check, feature, found);
+        }
+        findings
+    }
+}
+
+fn example(view: &MapView, place: Place<'_>, pair: Pair<'_>) -> Difference {
+    let StreamId(id, entity) = place.stream;
+    let entity = match entity.payload() {
+        KeyRef::Bytes(bytes) => format_entity(entity_kind(view, *id), bytes),
+        other => other.to_string(),
+    };
+    let key = place.row.and_then(|key| Key::from_packed(key).ok());
+
+    let cut = |text: String| text.chars().take(SHOWN_CHARS).collect::<String>();
+    Difference {
+        entity: cut(entity),
+        key: key.map(|key| cut(key.to_string())),
+        served: pair.served.unwrap_or(Scalar::Null).to_string(),
+        recomputed: pair.recomputed.unwrap_or(Scalar::Null).to_string(),
+    }
+}
+
+/// The type of the entities of a section. Those of the map itself are texts or integers, and keys hold both as text.
+fn entity_kind(view: &MapView, id: MapId) -> Kind {
+    let mut sections = view.enricher.iter().flat_map(|enricher| enricher.windows());
+    let section = sections.find(|(_, windows)| windows.id == id);
+    section.and_then(|(section, _)| section.key_kind()).unwrap_or(Kind::Str)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn rounding_and_folded_edges_are_no_differences() {
+        use Aggregate::{Count, Distinct, Last, Max, Sum};
+        use Scalar::{F64, I64, Null};
+
+        for (aggregate, served, recomputed, has_exact_edge, expected) in [
+            (Sum, F64(0.1 + 0.2), F64(0.3), true, Outcome::Equal),
+            (Sum, F64(1e6), F64(1e6 + 0.01), true, Outcome::Differing),
+            (Sum, F64(f64::INFINITY), F64(1.0), false, Outcome::Differing),
+            (Count, I64(100), I64(101), true, Outcome::Differing),
+            (Count, I64(100), I64(101), false, Outcome::Approximate),
+            (Count, I64(3), I64(101), false, Outcome::Differing),
+            (Max, F64(9.0), F64(1.0), false, Outcome::Approximate),
+            (Max, Null, F64(1.0), true, Outcome::Differing),
+            (Last, F64(9.0), F64(1.0), false, Outcome::Differing),
+            (Distinct, I64(100), I64(101), false, Outcome::Differing),
+            (Distinct, I64(1_000), I64(1_040), true, Outcome::Approximate),
+        ] {
+            let pair = Pair { served: Some(served), recomputed: Some(recomputed) };
+            assert_eq!(
+                compare(aggregate, pair, has_exact_edge),
+                expected,
+                "{aggregate}: {served}, {recomputed}"
+            );
+        }
+        assert_eq!(compare(Count, Pair { served: None, recomputed: Some(I64(1)) }, true), Outcome::Skipped);
+    }
+
+    #[test]
+    fn an_edge_is_inexact_only_between_events_that_may_be_folded() {
+        let mut times = EventTimes { keep: 2, newest: BinaryHeap::new(), oldest: i64::MAX };
+        for time in [30, 10, 50, 20, 40] {
+            times.add(time);
+        }
+        assert_eq!([9, 10, 29, 30].map(|edge| times.has_exact_edge(edge)), [true, false, false, true]);
+    }
+}
