@@ -53,6 +53,9 @@ pub struct Map {
     /// A fencing token that rises when an erasure has removed its rows. Partitions refuse the results of jobs that know another
     /// definition of the map, so none brings an erased value back (protocol rule 95).
     pub erasures: u32,
+    /// The time at which the last erasure had removed its rows. The snapshot of a table inserts no event up to then, because the table
+    /// may still have the erased ones.
+    pub erased_at: Option<Timestamp>,
     /// For a latest map: its parent, whose `[rolling.latest]` defines it (protocol rule 101).
     pub latest_of: Option<MapId>,
 }

@@ -238,9 +238,9 @@ impl Observed {
             (
                 self.has_skipped_row,
                 WarningKind::SkippedRows,
-                "rows that the map lacks were skipped, because rows of their age have expired and they could \
-                 count twice. Load the \
-                 older rows that were never counted with `embergrid map load`",
+                "rows that the map lacks were skipped, because rows of their age have expired or were erased, and they \
+                 could count twice or come back. Load those that were never counted with `embergrid map load --history`; from \
+                 PostgreSQL, `embergrid connector reset` with `--force` loads them all",
             ),
             (
                 self.has_untraced_update,
@@ -268,6 +268,24 @@ impl Observed {
             .filter(|(holds, ..)| *holds)
             .map(|(_, kind, text)| Warning::new(kind, text))
             .collect()
+    }
+
+    /// Warns that a snapshot has left the label in this column true without a time.
+    pub(crate) fn note_undated_label(&mut self, map: &Map, column: usize) {
+        let kind = WarningKind::UndatedLabels;
+        let Some(label) = map.schema().and_then(|schema| schema.columns().get(column)) else { return };
+        if self.warnings.iter().any(|warning| warning.kind == kind) {
+            return;
+        }
+
+        let label = &label.name;
+        let text = format!(
+            "a snapshot has rows whose label `{label}` is true without a time, so no window counts it there. Map that time, as in \
+             `columns.{label}_at = \"FIELD\"`, or set `label_delay` to the label's usual delay. Once the table has been read again, \
+             `embergrid job backfill {} --recompute` counts these labels in the stored rows too",
+            map.name
+        );
+        self.warnings.push(Warning { kind, text });
     }
 
     /// Brings the lag of a task that is behind up to date.

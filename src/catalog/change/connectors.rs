@@ -4,8 +4,8 @@ use std::{collections::BTreeSet, sync::Arc};
 
 use super::{Change, job_start};
 use crate::{
-    Catalog, Connector, ConnectorCommand, JobTask, MAX_FINISHED_FILES, MAX_SPLITS, NewJob, Response,
-    RunState, Seek, Sink, SinkStart, Source, SplitChange, TaskId, UserId, connector::NEEDS_RESET,
+    Catalog, Connector, ConnectorCommand, MAX_FINISHED_FILES, MAX_SPLITS, NewJob, Response, RunState, Seek,
+    Sink, SinkStart, Source, SplitChange, TaskId, UserId, connector::NEEDS_RESET,
 };
 use embergrid_api::resource::source::Start;
 use embergrid_base::types::{ConnectorId, ConnectorsVersion, Error, NodeId, Result, SplitId, Timestamp};
@@ -139,11 +139,10 @@ fn reset(catalog: &mut Catalog, id: ConnectorId, to: Start, force: bool) -> Chan
             let rules = catalog.reread_rules(&source.spec)?;
             rules.connection.check_start(to)?;
             rules.check_live(to)?;
-            let can_skip = source.spec.table.is_some();
-            if !force && !can_skip {
+            if !force {
                 rules.check_repeats(to)?;
             }
-            source.skips_expired_rows = can_skip && !force;
+            source.is_forced = force;
             source.seek = Some(Seek::To(to));
             source.splits.clear();
             source.finished = Arc::default();
@@ -179,11 +178,8 @@ fn source_of_task(catalog: &Catalog, task: TaskId) -> Result<Source> {
 /// the first row does, so no failure can leave rows without one. It waits until the source has read its table.
 fn begin_history(catalog: &mut Catalog, task: TaskId, at: Timestamp) -> Change {
     let source = source_of_task(catalog, task)?;
-
-    // Without context, a row of history is complete when it is written.
-    if !catalog.map(&source.spec.map)?.enrichment.sections.is_empty() {
-        let replay = JobTask::Backfill { features: Vec::new(), recompute: false };
-        job_start::start(catalog, NewJob::new(&source.spec.map, replay, at))
+    if let Some(replay) = NewJob::replay(catalog.map(&source.spec.map)?, at) {
+        job_start::start(catalog, replay)
             .map_err(|error| error.within("cannot start the replay of the table's rows"))?;
     }
     set_filled_columns(catalog, source, 0)

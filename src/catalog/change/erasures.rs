@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use embergrid_base::{
     mutant::Mutant,
-    types::{JobId, MapId, Result},
+    types::{JobId, MapId, Result, Timestamp},
 };
 use embergrid_definitions::erasure::Subjects;
 
@@ -34,7 +34,13 @@ impl Erasure {
 }
 
 /// Records the counts of a stage that all partitions have finished, and prepares the next. Returns whether they must cut over.
-pub(super) fn end_stage(catalog: &mut Catalog, id: JobId, stage: JobStage, tally: JobTally) -> Result<bool> {
+pub(super) fn end_stage(
+    catalog: &mut Catalog,
+    id: JobId,
+    stage: JobStage,
+    tally: JobTally,
+    at: Timestamp,
+) -> Result<bool> {
     let map = catalog.job(id)?.map;
     let purge = (stage == JobStage::EraseCopies).then(|| catalog.begin_purge(map));
     let JobTask::Erase(erasure) = &mut job_mut(catalog, id)?.task else { return Ok(false) };
@@ -44,7 +50,9 @@ pub(super) fn end_stage(catalog: &mut Catalog, id: JobId, stage: JobStage, tally
     } else if stage == JobStage::EraseRows
         && let Some(map) = catalog.stored.maps.get_mut(&map).filter(|_| !Mutant::ReplaysErasedRows.is_on())
     {
-        Arc::make_mut(map).erasures = map.erasures.wrapping_add(1);
+        let map = Arc::make_mut(map);
+        map.erasures = map.erasures.wrapping_add(1);
+        map.erased_at = map.erased_at.max(Some(at));
     }
     Ok(stage != JobStage::EraseWindows)
 }

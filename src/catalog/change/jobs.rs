@@ -172,7 +172,7 @@ fn progress(catalog: &mut Catalog, id: JobId, round: u32, parts: &[JobPart], at:
     }
     let (state, is_seeded) = (job.state, stage == JobStage::Seed && job.stage != stage);
     if job.erasure().is_some() && job.stage != stage {
-        return Ok((Response::Job { id, state }, super::erasures::end_stage(catalog, id, stage, tally)?));
+        return Ok((Response::Job { id, state }, super::erasures::end_stage(catalog, id, stage, tally, at)?));
     }
     let has_update_ended = job.is_update() && state.is_over();
     let horizons = job.horizons.clone();

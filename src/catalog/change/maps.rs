@@ -83,6 +83,7 @@ pub(super) fn add(catalog: &mut Catalog, file: &MapFile, latest_of: Option<MapId
         expiry: file.expiry,
         had_expiry: false,
         erasures: 0,
+        erased_at: None,
         latest_of,
     };
     map.enrichment.ready = map.level();

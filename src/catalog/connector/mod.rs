@@ -149,8 +149,9 @@ pub struct Source {
     pub spec: SourceSpec,
     /// The position that its home task has to find before anything is read. The next [`SplitChange`] clears it.
     pub seek: Option<Seek>,
-    /// Whether the source's snapshots skip the absent rows that may have expired, as after a reset without `--force` (protocol rule 97).
-    pub skips_expired_rows: bool,
+    /// Whether it was created or last reset with `--force`. Its snapshot of a whole table then also inserts the events that may have
+    /// expired or been erased (protocol rule 98).
+    pub is_forced: bool,
     /// For a table: how many of the map's written columns the stored rows have from it. It is 0 while all rows are being read, and
     /// falls behind when the map gains a column. Backfills [wait](Catalog::awaited_source) until it has caught up.
     pub filled_columns: usize,

@@ -6,14 +6,24 @@
 use std::sync::Arc;
 
 use super::Source;
-use crate::{Catalog, Job, Map, change::listing};
+use crate::{Catalog, Job, JobTask, Map, NewJob, change::listing};
 use embergrid_api::resource::source::WriteMode;
-use embergrid_base::types::MapId;
+use embergrid_base::types::{MapId, Timestamp};
 
 impl Map {
     /// The number of columns that clients and sources write. It never falls.
     pub fn written_columns(&self) -> usize {
         self.schema().map_or(0, |schema| schema.data_columns())
+    }
+}
+
+impl NewJob {
+    /// The backfill that replays the rows which a source loads as history. None without context: those rows are then complete.
+    pub fn replay(map: &Map, at: Timestamp) -> Option<Self> {
+        if map.enrichment.sections.is_empty() {
+            return None;
+        }
+        Some(NewJob::new(&map.name, JobTask::Backfill { features: Vec::new(), recompute: false }, at))
     }
 }
 
@@ -41,7 +51,7 @@ impl Catalog {
     /// The warnings of an apply that adds columns to an event map, which sources then fill from the present state of their tables.
     pub(crate) fn filled_column_warnings(&self, before: &Map, after: &Map) -> Vec<String> {
         let (Some(old), Some(new)) = (before.schema(), after.schema()) else { return Vec::new() };
-        if before.id != after.id || after.rolling.is_none() {
+        if before.id != after.id || !after.is_event_map() {
             return Vec::new();
         }
 

@@ -94,7 +94,7 @@ fn a_new_label_delays_a_backfill_without_a_warning_and_a_deleted_source_does_not
 
 #[test]
 fn history_has_one_replay_however_often_its_snapshot_begins() {
-    let mut catalog = defined(&format!("{RESOURCES}live = true{CONTEXT}"));
+    let mut catalog = defined(&format!("{RESOURCES}{CONTEXT}"));
     report(&mut catalog, |task| ConnectorCommand::Filled(task, 2));
     for _ in 0..2 {
         report(&mut catalog, |task| ConnectorCommand::LoadsHistory(task, Timestamp(1)));

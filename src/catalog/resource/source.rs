@@ -135,7 +135,7 @@ impl Kind for SourceSpec {
             None => Source {
                 connector: connector::create(catalog, name, &spec.connection, &spec.map)?,
                 seek: Some(Seek::To(spec.start)),
-                skips_expired_rows: false,
+                is_forced: set.force,
                 filled_columns: 0,
                 labels: BTreeSet::new(),
                 spec,

@@ -41,7 +41,7 @@ impl SourceDefinition {
             connector,
             spec,
             seek: None,
-            skips_expired_rows: false,
+            is_forced: false,
             filled_columns: 0,
             labels: Default::default(),
             splits: Default::default(),

@@ -242,6 +242,9 @@ impl Driver {
                 observed.unmatched += u64::from(counts.unmatched);
                 observed.overwrites += u64::from(counts.overwrites);
                 observed.differing += u64::from(counts.differing);
+                if let Some(column) = counts.undated_label {
+                    observed.note_undated_label(&self.map.map, usize::from(column));
+                }
                 if let Some(column) = counts.differing_column {
                     observed.note_differing_column(&self.map.map, usize::from(column));
                 }

@@ -127,6 +127,16 @@ impl SourceTask {
         Ok(self.source())
     }
 
+    /// Starts the replay of the rows that are about to be loaded as history. It waits for [`report_filled`](Self::report_filled).
+    #[cfg(feature = "postgres")]
+    pub(crate) async fn announce_history(&self) -> Result<()> {
+        let task = self.definition.entry.connector.task_on(self.grid.me());
+        self.grid
+            .propose(Command::Connector(ConnectorCommand::LoadsHistory(task, self.now())))
+            .await
+            .map(drop)
+    }
+
     /// Reports that no snapshot is due for the map as this attempt knows it, so that its backfills go on.
     #[cfg(feature = "postgres")]
     pub(crate) async fn report_filled(&self) -> Result<()> {

@@ -20,9 +20,9 @@ use crate::{
 };
 use embergrid_base::types::{Class, Error, Key, Result, RowVersion, SplitId, codec};
 use embergrid_core::{
-    catalog::{DeleteEffect, RunState},
+    catalog::{Command, DeleteEffect, NewJob, RunState},
     ingest::{DeadLetter, Place, Retry, Ruling, holds},
-    partition::{BatchReply, RecordOp, SourceBatch, SourceRecord, is_refusal, redact_error},
+    partition::{BatchReply, RecordOp, SnapshotKind, SourceBatch, SourceRecord, is_refusal, redact_error},
     store::Record,
 };
 use embergrid_node::runtime::{Grid, RetryBudget};
@@ -131,6 +131,8 @@ impl<'a> SourceRetry<'a> {
         // The windows of other entities, and a change of a key, span partitions.
         let is_serial = self.source.map.map.enrichment.windows().next().is_some()
             || decoded.values().any(|(_, records)| records.len() > 1);
+        let mut records = decoded.values().flat_map(|(_, records)| records);
+        let has_history = records.any(|record| record.snapshot == Some(SnapshotKind::History));
         let mut lanes = BTreeMap::<_, Vec<_>>::new();
         for (letter, records) in decoded.into_values() {
             let lane = if is_serial { 0 } else { self.grid.partition_of(&records[0].key).0 % LANES };
@@ -138,6 +140,11 @@ impl<'a> SourceRetry<'a> {
         }
         let sent = try_join_all(lanes.into_values().map(|lane| self.send_lane(lane))).await?;
         outcomes.extend(sent.into_iter().flatten());
+
+        // If this fails, the letters stay, and the next retry starts the job.
+        if has_history && let Some(replay) = NewJob::replay(&self.source.map.map, self.grid.time_of_day()) {
+            self.grid.propose(Command::StartJob(replay)).await?;
+        }
         Ok(outcomes)
     }
 
@@ -236,7 +243,7 @@ impl<'a> SourceRetry<'a> {
     async fn write(
         &self,
         place: Place,
-        Decoded { key, op, absent, is_filtered, position, .. }: Decoded,
+        Decoded { key, op, absent, is_filtered, position, snapshot, .. }: Decoded,
         expected: Option<RowVersion>,
     ) -> Result<Outcome> {
         let partition = self.grid.partition_of(&key);
@@ -244,6 +251,7 @@ impl<'a> SourceRetry<'a> {
             absent,
             is_filtered,
             position,
+            snapshot,
             ..SourceRecord::new(SplitId(place.split), place.offset, key, op)
         };
         // The source may have failed or opened splits since the call began.

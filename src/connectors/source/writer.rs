@@ -16,7 +16,7 @@ use embergrid_base::{
 };
 use embergrid_core::{
     ingest::{DeadLetter, RecordEvent},
-    partition::{MapView, RecordOp, SourceRecord},
+    partition::{MapView, RecordOp, SnapshotKind, SourceRecord},
 };
 
 /// The most records that are queued under one lock.
@@ -36,12 +36,22 @@ pub(crate) struct Decoded {
     pub(crate) is_filtered: bool,
     /// See [`SourceRecord::position`].
     pub(crate) position: Option<u64>,
+    /// See [`SourceRecord::snapshot`].
+    pub(crate) snapshot: Option<SnapshotKind>,
 }
 
 impl Decoded {
     #[inline]
     pub(crate) fn new(key: Key, op: RecordOp) -> Self {
-        Decoded { key, op, absent: Vec::new(), has_time_in_1970: false, is_filtered: false, position: None }
+        Decoded {
+            key,
+            op,
+            absent: Vec::new(),
+            has_time_in_1970: false,
+            is_filtered: false,
+            position: None,
+            snapshot: None,
+        }
     }
 
     /// The place of the written row in the order of `map load`; none unless the map has rolling features.
@@ -151,7 +161,7 @@ impl Driver {
         let Item { offset, decoded, payload, context } = item;
         let original = Original { record: payload, context };
         match decoded {
-            Ok(Some(Decoded { key, op, absent, has_time_in_1970, is_filtered, position })) => {
+            Ok(Some(Decoded { key, op, absent, has_time_in_1970, is_filtered, position, snapshot })) => {
                 observed.has_time_in_1970 |= has_time_in_1970;
                 observed.has_row |= !is_filtered && !matches!(op, RecordOp::Remove | RecordOp::Keep);
                 if let Some(entity) = key.affinity().filter(|_| self.samples_entities) {
@@ -161,6 +171,7 @@ impl Driver {
                     absent,
                     is_filtered,
                     position,
+                    snapshot,
                     ..SourceRecord::new(split, offset, key, op)
                 };
                 let (partition, event) =

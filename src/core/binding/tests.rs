@@ -43,6 +43,7 @@ fn map() -> Map {
         had_expiry: false,
         max_memory: None,
         erasures: 0,
+        erased_at: None,
         latest_of: None,
     }
 }

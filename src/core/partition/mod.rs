@@ -63,8 +63,8 @@ pub use limits::{KeyAdmission, KeyLimit, Limits};
 pub use lookup_memory::{LookupMemory, MemoryPermit};
 pub use producers::{
     source_batch::{
-        BatchReply, RecordCounts, RecordOp, Replacement, ReplacementKind, RetryGuard, SourceBatch,
-        SourceRecord, SplitRange, SplitView, Watermark, is_refusal,
+        BatchReply, RecordCounts, RecordOp, Replacement, ReplacementKind, RetryGuard, SnapshotKind,
+        SourceBatch, SourceRecord, SplitRange, SplitView, Watermark, is_refusal,
     },
     update_job::{JobPosition, UpdateJob, UpdatePlan},
 };

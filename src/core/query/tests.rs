@@ -41,6 +41,7 @@ fn map(key: &str) -> Map {
         had_expiry: false,
         max_memory: None,
         erasures: 0,
+        erased_at: None,
         latest_of: None,
     }
 }

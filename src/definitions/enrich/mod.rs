@@ -28,5 +28,5 @@ pub use compile::{MapShape, OtherMaps};
 pub use computed::ComputedColumns;
 pub use enricher::{ContextColumns, Enricher, Incident, Progress};
 pub use labels::{Label, Labels};
-pub use rewrite::Rewrite;
+pub use rewrite::{Dating, Rewrite};
 pub use section::{Lookup, Section, SectionEvent, SectionKind, Windows};

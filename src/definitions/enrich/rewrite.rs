@@ -23,10 +23,26 @@ pub struct Rewrite<'a> {
     pub is_pending: bool,
     /// Whether a source writes the row.
     pub is_source: bool,
+    /// The time of a change that states none.
+    pub dating: Dating,
     /// The event time of the row; none in a map without rolling features.
     pub time: Option<Timestamp>,
     /// Partition time.
     pub now: Timestamp,
+}
+
+/// The time that the change of a `bool` label gets if its write states none.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Dating {
+    /// The present. In history, and in a row that awaits its replay, the write is refused instead: it most likely brings an old label.
+    Default,
+    /// The present, in any row: the write follows a change that its table has just had.
+    Change,
+    /// A snapshot has found the label true, and cannot tell since when.
+    Snapshot {
+        /// The label gets its row's event time plus this delay. Without one it gets no time, and no window counts it.
+        delay_ms: Option<i64>,
+    },
 }
 
 /// The effect of a write on a `bool` label.
@@ -131,12 +147,22 @@ impl<'a> Rewrite<'a> {
             (None, Some(_)) if may_be_redelivered && changes.is_true() => return Ok(Report::Outdated),
             _ if is_true == changes.is_true() => None,
             (Some(_), _) => stated,
-            // The column became a label after it was set, so nobody knows when that was.
+            (None, None) if let Dating::Snapshot { delay_ms } = self.dating => self.delayed(delay_ms)?,
+            // A snapshot has set it, or the column became a label afterwards, so nobody knows when that was.
             (None, None) if self.old.is_some_and(|old| label.is_true(old)) => None,
             (None, _) => Some(self.present(label, &changes)?),
         };
         time.map_or(Ok(()), |time| changes.push(self.name(label.value), time))?;
         Ok(Report::Current(changes))
+    }
+
+    /// The event time plus a delay, but not in the future; none without either.
+    fn delayed(&self, delay_ms: Option<i64>) -> Result<Option<Timestamp>> {
+        let (Some(Timestamp(event)), Some(delay_ms)) = (self.time, delay_ms) else { return Ok(None) };
+        let delayed = event.saturating_add(delay_ms).min(self.now.known()?.0);
+
+        // The row's own time may be a little ahead of the clock, and the label must come after it.
+        Ok(Some(Timestamp(delayed.max(event.saturating_add(1)))))
     }
 
     fn early_reversal(&self, label: BoolLabel, stated: Timestamp) -> Error {
@@ -147,6 +173,9 @@ impl<'a> Rewrite<'a> {
 
     /// Refuses a change without a time where the present is not when it became known.
     fn check_live(&self, label: BoolLabel) -> Result<()> {
+        if self.dating != Dating::Default {
+            return Ok(());
+        }
         if self.is_history {
             return Err(label.change_without_time(self.new).hint(
                 "history needs the time at which a label became known: add the column, or give a label delay",

@@ -26,7 +26,7 @@ use embergrid_base::{
 };
 use embergrid_core::{
     catalog::DeleteEffect,
-    partition::{RecordOp, ReplacementKind},
+    partition::{RecordOp, ReplacementKind, SnapshotKind},
 };
 
 /// The field by which a flattened record says that its row was deleted.
@@ -108,8 +108,11 @@ impl Debezium {
 fn snapshot_row(mapping: &Mapping, metadata: &Metadata<'_>, row: &Image<'_>) -> Writes {
     match mapping.insert(metadata, row) {
         Ok(None) => Writes::of_removal(Ok(mapping.superseded(metadata, row))),
-        Ok(Some(mut written)) if mapping.puts_events && !written.is_filtered => {
-            written.op.mark_as(ReplacementKind::Upsert);
+        Ok(Some(mut written)) => {
+            if mapping.puts_events && !written.is_filtered {
+                written.op.mark_as(ReplacementKind::Upsert);
+            }
+            written.snapshot = Some(SnapshotKind::Live);
             Writes::of_write(Ok(Some(written)))
         }
         write => Writes::of_write(write),

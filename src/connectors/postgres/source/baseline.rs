@@ -5,11 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64;
 
-use super::{
-    members::Member,
-    reading::Reading,
-    snapshot::{self, Inserts},
-};
+use super::{members::Member, reading::Reading, snapshot::Inserts};
 use crate::decode::Part;
 
 /// The state of the table that the map was last brought in line with. The stream has carried all row changes since.
@@ -39,7 +35,7 @@ pub(super) struct Fingerprint {
     streams_truncates: bool,
     /// The hash of `where`, and of the numbers of the columns that it and the key read.
     filter: u64,
-    /// A hash of each column that is read, and one of `columns`.
+    /// A hash of each column that is read, one of `columns`, and one of `label_delay`.
     values: BTreeSet<u64>,
     /// The `link`, `file`, `definition` and `selection` of each [`Member`].
     members: BTreeMap<u32, (i64, u32, i64, i64)>,
@@ -61,7 +57,9 @@ pub(super) enum Divergence {
 pub(super) enum Policy {
     /// The rows that the stream may have missed are inserted.
     Copy,
-    /// A row that the map lacks may have expired, or be older than the source: only the others are written.
+    /// Of the events that the map lacks, only those of new members are inserted. Any other may have been removed.
+    Extend,
+    /// A row that the map lacks may be older than the source: only the others are written.
     Refresh,
     /// A snapshot would write wrong values, or dead letters.
     Never,
@@ -88,7 +86,8 @@ impl Fingerprint {
             format!("{}:{}:{}:{is_stored}", column.number, column.type_id, column.name)
         });
         let selecting = Vec::from_iter(reading.selecting_columns().map(|column| column.number));
-        let expressions = [serde_json::json!(spec.columns).to_string()];
+        let expressions =
+            std::iter::once(serde_json::json!(spec.columns).to_string()).chain(spec.label_delay.clone());
         Fingerprint {
             publication: publication.id,
             publication_version: publication.version,
@@ -110,6 +109,11 @@ impl Baseline {
         self.fingerprint.members.keys().copied()
     }
 
+    /// The number of members that have left the table since.
+    pub(super) fn departed_members(&self, now: &Fingerprint) -> usize {
+        self.members().filter(|id| !now.members.contains_key(id)).count()
+    }
+
     /// Whether the stream may have missed changes of a member, because it was attached or published after the baseline.
     pub(super) fn has_gap(&self, member: &Member) -> bool {
         match self.fingerprint.members.get(&member.id) {
@@ -129,7 +133,8 @@ impl Baseline {
             _ if mapping.reader_of(Part::Id).is_some() || mapping.reader_of(Part::Time).is_some() => {
                 Policy::Never
             }
-            true if self.has_history && snapshot::may_repeat(source) => Policy::Copy,
+            true if self.has_history && mapping.puts_events => Policy::Extend,
+            true if self.has_history => Policy::Copy,
             true => Policy::Refresh,
             false if self.has_history && !source.map.map.may_have_lost_rows() => Policy::Copy,
             false => Policy::Never,
@@ -178,6 +183,10 @@ impl Drift {
                     if self.has_missed_rows { Inserts::All } else { Inserts::Of(&self.unread | &self.gaps) };
                 (Some(inserts), (is_incomplete && has_erasures).then_some(Divergence::ErasedRows))
             }
+            Policy::Extend => {
+                let divergence = self.has_missed_rows.then_some(Divergence::MissingRows);
+                (Some(Inserts::Of(&self.unread | &self.gaps)), divergence)
+            }
             Policy::Refresh => {
                 (Some(Inserts::Of(self.unread)), is_incomplete.then_some(Divergence::MissingRows))
             }
@@ -198,7 +207,7 @@ impl Divergence {
             }
             Divergence::MissingRows => {
                 "the map may lack rows that never came as changes: a partition or child was attached, or the publication, a key or `where` \
-                 has changed. They cannot be told from rows that have expired or are older than the source"
+                 has changed. They cannot be told from rows that have left the map or are older than the source"
             }
             Divergence::NoResync => {
                 "the map may differ from the table after a TRUNCATE, or a change of partitions, columns or `where`. The source does \
@@ -206,7 +215,7 @@ impl Divergence {
             }
         };
         format!(
-            "{problem}: `embergrid connector reset {name} --to earliest` reads all rows (with `--force` also those that may have expired); \
+            "{problem}: `embergrid connector reset {name} --to earliest` reads all rows (with `--force` also those that may have expired or been erased); \
              `embergrid connector resume {name} --skip` accepts the difference"
         )
     }
@@ -254,6 +263,24 @@ mod tests {
         ] {
             assert_eq!(drift.remedy(Policy::Copy, true), (Some(inserts), Some(Divergence::ErasedRows)));
         }
+    }
+
+    #[test]
+    fn an_event_map_gets_the_rows_of_new_members_and_a_warning_about_any_other() {
+        let before = fingerprint(&[(1, (0, 0, 0))], &[]);
+        let baseline = Baseline { fingerprint: before.clone(), has_history: true, ..Baseline::default() };
+        let remedy = |now: &Fingerprint, occupied: &[&Member]| {
+            baseline.drift(now, occupied, false).remedy(Policy::Extend, true)
+        };
+
+        let attached = Member { id: 2, is_leaf: true, ..Member::default() };
+        assert_eq!(remedy(&before, &[&attached]), (Some(Inserts::Of([2].into())), None));
+
+        let refiltered = Fingerprint { filter: 1, ..before.clone() };
+        assert_eq!(remedy(&refiltered, &[]), (Some(Inserts::Of([].into())), Some(Divergence::MissingRows)));
+
+        let without_partition = fingerprint(&[], &[]);
+        assert_eq!(remedy(&without_partition, &[]), (None, None));
     }
 
     #[test]

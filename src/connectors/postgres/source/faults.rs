@@ -1,6 +1,5 @@
 //! The reasons why a source stops for its user, with their remedies.
 
-use super::snapshot;
 use crate::{definition::SourceDefinition, fault::Fault};
 use embergrid_base::types::Error;
 
@@ -19,13 +18,8 @@ pub(super) fn slot_lost(source: &SourceDefinition) -> Fault {
 
 pub(super) fn missing(source: &SourceDefinition, problem: &str) -> Fault {
     let name = &source.entry.connector.name;
-    let caveat = if snapshot::may_repeat(source) {
-        ""
-    } else {
-        " (an expired row counts again only if its time was advanced, or in the future)"
-    };
     Fault::Fatal(Error::conflict(problem.to_owned()).hint(format!(
-        "`embergrid connector reset {name} --to earliest` resyncs the map with the table, while reads go on{caveat}; \
+        "`embergrid connector reset {name} --to earliest` resyncs the map with the table, while reads go on; \
          `embergrid connector resume {name} --skip` goes on with the next change, and leaves the map as it is"
     )))
 }
@@ -35,14 +29,5 @@ pub(super) fn lost_field(source: &SourceDefinition, field: &str) -> Fault {
     Fault::Fatal(Error::conflict(format!("the table `{table}` no longer has `{field}`")).hint(format!(
         "apply the source with the new name in `columns`; `embergrid connector resume {name}` goes on with nulls, \
          unless the field is required or the source names it"
-    )))
-}
-
-pub(super) fn interrupted(source: &SourceDefinition) -> Fault {
-    let name = &source.entry.connector.name;
-    let problem = "the snapshot was interrupted, and its expired rows would count twice in rolling features";
-    Fault::Fatal(Error::conflict(problem).hint(format!(
-        "`embergrid connector reset {name} --to earliest` reads it again, without the rows that may have expired; \
-         `embergrid connector resume {name} --skip` goes on without the rest"
     )))
 }

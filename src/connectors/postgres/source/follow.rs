@@ -48,12 +48,12 @@ impl Follower<'_> {
             let baseline = splits::baseline(self.task)?;
             let reading = self.describe(&baseline).await?;
             let described_lsn = self.verify(&cursor).await?;
-            self.task.status.connected();
             let snapshot = if awaits_stream {
                 None
             } else {
                 snapshot::run(self, &reading, &mut cursor, described_lsn).await?
             };
+            self.task.status.connected();
             self.task.status.update(|observed| observed.behind_since_us = None);
             let is_due =
                 awaits_stream || baseline.is_stale || baseline.fingerprint != Fingerprint::of(&reading);
@@ -173,7 +173,9 @@ impl Follower<'_> {
                 occupied.push(member);
             }
         }
-        let has_unread = occupied.iter().any(|member| before.is_unread(member));
+        let created =
+            occupied.iter().filter(|member| before.is_unread(member)).map(|member| member.id).collect();
+        let ignored_drops = if reading.removes_rows() { 0 } else { before.departed_members(&fingerprint) };
         let drift = before.drift(&fingerprint, &occupied, reading.removes_rows());
         let has_erasures = reading.owns_rows() && self.task.has_erasures();
         let (inserts, divergence) = drift.remedy(before.policy(reading), has_erasures);
@@ -194,10 +196,14 @@ impl Follower<'_> {
             divergence,
             ..before
         });
-        let snapshot = inserts.map(|inserts| Identity::Snapshot(Snapshot::due(inserts, has_unread)));
+        let snapshot = inserts.map(|inserts| Identity::Snapshot(Snapshot::due(inserts, created)));
         self.task
             .change_splits(splits::replacement(self.task, snapshot.into_iter().chain([baseline])))
-            .await
-            .map(drop)
+            .await?;
+
+        for _ in 0..ignored_drops {
+            reading.mapping.count_ignored();
+        }
+        Ok(())
     }
 }

@@ -12,7 +12,7 @@ use super::{
     overlap::Overlap,
     reading::Reading,
     rows::{Layout, Row},
-    snapshot::{self, Snapshot},
+    snapshot::Snapshot,
 };
 use crate::{decode::Old, postgres::error::unexpected};
 use embergrid_base::types::Result;
@@ -56,7 +56,7 @@ pub(super) struct Relations<'a> {
     reading: &'a Reading<'a>,
     roles: BTreeMap<u32, Role>,
     described: BTreeMap<u32, Relation>,
-    /// The last snapshot. Its overlap is left out, unless rows may repeat.
+    /// The last snapshot. In an event map its overlap is left out.
     snapshot: Option<Snapshot>,
     described_lsn: u64,
     /// Whether the replica identities of all members had the map's key when the table was described.
@@ -113,8 +113,7 @@ impl<'a> Relations<'a> {
 
     /// The role of a table in a transaction.
     pub(super) fn role(&self, table: u32, transaction: u32, commit_lsn: u64) -> Role {
-        let is_copied =
-            self.is_copied(table, transaction, commit_lsn) && !snapshot::may_repeat(self.reading.source);
+        let is_copied = self.reading.mapping.puts_events && self.is_copied(table, transaction, commit_lsn);
         match self.roles.get(&table) {
             Some(Role::Member) if is_copied => Role::Copied,
             role => role.copied().unwrap_or(Role::Foreign),

@@ -66,12 +66,16 @@ impl RetryDecoder for Lookup<'_> {
             }
             let found = if self.is_current() { self.find(&columns, operation).await? } else { Vec::new() };
             let id = Id { table: self.reading.location(), offset: offset.unwrap_or_default() };
-            Ok(self.writes(
-                &Metadata { time, id: Some(&id), ..Metadata::of(id.table) },
-                operation,
-                &columns,
-                &found,
-            ))
+            let metadata = Metadata { time, id: Some(&id), ..Metadata::of(id.table) };
+            let mut writes = self.writes(&metadata, operation, &columns, &found);
+
+            // Only the row of a snapshot has no offset.
+            if offset.is_none()
+                && let Some(Ok(Some(written))) = &mut writes.write
+            {
+                written.snapshot = Some(super::snapshot::kind(&self.reading));
+            }
+            Ok(writes)
         })
     }
 

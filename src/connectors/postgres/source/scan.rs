@@ -200,10 +200,11 @@ pub(super) fn follow(value: String, path: &[Step]) -> String {
     })
 }
 
-/// Sorts by the columns, or parts of them, from which a rolling map's event time comes.
+/// Sorts by the columns, or parts of them, from which a rolling map's event time comes, and then by those of the key.
 fn order(reading: &Reading<'_>) -> Option<String> {
     let time = &reading.source.map.map.rolling.as_ref()?.time;
-    let terms = reading.mapping.column_inputs(time).filter_map(|input| {
+    let inputs = reading.mapping.column_inputs(time).chain(reading.mapping.id_inputs());
+    let terms = inputs.filter_map(|input| {
         let (column, path) = input.splits().find(|(name, _)| reading.table.column(name).is_some())?;
         Some(follow(format!("t.{}", quote(column)), path))
     });

@@ -35,7 +35,7 @@ pub(super) async fn run(task: &SourceTask, session: &Session, seek: Seek) -> Res
     task.change_splits(change).await.map(drop)
 }
 
-/// Gives up the changes that the slot no longer has, and a snapshot that may not be repeated. Accepts a divergence.
+/// Gives up the changes that the slot no longer has, and accepts a divergence.
 async fn skip(task: &SourceTask, session: &Session, reading: &Reading<'_>) -> Result<SplitChange> {
     let (source, baseline) = (reading.source, splits::baseline(task)?);
     let state = Slot::new(session, source).state().await?;
@@ -52,12 +52,12 @@ async fn skip(task: &SourceTask, session: &Session, reading: &Reading<'_>) -> Re
         }
         None => splits::replacement(task, new_stream(session, source, baseline.has_history).await?),
     };
-    if let Some((id, split, snapshot)) = splits::snapshot(task) {
+    if let Some((id, split, _)) = splits::snapshot(task) {
         let is_complete = task.positions(id, &split).await?.kept == snapshot::COMPLETE;
         // The split records the overlap with its stream. A new slot has none, and a restored database reuses its LSNs.
         if is_complete && intact.is_some() {
             change.skip.push((id, snapshot::COMPLETE));
-        } else if is_complete || !snapshot.may_begin(source) {
+        } else if is_complete {
             change.close.push(id);
         }
     }

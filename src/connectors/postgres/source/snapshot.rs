@@ -1,4 +1,8 @@
-//! A snapshot: the rows of the table, and then a sweep of the source's rows that were not among them.
+//! A snapshot: the present rows of the table (protocol rule 98).
+//!
+//! A state map takes them all, and then a sweep removes the source's rows that were not among them. In an event map, a row sets the
+//! labels of its stored event. If there is none, and the row cannot be one that has expired or was erased, it is loaded as history:
+//! today's rules must not decide last month's payments.
 //!
 //! Its split counts the rows, and is replaced by each attempt. A complete snapshot is marked by the watermark [`COMPLETE`] and
 //! not in the catalog: a power loss that takes rows then takes the mark too, and the snapshot is read again.
@@ -8,7 +12,6 @@ use std::collections::BTreeSet;
 use serde::{Deserialize, Serialize};
 
 use super::{
-    faults,
     follow::Follower,
     overlap::Overlap,
     reading::Reading,
@@ -25,7 +28,7 @@ use crate::{
     status::Lag,
 };
 use embergrid_base::types::{Error, Offset, Result, Timestamp};
-use embergrid_core::partition::{RecordOp, ReplacementKind};
+use embergrid_core::partition::{RecordOp, ReplacementKind, SnapshotKind};
 
 /// The watermark of a partition that has all its rows of the snapshot, and is swept.
 pub(super) const COMPLETE: Offset = Offset::new(i64::MAX as u64);
@@ -40,8 +43,12 @@ pub(super) struct Snapshot {
     pub(super) inserts: Inserts,
     /// Whether the snapshot has events that are older than the stream's next ones. If not, the stream catches up before each attempt.
     precedes_stream: bool,
-    /// Whether the map may have events whose rows fail `where` by now. A first snapshot spares the partitions a record for each.
-    is_resync: bool,
+    /// The members that were created while the source followed the table. Their rows are live events that the stream has missed.
+    created: BTreeSet<u32>,
+    /// Whether it also inserts the events that may have expired or been erased.
+    is_forced: bool,
+    /// The time at which its first attempt began.
+    began_at: Option<Timestamp>,
     /// None unless the attempt may create rows.
     pub(super) overlap: Option<Overlap>,
 }
@@ -61,11 +68,6 @@ impl Inserts {
         }
     }
 
-    /// Whether the partitions skip the rows that may have been counted and have expired.
-    fn are_upserts(&self, source: &SourceDefinition) -> bool {
-        source.entry.skips_expired_rows && *self == Inserts::All && !may_repeat(source)
-    }
-
     pub(super) fn contains(&self, member: u32) -> bool {
         match self {
             Inserts::All => true,
@@ -75,24 +77,62 @@ impl Inserts {
 }
 
 impl Snapshot {
-    pub(super) fn due(inserts: Inserts, precedes_stream: bool) -> Self {
-        Snapshot { attempt: 0, inserts, precedes_stream, is_resync: true, overlap: None }
+    /// The snapshot of an automatic resync.
+    pub(super) fn due(inserts: Inserts, created: BTreeSet<u32>) -> Self {
+        let precedes_stream = !created.is_empty();
+        Snapshot {
+            attempt: 0,
+            inserts,
+            precedes_stream,
+            created,
+            is_forced: false,
+            began_at: None,
+            overlap: None,
+        }
     }
 
-    /// The snapshot for a new slot. Only a reset without `--force` relies on what the map knows of earlier rows.
+    /// The snapshot for a new slot.
     pub(super) fn whole(source: &SourceDefinition) -> Self {
-        Snapshot { is_resync: source.entry.skips_expired_rows, ..Snapshot::due(Inserts::All, true) }
+        let is_forced = source.entry.is_forced;
+        Snapshot { precedes_stream: true, is_forced, ..Snapshot::due(Inserts::All, BTreeSet::new()) }
     }
 
-    /// Whether another attempt counts no event twice.
-    pub(super) fn may_begin(&self, source: &SourceDefinition) -> bool {
-        self.overlap.is_none() || may_repeat(source) || self.inserts.are_upserts(source)
+    /// Whether the next attempt may insert rows other than those of [created](Self::created) members.
+    fn inserts_old_rows(&self) -> bool {
+        match &self.inserts {
+            Inserts::All => true,
+            Inserts::Of(members) => !members.is_subset(&self.created),
+        }
+    }
+
+    /// How the next attempt writes a row of a member. None for a plain put, which inserts the row whatever its age.
+    fn replacement_kind(&self, member: u32, puts_events: bool) -> Option<ReplacementKind> {
+        if !self.inserts.contains(member) {
+            return Some(ReplacementKind::Refresh);
+        }
+        let is_certainly_new = self.attempt == 0 && self.created.contains(&member);
+        if !puts_events || self.is_forced || is_certainly_new {
+            return None;
+        }
+        Some(ReplacementKind::Upsert)
+    }
+
+    /// Whether a row of a member with this event time has been inserted while the source was running.
+    ///
+    /// An attempt that follows an interruption also reads the rows that were inserted meanwhile, and the stream then leaves those
+    /// out. As history, they would never be decided.
+    fn is_live(&self, member: u32, time: Option<Timestamp>) -> bool {
+        self.created.contains(&member) || self.began_at.is_some_and(|began_at| time > Some(began_at))
     }
 }
 
-/// Whether rows may be read twice. In a rolling map, one that has expired in between would be a second event.
-pub(super) fn may_repeat(source: &SourceDefinition) -> bool {
-    source.map.map.rolling.is_none() || !source.map.map.may_have_lost_rows()
+/// The way in which the old rows of a source's table become events.
+pub(super) fn kind(reading: &Reading<'_>) -> SnapshotKind {
+    if reading.mapping.puts_events && !reading.source.entry.spec.live {
+        SnapshotKind::History
+    } else {
+        SnapshotKind::Live
+    }
 }
 
 /// Whether an unfinished snapshot lets the stream catch up first.
@@ -115,34 +155,35 @@ pub(super) async fn run(
     if let Some(writer) = Some(task.open(id, &split).await?).filter(|writer| writer.start() == COMPLETE) {
         return Ok(Some(writer));
     }
-    if !earlier.may_begin(reading.source) {
-        return Err(faults::interrupted(reading.source));
-    }
+
     task.status.set_lag(Lag::default());
     task.status.update(|observed| _ = observed.behind_since_us.get_or_insert(task.mono_us()));
+    let began_at = earlier.began_at.or(task.now().known().ok());
     let scan = Scan::begin(follower.server, follower.session, reading, None).await?;
+
+    // The source shows as running only from here on, so that a row which is inserted after that is never taken for history.
+    task.status.connected();
     if !earlier.precedes_stream {
         // A stream that ends early leaves the rest of the overlap to the next one.
         Stream::run(follower, reading, cursor, described_lsn, Until::Snapshot(&scan.overlap)).await?;
         task.status.set_lag(Lag::default());
     }
-    let mut records = Records {
-        reading,
-        scan,
-        inserts: &earlier.inserts,
-        is_resync: earlier.is_resync,
-        time: task.now(),
-        count: 0,
-    };
+
+    let mut records = Records { reading, scan, snapshot: &earlier, time: task.now(), count: 0 };
     let mut items = records.next_batch().await?;
     let creates_rows = !items.is_empty() && earlier.inserts != Inserts::Of(BTreeSet::new());
     let overlap = creates_rows.then(|| records.scan.overlap.clone());
-    let snapshot = Snapshot { attempt: earlier.attempt + 1, overlap, ..earlier.clone() };
+    if creates_rows && earlier.inserts_old_rows() && kind(reading) == SnapshotKind::History {
+        task.announce_history().await?;
+    }
+
+    let snapshot = Snapshot { attempt: earlier.attempt + 1, began_at, overlap, ..earlier.clone() };
     task.change_splits(splits::replacement(task, [Identity::Snapshot(snapshot.clone())])).await?;
     let (id, split, _) = splits::snapshot(task)
         .filter(|(.., open)| *open == snapshot)
         .ok_or_else(|| Error::unavailable("another node has taken over the snapshot"))?;
     let writer = task.open(id, &split).await?;
+
     while !items.is_empty() {
         writer.send(items).await;
         items = records.next_batch().await?;
@@ -157,16 +198,22 @@ pub(super) async fn run(
 }
 
 /// The records of a check, each with its text. Their `@time` is 0, since a check has no clock.
-pub(super) async fn preview(reading: &Reading<'_>, scan: Scan) -> Result<Vec<Item>> {
-    let mut records =
-        Records { reading, scan, inserts: &Inserts::All, is_resync: false, time: Timestamp(0), count: 0 };
-    let (layout, mut items, mut bytes) = (reading.table_layout(), Vec::new(), 0);
+pub(super) async fn preview(reading: &Reading<'_>, mut scan: Scan) -> Result<Vec<Item>> {
+    let time = Some(Timestamp(0));
+    let layout = reading.table_layout();
+
+    let mut items = Vec::new();
+    let mut bytes = 0;
     while bytes < BATCH_BYTES
-        && let Some(scanned) = records.scan.next().await?
+        && let Some(scanned) = scan.next().await?
     {
         let row = scanned.row(&layout);
         bytes += row.size();
-        items.push(Item { payload: row.to_json(), ..records.decode(&scanned, &row) });
+        let metadata = Metadata { time, ..Metadata::of(reading.location()) };
+        let decoded =
+            if scanned.is_oversized() { Err(too_long()) } else { reading.mapping.write(&metadata, &row) };
+        let item = row.item(Operation::Insert, time, Offset::new(items.len() as u64 + 1), decoded);
+        items.push(Item { payload: row.to_json(), ..item });
     }
     Ok(items)
 }
@@ -175,8 +222,8 @@ pub(super) async fn preview(reading: &Reading<'_>, scan: Scan) -> Result<Vec<Ite
 struct Records<'a> {
     reading: &'a Reading<'a>,
     scan: Scan,
-    inserts: &'a Inserts,
-    is_resync: bool,
+    /// The snapshot as it was before this attempt.
+    snapshot: &'a Snapshot,
     time: Timestamp,
     count: u64,
 }
@@ -204,25 +251,36 @@ impl Records<'_> {
         self.count += 1;
         let mut decoded = if scanned.is_oversized() {
             Err(too_long())
-        } else if self.is_resync {
-            self.reading.mapping.insert(&self.metadata(), row)
         } else {
-            self.reading.mapping.write(&self.metadata(), row)
+            self.reading.mapping.insert(&self.metadata(), row)
         };
-        let is_insert = matches!(self.inserts, Inserts::All) || self.inserts.contains(scanned.member());
-        if let Ok(Some(Decoded { op, is_filtered: false, .. })) = &mut decoded {
-            if !is_insert {
-                op.mark_as(ReplacementKind::Refresh);
-            } else if self.inserts.are_upserts(self.reading.source) {
-                op.mark_as(ReplacementKind::Upsert);
-            }
+        let member = scanned.member();
+        if let Ok(Some(decoded)) = &mut decoded {
+            self.classify(member, decoded);
         }
-        let operation = if is_insert { Operation::Insert } else { Operation::Update };
+
+        let operation =
+            if self.snapshot.inserts.contains(member) { Operation::Insert } else { Operation::Update };
         let mut item = row.item(operation, Some(self.time), Offset::new(self.count), decoded);
         if let Context::Postgres { offset, .. } = &mut item.context {
             *offset = None;
         }
         item
+    }
+
+    /// Tells the partition what to do with a row of a member if the map lacks it.
+    fn classify(&self, member: u32, decoded: &mut Decoded) {
+        // A row outside `where` brings only its labels, and is never inserted.
+        if !decoded.is_filtered
+            && let Some(kind) = self.snapshot.replacement_kind(member, self.reading.mapping.puts_events)
+        {
+            decoded.op.mark_as(kind);
+        }
+
+        let plan = self.reading.source.map.rolling.as_ref();
+        let time = plan.zip(decoded.op.event_row()).and_then(|(plan, row)| plan.time_in(row));
+        let is_live = self.snapshot.is_live(member, time);
+        decoded.snapshot = Some(if is_live { SnapshotKind::Live } else { kind(self.reading) });
     }
 
     /// The record that saves the earlier version of an undecodable row from the sweep.
@@ -243,5 +301,28 @@ impl Records<'_> {
 
     fn metadata(&self) -> Metadata<'_> {
         Metadata { time: Some(self.time), ..Metadata::of(self.reading.location()) }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_first_attempt_knows_that_the_rows_of_a_created_member_are_new() {
+        let first = Snapshot::due(Inserts::Of([2, 3].into()), [2].into());
+        let kinds = |snapshot: &Snapshot| [1, 2, 3].map(|member| snapshot.replacement_kind(member, true));
+        let [refresh, upsert] = [ReplacementKind::Refresh, ReplacementKind::Upsert].map(Some);
+        assert_eq!(kinds(&first), [refresh, None, upsert]);
+        assert_eq!(kinds(&Snapshot { attempt: 1, ..first }), [refresh, upsert, upsert]);
+    }
+
+    #[test]
+    fn rows_that_are_newer_than_an_interrupted_attempt_are_live() {
+        let first = Snapshot::due(Inserts::All, BTreeSet::new());
+        let second = Snapshot { attempt: 1, began_at: Some(Timestamp(10)), ..first.clone() };
+        let times = [None, Some(Timestamp(10)), Some(Timestamp(11))];
+        assert_eq!(times.map(|time| first.is_live(1, time)), [false; 3]);
+        assert_eq!(times.map(|time| second.is_live(1, time)), [false, false, true]);
     }
 }

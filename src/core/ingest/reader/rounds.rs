@@ -11,7 +11,7 @@ use std::{cmp::Reverse, collections::BinaryHeap, num::NonZeroI64};
 use embergrid_base::{load::assign_turns, types::WindowKey};
 
 use super::{BATCH_BYTES, BATCH_RECORDS, Lane, LaneState, Payload, SourceReader};
-use crate::partition::{MapView, SourceRecord};
+use crate::partition::{MapView, SnapshotKind, SourceRecord};
 
 /// The properties of a record that decide its turns.
 #[derive(Debug)]
@@ -26,6 +26,10 @@ impl RecordEvent {
     /// The event that a record is if it creates its row.
     #[inline]
     pub fn of(map: &MapView, record: &SourceRecord) -> Self {
+        // History reads no windows, so its order among other entities' events does not matter.
+        if record.snapshot == Some(SnapshotKind::History) {
+            return Self::NONE;
+        }
         let (Some(value), Some(_)) = (record.op.event_row(), &map.rolling) else { return Self::NONE };
         RecordEvent { windows: map.window_keys(&record.key, value) }
     }

@@ -1,5 +1,7 @@
 //! Counts the records whose effects the status of their source reports.
 
+use embergrid_base::row::RowRef;
+
 use crate::{
     partition::{
         Change, MapView, RecordCounts, RecordOp, ReplacementKind, SourceRecord, SourceRules,
@@ -19,6 +21,15 @@ impl RecordCounts {
         map: &MapView,
         log: &LogWriter<'_>,
     ) {
+        if record.snapshot.is_some() && self.undated_label.is_none() {
+            let written = changes.first().and_then(Change::row).filter(|(table, ..)| *table == map.map.id);
+            let row = match written {
+                Some((_, _, new)) => new.cloned(),
+                None => log.latest_by_key(map.map.id, record.key.packed()),
+            };
+            self.undated_label = row.and_then(|row| undated_label(&row, map));
+        }
+
         let creates_row = matches!(changes.first(), Some(Change::Put { old: None, .. }));
         if creates_row {
             if let RecordOp::Replace(replacement) = &record.op {
@@ -68,4 +79,12 @@ impl RecordCounts {
             _ => {}
         }
     }
+}
+
+/// The column of a label that is true without a time. None also in a map without event times, where no window could count it.
+fn undated_label(record: &Record, map: &MapView) -> Option<u16> {
+    let row = RowRef::trusted(&map.rolling.as_ref()?.schema, record.value()).ok()?;
+    let mut labels = map.enricher.as_ref()?.labels.iter().filter_map(|label| label.dated);
+    let undated = labels.find(|label| label.is_true(row) && row.is_null(label.time))?;
+    u16::try_from(undated.value).ok()
 }

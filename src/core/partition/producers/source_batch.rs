@@ -62,12 +62,23 @@ pub struct SourceRecord {
     /// The position of the change in the origin's own log, if the record states one. A change that is delivered again has a new
     /// offset, but the same position.
     pub position: Option<u64>,
+    /// Set if the record is a row of a snapshot of its table, and not a change.
+    pub snapshot: Option<SnapshotKind>,
     /// The record's turns in its round, which the reader fills in (rule 93).
     pub turns: Vec<Turn>,
     /// The admission time of its event, which the reader fills in too: see [`Precedence`](embergrid_base::types::Precedence).
     pub batch_time_us: Option<std::num::NonZeroI64>,
     /// Set if it is a dead letter that is sent again.
     pub guard: Option<Box<RetryGuard>>,
+}
+
+/// The way in which a row of a snapshot becomes an event, if the map lacks it (protocol rule 98).
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum SnapshotKind {
+    /// It is scored and decided like a new row.
+    Live,
+    /// It gets its context from a replay, and is not decided.
+    History,
 }
 
 /// The condition of a retried record, which takes the place of a watermark (protocol rule 100).
@@ -113,6 +124,7 @@ impl SourceRecord {
             absent: Vec::new(),
             is_filtered: false,
             position: None,
+            snapshot: None,
             turns: Vec::new(),
             batch_time_us: None,
             guard: None,
@@ -248,8 +260,10 @@ pub struct RecordCounts {
     pub replacements: u32,
     /// The removals and those updates that found no row.
     pub unmatched: u32,
-    /// The upserts that were skipped, because their rows may have expired.
+    /// The upserts that were skipped, because their rows may have expired or been erased.
     pub skipped: u32,
+    /// The column of a label that a snapshot has left true without a time.
+    pub undated_label: Option<u16>,
     /// The puts over an event of another time, which were therefore not counted.
     pub overwrites: u32,
     /// The records that differed from their stored event in a column that cannot change.

@@ -130,7 +130,17 @@ impl<'a, 'b> Enrichment<'a, 'b> {
         let is_pending = old.is_some_and(|old| self.enricher.status(old) == Some(ContextStatus::Pending));
         let is_put = matches!(op.request.op, Op::Put { .. });
         let is_source = matches!(op.issuer, Issuer::Source(..));
-        Ok(Rewrite { new, old, is_put, is_history, is_pending, is_source, time, now })
+        Ok(Rewrite {
+            new,
+            old,
+            is_put,
+            is_history,
+            is_pending,
+            is_source,
+            dating: op.policy.dating,
+            time,
+            now,
+        })
     }
 
     /// Marks the derived values of a new row as missing, until they are filled. Returns the sections that the row does not bring,

@@ -5,7 +5,8 @@ use embergrid_base::{mutant::Mutant, types::JobId};
 
 use crate::{
     catalog::UpdateMode,
-    partition::{Op, PutMode, View},
+    enrich::Dating,
+    partition::{Op, PutMode, SnapshotKind, SourceRecord, SourceRules, View},
 };
 
 /// The producer of an operation. Only a client's has a reply of its own.
@@ -41,6 +42,8 @@ pub(super) struct Policy {
     pub(super) has_score_deadline: bool,
     /// The operation is a source's record, and is appended in the order of its batch (rule 71).
     pub(super) is_batched: bool,
+    /// The time of a label's change that states none.
+    pub(super) dating: Dating,
 }
 
 impl Policy {
@@ -64,6 +67,7 @@ impl Policy {
             needs_all_scores: false,
             has_score_deadline: issuer == Issuer::Client,
             is_batched: matches!(issuer, Issuer::Source(..)),
+            dating: Dating::Default,
         };
         match op {
             Op::Put { mode: PutMode::Rescore, .. } => Policy { keeps_scores: false, ..live },
@@ -71,8 +75,7 @@ impl Policy {
                 is_sampled: false,
                 defers_context: true,
                 gets_decisions: false,
-                // A source's snapshot may be history too, but only a user corrects events.
-                corrects: issuer == Issuer::Client,
+                corrects: true,
                 ..live
             },
             Op::Patch(patch) if patch.corrects => Policy { gets_decisions: false, corrects: true, ..live },
@@ -86,5 +89,21 @@ impl Policy {
             },
             _ => live,
         }
+    }
+
+    /// Completes the policy of a source's record, once it is known whether the map has its row.
+    #[inline]
+    pub(super) fn adapt_to_record(&mut self, record: &SourceRecord, rules: &SourceRules, has_row: bool) {
+        // Over a stored event, a row of history is an ordinary report of its labels. Only a user corrects events.
+        let is_history = record.snapshot == Some(SnapshotKind::History) && !has_row;
+        self.defers_context = is_history;
+        self.gets_decisions = !is_history;
+        self.is_sampled = !is_history;
+
+        self.dating = match record.snapshot {
+            Some(_) => Dating::Snapshot { delay_ms: rules.label_delay_ms },
+            None if rules.follows_changes => Dating::Change,
+            None => Dating::Default,
+        };
     }
 }

@@ -6,7 +6,7 @@
 //! |---|---|---|
 //! | a put | its labels are taken | an event |
 //! | an update at the origin, a refresh | the same | skipped |
-//! | an upsert | the same | an event if it is newer than every expired row |
+//! | an upsert | the same | an event if it is newer than every expired row, and for PostgreSQL than the last erasure |
 //! | a delete | it changes labels, or nothing | skipped |
 
 use std::{
@@ -99,7 +99,7 @@ impl WritePath<'_> {
         let Some(row) = record.op.row() else { return Ok(complete(op, None)) };
         check_schema(view, row)?;
         if let RecordOp::Replace(replacement) = &record.op {
-            if !self.inserts(replacement, view) {
+            if !self.inserts(replacement, view) || may_be_erased(record, rules, row, view) {
                 return Ok(complete(op, None));
             }
             check_complete(replacement, view)?;
@@ -136,9 +136,10 @@ impl WritePath<'_> {
         let row = merged(record, rules, row, &stored, view)?;
         let mark = rules.mark(record.split);
 
-        // A resync reads every row again, and most of them are as they were. Those only have to survive the sweep.
+        // A resync reads every row again, and most of them are as they were. Those only have to survive the sweep. An event with
+        // the same values may still gain something: the time of a label, or the knowledge that a new column is null.
         let is_refresh = record.op.replacement_kind() == Some(ReplacementKind::Refresh);
-        if is_refresh && is_unchanged(&row, &stored, view)? {
+        if is_refresh && !view.map.is_event_map() && is_unchanged(&row, &stored, view)? {
             return Ok(complete(op, mark.and_then(|mark| keep_row(op.request.map, Some(stored), mark))));
         }
 
@@ -158,6 +159,15 @@ impl WritePath<'_> {
         row.source_mark()
             .is_some_and(|mark| !mark.shares_source(own) && marks.any(|open| open.shares_source(mark)))
     }
+}
+
+/// Whether the row of a snapshot may be an event that an erasure has removed. Without event times, any row may be.
+fn may_be_erased(record: &SourceRecord, rules: &SourceRules, row: &Bytes, view: &MapView) -> bool {
+    let Some(erased_at) = view.map.erased_at else { return false };
+    if record.snapshot.is_none() || !rules.skips_erased_rows {
+        return false;
+    }
+    view.rolling.as_ref().and_then(|plan| plan.time_in(row)).is_none_or(|time| time <= erased_at)
 }
 
 /// Completes an operation with one change of its row, or with none.

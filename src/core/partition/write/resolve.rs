@@ -33,6 +33,11 @@ impl WritePath<'_> {
             return Next::Go(Stage::refusal(error));
         }
         let current = self.current_row(op, effects);
+        if let Issuer::Source(index) = op.issuer {
+            let (record, rules) = self.table.ingestion.record(op, index);
+            op.policy.adapt_to_record(record, rules, current.is_some());
+        }
+
         let completion = match self.take_action(op, current) {
             Ok(Continue(stage)) => return Next::Go(stage),
             Ok(Break(completion)) => completion,
