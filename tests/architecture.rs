@@ -25,6 +25,7 @@ const IMPURE: &[&str] = &[
     "std::env",
     "std::process",
     "rand::",
+    "fastrand",
     "rand_chacha",
     "RandomState::new",
     "thread_rng",
@@ -292,6 +293,11 @@ fn no_crate_switches_the_known_faults_on_by_itself() {
     report(&findings);
 }
 
+/// Whether a name occurs in the code other than as the end of a longer one, as `rand::` does in `Operand::`.
+fn begins_a_word(code: &str, name: &str) -> bool {
+    code.match_indices(name).any(|(at, _)| !code[..at].ends_with(char::is_alphabetic))
+}
+
 #[test]
 fn pure_modules_name_nothing_impure() {
     let modules = table();
@@ -299,7 +305,7 @@ fn pure_modules_name_nothing_impure() {
     for source in
         sources().iter().filter(|source| modules.get(&source.module).is_some_and(|module| module.pure))
     {
-        for name in IMPURE.iter().filter(|name| source.code.contains(**name)) {
+        for name in IMPURE.iter().filter(|name| begins_a_word(&source.code, name)) {
             findings.push(format!("{} is PURE and names {name}", source.path));
         }
     }

@@ -7,6 +7,7 @@ use embergrid_api::resource::connection::ConnectionSpec;
 use embergrid_base::types::Result;
 use embergrid_core::{
     catalog::{Catalog, Connector, Sink, Source},
+    mapping::Mapping,
     partition::MapView,
 };
 
@@ -59,6 +60,11 @@ impl SourceDefinition {
         options: &Arc<Options>,
     ) -> Result<Self> {
         Self::resolve(source, &source.spec.connection, map, catalog, options)
+    }
+
+    /// The mapping of its records to the columns of its map. Fails if `columns` does not fit the map, or if the map is plain.
+    pub(crate) fn mapping(&self) -> Result<Mapping> {
+        Mapping::new(&self.entry.spec, &self.map, &self.watch)
     }
 
     /// Whether the source's splits are merged by event time.

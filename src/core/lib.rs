@@ -11,6 +11,7 @@ pub mod feed;
 pub mod filter;
 pub mod ingest;
 pub mod job;
+pub mod mapping;
 pub mod partition;
 pub mod query;
 pub mod storage;

@@ -79,10 +79,8 @@ pub(super) fn retried(name: &str, retried: &Retried) -> String {
         "dead letters of {name}: {sent} sent, {filtered} filtered, {failed} failed again, {held} held"
     )];
     if retried.late > 0 {
-        lines.push(format!(
-            "{} came after later events, which were served without them",
-            count(retried.late)
-        ));
+        lines
+            .push(format!("{} came after later events, which were served without them", count(retried.late)));
     }
     if retried.failed + retried.held > 0 {
         lines.push(format!("`embergrid map query {name}-dead --where true --columns error` shows why"));

@@ -3,10 +3,11 @@
 use std::sync::LazyLock;
 
 use super::{
-    Change, Decoder, Fields, Input, Metadata, Old, Reader, Writes, check_size, debezium, json,
+    Change, Decoder, Fields, Input, Metadata, Old, Reader, Writes, check_size, debezium,
     tree::{Datum, Row, connect},
 };
 use embergrid_base::types::{Error, Result};
+use embergrid_core::mapping::json_object;
 
 /// The headers of a Kafka sink. Other producers have an `op` too.
 static SINK_OP: LazyLock<Input> = LazyLock::new(|| Input::named("op"));
@@ -32,7 +33,7 @@ impl Decoder {
         if self.mapping.is_plain() || check_size(record).is_err() {
             return Writes::of_write(self.decode(metadata, record));
         }
-        let text = json::object(record).unwrap_or(record);
+        let text = json_object(record).unwrap_or(record);
         if self.debezium.is_some() {
             return self.tree_writes(metadata, connect::parse(text));
         }

@@ -7,14 +7,12 @@ use std::{cell::Cell, collections::HashMap, fmt};
 use serde::de::{self, DeserializeSeed, Deserializer, IgnoredAny, MapAccess, SeqAccess, Visitor};
 use serde_json::{Map, Value};
 
-use super::{
-    Field, Fields, Input, Mapping, Step, debezium,
-    path::{Name, in_text},
-};
+use super::{Field, Fields, Input, Mapping, Step, debezium};
 use embergrid_base::{
     row::{Depth, Kind, Scalar, WideIntegers, with_bare_words},
     types::{Error, Result},
 };
+use embergrid_core::mapping::{Name, in_text, json_object};
 
 /// Finds the inputs of a mapping in JSON objects.
 pub(super) struct JsonReader {
@@ -112,7 +110,7 @@ impl JsonReader {
 
     /// Parses a record, and passes its fields to `convert`.
     pub(super) fn read<T>(&self, record: &[u8], convert: &dyn Fn(&dyn Fields) -> Result<T>) -> Result<T> {
-        let text = object(record).ok_or_else(|| Error::invalid("the record is not a JSON object"))?;
+        let text = json_object(record).ok_or_else(|| Error::invalid("the record is not a JSON object"))?;
         let convert = |members: &Members<'_>| match &members.slots[self.uses.len()] {
             Some(deleted) => debezium::refuse_delete(deleted).and_then(|()| convert(members)),
             None => convert(members),
@@ -136,15 +134,6 @@ impl JsonReader {
             has_embedded: has_embedded.get(),
         })
     }
-}
-
-/// The text of a record that begins like a JSON object, without a schema registry's prefix or a byte order mark.
-pub(super) fn object(record: &[u8]) -> Option<&[u8]> {
-    let text = match record {
-        [0, _, _, _, _, text @ ..] | [0xef, 0xbb, 0xbf, text @ ..] => text,
-        text => text,
-    };
-    text.trim_ascii_start().starts_with(b"{").then_some(text)
 }
 
 /// The names of a path that has only members.

@@ -26,13 +26,10 @@
 mod changes;
 mod csv;
 mod debezium;
-mod field;
 mod headers;
-mod hive;
 mod json;
-mod mapping;
-mod metadata;
-mod path;
+#[cfg(test)]
+mod mapping_tests;
 mod probe;
 mod protobuf;
 mod testing;
@@ -40,8 +37,8 @@ mod testing;
 mod tests;
 mod text;
 pub(crate) mod tree;
-mod watch;
 
+pub(crate) use self::headers::Headers;
 pub use self::probe::Probe;
 use self::{
     csv::CsvReader,
@@ -50,24 +47,19 @@ use self::{
     protobuf::{MAX_DESCRIPTOR_BYTES, ProtobufReader},
     text::TextReader,
 };
-pub(crate) use self::{
-    field::{Field, Fields, NoFields},
-    headers::Headers,
-    mapping::{Change, Mapping, Old, Writes},
-    metadata::Metadata,
-    path::Input,
-    watch::FieldWatch,
-};
 use crate::{
     definition::SourceDefinition,
     source::{Decoded, Item},
 };
 use embergrid_api::resource::source::{Encoding, Envelope};
 use embergrid_base::types::{Error, Result};
-pub(crate) use embergrid_core::expr::{Part, Step};
-
-/// The largest record that is decoded.
-pub(crate) const MAX_RECORD_BYTES: usize = 4 << 20;
+pub(crate) use embergrid_core::{
+    expr::{Part, Step},
+    mapping::{
+        Change, Field, FieldWatch, Fields, Input, MAX_RECORD_BYTES, Mapping, Metadata, NoFields, Old, Writes,
+        check_size, too_long,
+    },
+};
 
 /// Decodes the records of the encodings `json`, `csv`, `text` and `protobuf`, and takes those of `avro` as trees.
 pub(crate) struct Decoder {
@@ -94,7 +86,11 @@ impl Decoder {
     pub(crate) fn new(source: &SourceDefinition) -> Result<Self> {
         let spec = &source.entry.spec;
         let needs_columns = spec.envelope.is_some() || spec.encoding == Some(Encoding::Avro);
-        let mapping = if needs_columns { Mapping::new(source)? } else { Mapping::of_any_map(source)? };
+        let mapping = if needs_columns {
+            source.mapping()?
+        } else {
+            Mapping::of_any_map(spec, &source.map, &source.watch)?
+        };
         let debezium = spec.envelope.map(|Envelope::Debezium| Debezium::new(source));
         let reader = Reader::new(source, &mapping)?;
         let is_opaque =
@@ -190,13 +186,4 @@ impl Reader {
             }
         })
     }
-}
-
-pub(crate) fn check_size(record: &[u8]) -> Result<()> {
-    if record.len() > MAX_RECORD_BYTES { Err(too_long()) } else { Ok(()) }
-}
-
-/// The reason for the dead letter of an oversized record.
-pub(crate) fn too_long() -> Error {
-    Error::invalid(format!("the record has more than {} MiB", MAX_RECORD_BYTES >> 20))
 }

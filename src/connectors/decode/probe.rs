@@ -1,6 +1,6 @@
 //! The way into the decoders for `tests/fuzz`. Files, Kafka and PostgreSQL add their methods in their own `probe.rs`.
 
-use super::{Decoder, Mapping, Metadata, ProtobufReader, Reader};
+use super::{Decoder, Metadata, ProtobufReader, Reader};
 use crate::{definition::SourceDefinition, source::Decoded};
 use embergrid_base::{
     row::Schema,
@@ -36,7 +36,7 @@ impl Probe {
 
     /// Decodes a Protobuf message of the type `name`.
     pub fn protobuf(&self, descriptor_set: &[u8], name: &str, record: &[u8]) -> Result<(Key, RecordOp)> {
-        let mapping = Mapping::new(&self.0)?;
+        let mapping = self.0.mapping()?;
         let reader = Reader::Protobuf(ProtobufReader::new(&mapping, descriptor_set, name)?);
         Decoder { mapping, reader, debezium: None }.decode(&Self::METADATA, record).and_then(Self::parts)
     }

@@ -286,7 +286,7 @@ fn descriptor_set() -> Vec<u8> {
 }
 
 fn protobuf_decoder() -> Decoder {
-    let mapping = Mapping::new(&source("")).unwrap();
+    let mapping = source("").mapping().unwrap();
     let reader = ProtobufReader::new(&mapping, &descriptor_set(), "shop.Payment").unwrap();
     Decoder { mapping, reader: Reader::Protobuf(reader), debezium: None }
 }
@@ -314,7 +314,7 @@ fn protobuf_has_defaults_enums_and_well_known_types() {
 fn a_descriptor_set_of_an_edition_is_refused() {
     let mut set = FileDescriptorSet::decode(&descriptor_set()[..]).unwrap();
     set.file[1].syntax = Some("editions".into());
-    let mapping = Mapping::new(&source("")).unwrap();
+    let mapping = source("").mapping().unwrap();
     let error = ProtobufReader::new(&mapping, &set.encode_to_vec(), "shop.Payment").err().unwrap();
     assert!(error.message.contains("`shop.proto` has the syntax `editions`"), "{error}");
 }

@@ -14,6 +14,7 @@ use crate::{
     source::{
         Context, Item,
         context::TextFile,
+        push_writes,
         retry::{RetryDecoder, incomplete},
     },
 };
@@ -144,7 +145,14 @@ impl Records {
                     Context::Line { file: file.clone(), end: end.major },
                 ),
             };
-            writes.push_to(&mut items, Offset { minor: start.minor | WITHIN, ..start }, end, bytes, context);
+            push_writes(
+                &mut items,
+                writes,
+                Offset { minor: start.minor | WITHIN, ..start },
+                end,
+                bytes,
+                context,
+            );
         }
         Ok(items)
     }

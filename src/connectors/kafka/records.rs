@@ -20,7 +20,7 @@ use crate::{
     decode::{Change, Decoder, FieldWatch, Fields, Metadata, Old, Writes},
     definition::SourceDefinition,
     source::{
-        Context, Item,
+        Context, Item, push_writes,
         retry::{RetryDecoder, incomplete},
     },
 };
@@ -111,7 +111,7 @@ impl RecordDecoder {
                 is_tombstone: record.value.is_none(),
             };
             let payload = record.value.take().unwrap_or_default();
-            writes.push_to(&mut items, within, Offset::new(record.offset + 1), payload, context);
+            push_writes(&mut items, writes, within, Offset::new(record.offset + 1), payload, context);
         }
         Ok(items)
     }

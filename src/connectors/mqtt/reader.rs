@@ -17,6 +17,7 @@ use crate::{
     source::{
         Context, Item, SourceTask, SplitWriter,
         context::Arrival,
+        push_writes,
         retry::{RetryDecoder, incomplete},
     },
     status::Lag,
@@ -111,7 +112,14 @@ pub(super) fn decode(decoder: &mut Decoder, messages: Vec<Message>, count: u64, 
             false => (writes(decoder, &arrival, &payload), Context::Mqtt(arrival)),
         };
         let last = items.last().map_or(count, |last: &Item| last.offset.major);
-        writes.push_to(&mut items, Offset { major: last, minor: 1 }, Offset::new(last + 1), payload, context);
+        push_writes(
+            &mut items,
+            writes,
+            Offset { major: last, minor: 1 },
+            Offset::new(last + 1),
+            payload,
+            context,
+        );
     }
     items
 }

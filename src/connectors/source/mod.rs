@@ -18,7 +18,7 @@ pub(crate) use self::{
     calls::serve,
     context::Context,
     merge::MergeWriter,
-    writer::{Decoded, Item, SplitWriter},
+    writer::{Item, SplitWriter, push_writes},
 };
 use self::{driver::Driver, rate::RateLimit};
 use crate::{
@@ -30,6 +30,7 @@ use crate::{
 };
 use embergrid_base::types::{Error, Offset, Result, SplitId, Timestamp};
 use embergrid_core::catalog::{Catalog, Command, ConnectorCommand, Seek, Source, Split, SplitChange};
+pub(crate) use embergrid_core::mapping::Decoded;
 use embergrid_node::runtime::Grid;
 
 /// One attempt to run a source on this node. Clones share all state.

@@ -10,55 +10,15 @@ use super::{
     driver::{Driver, State},
 };
 use crate::status::Observed;
-use embergrid_base::{
-    row::SortKey,
-    types::{Key, Offset, Result, SplitId},
-};
+use embergrid_base::types::{Offset, Result, SplitId};
 use embergrid_core::{
     ingest::{DeadLetter, RecordEvent},
-    partition::{MapView, RecordOp, SnapshotKind, SourceRecord},
+    mapping::{Decoded, Writes},
+    partition::{RecordOp, SourceRecord},
 };
 
 /// The most records that are queued under one lock.
 const STEP_RECORDS: usize = 256;
-
-/// The row that a record is about, and its effect on it.
-#[derive(Clone, Debug)]
-pub(crate) struct Decoded {
-    /// With the affinity, and of the map's key type.
-    pub(crate) key: Key,
-    pub(crate) op: RecordOp,
-    /// See [`SourceRecord::absent`].
-    pub(crate) absent: Vec<u16>,
-    /// Whether one of its times suggests that its expression has the wrong unit.
-    pub(crate) has_time_in_1970: bool,
-    /// See [`SourceRecord::is_filtered`].
-    pub(crate) is_filtered: bool,
-    /// See [`SourceRecord::position`].
-    pub(crate) position: Option<u64>,
-    /// See [`SourceRecord::snapshot`].
-    pub(crate) snapshot: Option<SnapshotKind>,
-}
-
-impl Decoded {
-    #[inline]
-    pub(crate) fn new(key: Key, op: RecordOp) -> Self {
-        Decoded {
-            key,
-            op,
-            absent: Vec::new(),
-            has_time_in_1970: false,
-            is_filtered: false,
-            position: None,
-            snapshot: None,
-        }
-    }
-
-    /// The place of the written row in the order of `map load`; none unless the map has rolling features.
-    pub(super) fn sort_key(&self, map: &MapView) -> Option<SortKey> {
-        Some(SortKey { time: map.rolling.as_ref()?.time_in(self.op.row()?)?, key: self.key.clone() })
-    }
-}
 
 /// One record of a split.
 #[derive(Debug)]
@@ -78,6 +38,30 @@ impl Item {
     pub(crate) fn write(&self) -> Option<&Decoded> {
         self.decoded.as_ref().ok()?.as_ref()
     }
+}
+
+/// Adds an item for each write. The last one gets `end`, the offset of their record. A removal before it gets `within`, which
+/// must lie above all earlier offsets, and make a reader that resumes there read the record again.
+#[inline]
+pub(crate) fn push_writes(
+    items: &mut Vec<Item>,
+    writes: Writes,
+    within: Offset,
+    end: Offset,
+    payload: Bytes,
+    context: Context,
+) {
+    let decoded = match (writes.removal, writes.write) {
+        (None, None) => return,
+        (None, Some(write)) => write,
+        (Some(removal), None) => removal.map(Some),
+        (Some(removal), Some(write)) => {
+            let (payload, context) = (payload.clone(), context.clone());
+            items.push(Item { offset: within, decoded: removal.map(Some), payload, context });
+            write
+        }
+    };
+    items.push(Item { offset: end, decoded, payload, context });
 }
 
 /// Writes the records of one split to their partitions. No method fails: if the source has to start again, the adapter's future

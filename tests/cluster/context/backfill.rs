@@ -65,7 +65,11 @@ fn with_copies() -> String {
     let mut schema = PAYMENTS.to_owned();
     for name in ["n", "seen", "frauds"] {
         let served = format!(r#"{{ name = "{name}","#);
-        schema = schema.replacen(&served, &format!(r#"{{ name = "{name}_again", agg = "count", over = "1d" }}, {served}"#), 1);
+        schema = schema.replacen(
+            &served,
+            &format!(r#"{{ name = "{name}_again", agg = "count", over = "1d" }}, {served}"#),
+            1,
+        );
     }
     schema
 }
@@ -90,7 +94,10 @@ async fn added_copies_equal_what_one_writer_was_served() {
     for row in payments.rows().await {
         assert_eq!(numbers(&row, COPIES), numbers(&row, SERVED), "{row:?}");
     }
-    assert_eq!([number(&payments.get(165).await, "frauds"), number(&payments.get(170).await, "frauds")], [Some(0), Some(1)]);
+    assert_eq!(
+        [number(&payments.get(165).await, "frauds"), number(&payments.get(170).await, "frauds")],
+        [Some(0), Some(1)]
+    );
 }
 
 #[tokio::test(flavor = "multi_thread")]

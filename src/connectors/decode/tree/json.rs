@@ -5,8 +5,8 @@ use std::fmt;
 use serde::de::{DeserializeSeed, Deserializer, Error, MapAccess, SeqAccess, Visitor};
 
 use super::{Datum, EXACT_BELOW, MAX_VALUES};
-use crate::decode::path::Name;
 use embergrid_base::row::Scalar;
+use embergrid_core::mapping::Name;
 
 pub(super) fn parse(text: &[u8]) -> serde_json::Result<Datum<'_>> {
     let mut json = serde_json::Deserializer::from_str(str::from_utf8(text).map_err(Error::custom)?);

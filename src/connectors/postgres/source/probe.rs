@@ -10,10 +10,7 @@ use super::{
     replication::Event,
     rows::Domains,
 };
-use crate::{
-    decode::{Mapping, Probe},
-    postgres::table::Table,
-};
+use crate::{decode::Probe, postgres::table::Table};
 use embergrid_base::types::{Key, Offset, Result};
 use embergrid_core::partition::RecordOp;
 
@@ -27,7 +24,7 @@ impl Probe {
             table,
             members: Vec::new(),
             publication: Publication::default(),
-            mapping: Mapping::new(&self.0)?,
+            mapping: self.0.mapping()?,
             domains: Domains::default(),
         };
         let mut changes = Changes::new(&reading, Offset::new(0), Scope::default());

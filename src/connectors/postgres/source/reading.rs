@@ -36,14 +36,8 @@ impl<'a> Reading<'a> {
         let Some(table) = Table::find(session, source.entry.spec.location()).await? else { return Ok(None) };
         let (domains, publication) =
             tokio::try_join!(Domains::load(session), Publication::describe(session, source))?;
-        let mut reading = Reading {
-            source,
-            table,
-            members: Vec::new(),
-            publication,
-            domains,
-            mapping: Mapping::new(source)?,
-        };
+        let mut reading =
+            Reading { source, table, members: Vec::new(), publication, domains, mapping: source.mapping()? };
         let columns: Vec<_> = reading.columns().map(|column| column.name.as_str()).collect();
         let selecting: Vec<_> = reading.selecting_columns().map(|column| column.name.as_str()).collect();
         reading.members =

@@ -279,6 +279,12 @@ fn element(kind: &Type, text: String) -> Value {
 mod tests {
     use super::*;
 
+    /// The field at a path such as `items[1].sku`.
+    fn input(index: usize, path: &str) -> Input {
+        let parsed = embergrid_core::expr::RecordExpr::parse(path).unwrap();
+        Input::new(index, parsed.as_field().unwrap().steps.clone())
+    }
+
     #[test]
     fn fields_are_found_by_name_and_by_path() {
         let columns = [("doc", Type::JSONB), ("ok", Type::BOOL), ("v", Type::FLOAT4_ARRAY)];
@@ -286,12 +292,12 @@ mod tests {
         let names = ["doc.a.b", "doc.c", "ok", "v", "ok.x"];
         let layout = Layout {
             kept: Vec::new(),
-            by_input: names.iter().map(|name| locate(&columns, &Input::parse(0, name))).collect(),
+            by_input: names.iter().map(|name| locate(&columns, &input(0, name))).collect(),
             columns,
         };
         let row =
             layout.row([r#"{"a":{"b":7}}"#, "t", "{1.5,2}"].into_iter().map(|text| Some(text.as_bytes())));
-        let get = |index: usize| row.get(&Input::parse(index, names[index])).unwrap();
+        let get = |index: usize| row.get(&input(index, names[index])).unwrap();
         assert!(matches!(get(0), Some(Field::Json(value)) if value == 7));
         assert!(matches!(get(2), Some(Field::Scalar(Scalar::Bool(true)))));
         assert!(matches!(get(3), Some(Field::Text(text)) if text == "[1.5,2]"));

@@ -115,9 +115,7 @@ impl WritePath<'_> {
             ReplacementKind::Update => !view.map.is_event_map() || Mutant::UpdateInsertsEvent.is_on(),
             ReplacementKind::Refresh => false,
             ReplacementKind::Upsert => match &view.rolling {
-                Some(plan) => {
-                    newest_expired(&self.log, view, view.map.id) < plan.time_in(&replacement.row)
-                }
+                Some(plan) => newest_expired(&self.log, view, view.map.id) < plan.time_in(&replacement.row),
                 None => true,
             },
         }

@@ -2,16 +2,15 @@
 
 use std::{slice, sync::Arc};
 
-use super::Mapping;
-use crate::decode::{
-    Field, Fields, Input, Metadata, Part, hive,
+use super::{
+    Field, Fields, Input, Mapping, Metadata, Part, hive,
     watch::{Gaps, Presence},
 };
+use crate::expr::{Argument, RecordExpr, StepBudget, Value};
 use embergrid_base::{
     row::Scalar,
     types::{Error, Result, shown_name},
 };
-use embergrid_core::expr::{Argument, RecordExpr, StepBudget, Value};
 
 /// The origin of the key or of a column.
 pub(super) enum Origin {

@@ -1,7 +1,13 @@
-//! Maps the fields of a record to the key and the columns of a row.
+//! PURE: maps the fields of a record to the key and the columns of a row.
+//!
+//! The connectors parse a record, and show it here as [`Fields`]. So all encodings and all systems share one set of rules, and the
+//! simulator can run them without any I/O.
 //!
 //! | module | subject |
 //! |---|---|
+//! | `field`, `path`, `metadata`, `hive` | the values of a record, and the paths that lead to them |
+//! | `decoded` | the write that a record becomes |
+//! | `watch` | finds the fields that records never have |
 //! | `plan` | compiles a source's `where`, `columns` and `set` against its map |
 //! | `origin` | the value of a path or an expression in one record |
 //! | `write` | from those values to a put, an update or a removal |
@@ -11,28 +17,41 @@
 //! | `time_hint` | the expression that would read a refused time |
 
 mod change;
+mod decoded;
 mod dropped;
+mod field;
+pub mod hive;
+mod metadata;
 mod origin;
+mod path;
 mod plan;
-#[cfg(test)]
-mod tests;
 mod time_hint;
 mod update;
+mod watch;
 mod write;
 
 use std::sync::Arc;
 
-pub(crate) use self::change::{Change, Old, Writes};
 use self::origin::{Formula, Operand, Origin};
-use super::{Field, FieldWatch, Input, Part, hive};
+pub use self::{
+    change::{Change, Old, Writes},
+    decoded::{Decoded, MAX_RECORD_BYTES, check_size, too_long},
+    field::{Field, Fields, NoFields},
+    metadata::Metadata,
+    path::{Input, Name, in_text, json_object},
+    watch::FieldWatch,
+};
+use crate::{
+    catalog::DeleteEffect,
+    expr::{Part, Step},
+};
 use embergrid_base::{
     row::{Kind, Patcher, Scalar, Schema},
     types::{Error, KeyKind, Result, shown_name},
 };
-use embergrid_core::catalog::DeleteEffect;
 
 /// The filter of a source, and the origins of the key and of each column of its map.
-pub(crate) struct Mapping {
+pub struct Mapping {
     inputs: Vec<Input>,
     filter: Option<Formula>,
     key: Origin,
@@ -52,10 +71,11 @@ pub(crate) struct Mapping {
     /// The glob pattern of a source of files, if they can be in directories, and so in hive partitions.
     nested_files: Option<String>,
     /// Whether the windows may count rows that have expired.
-    pub(super) events_outlive_rows: bool,
+    pub events_outlive_rows: bool,
     /// Whether the source puts the rows of an event map.
-    pub(crate) puts_events: bool,
-    pub(crate) deletes: DeleteEffect,
+    pub puts_events: bool,
+    /// The effect of a delete at the origin.
+    pub deletes: DeleteEffect,
     watch: Arc<FieldWatch>,
     stream: Stream,
     target: Target,
@@ -82,27 +102,27 @@ enum Target {
 
 impl Mapping {
     /// The fields that it reads, without metadata.
-    pub(crate) fn inputs(&self) -> &[Input] {
+    pub fn inputs(&self) -> &[Input] {
         &self.inputs
     }
 
     /// Whether the row's key is made of fields of the record, and not of its metadata alone.
-    pub(crate) fn is_key_a_field(&self) -> bool {
+    pub fn is_key_a_field(&self) -> bool {
         self.inputs_of(&self.key).next().is_some()
     }
 
     /// The fields of the key, without those of the affinity.
-    pub(crate) fn id_inputs(&self) -> impl Iterator<Item = &Input> {
+    pub fn id_inputs(&self) -> impl Iterator<Item = &Input> {
         self.inputs_of(&self.key)
     }
 
-    #[cfg(feature = "kafka")]
-    pub(crate) fn reads_key(&self) -> bool {
+    /// Whether it needs the `@key` of records.
+    pub fn reads_key(&self) -> bool {
         self.reader_of(Part::Key).is_some() || (self.stream == Stream::Upserts && self.filter.is_some())
     }
 
     /// The name of the key or of a column that reads this part of records, or else `where` if that does.
-    pub(crate) fn reader_of(&self, part: Part) -> Option<&str> {
+    pub fn reader_of(&self, part: Part) -> Option<&str> {
         let columns = self.schema().map_or(&[][..], Schema::columns).iter().zip(&self.columns);
         let columns =
             columns.filter_map(|(column, origin)| Some((column.name.as_str(), origin.as_ref()?.operands())));
@@ -115,8 +135,7 @@ impl Mapping {
     }
 
     /// Whether the lack of an input deserves a warning.
-    #[cfg(feature = "postgres")]
-    pub(crate) fn warns_without(&self, input: &Input) -> bool {
+    pub fn warns_without(&self, input: &Input) -> bool {
         let expected = self
             .columns
             .iter()
@@ -127,33 +146,30 @@ impl Mapping {
     }
 
     /// The fields of the key and the affinity.
-    pub(crate) fn key_inputs(&self) -> impl Iterator<Item = &Input> {
+    pub fn key_inputs(&self) -> impl Iterator<Item = &Input> {
         let affinity = self.schema().and_then(Schema::affinity).and_then(|at| self.columns[at].as_ref());
         [&self.key].into_iter().chain(affinity).flat_map(|origin| self.inputs_of(origin))
     }
 
     /// The fields that [`Mapping::sort_key`] reads.
-    pub(crate) fn sort_inputs(&self, time: usize) -> impl Iterator<Item = &Input> {
+    pub fn sort_inputs(&self, time: usize) -> impl Iterator<Item = &Input> {
         let time = self.columns.get(time).into_iter().flatten();
         self.key_inputs().chain(time.flat_map(|origin| self.inputs_of(origin)))
     }
 
     /// The fields that decide which rows the map has: those of key, affinity and `where`.
-    #[cfg(feature = "postgres")]
-    pub(crate) fn selecting_inputs(&self) -> impl Iterator<Item = &Input> {
+    pub fn selecting_inputs(&self) -> impl Iterator<Item = &Input> {
         self.key_inputs().chain(self.filter_inputs())
     }
 
     /// The fields of `where`.
-    #[cfg(feature = "postgres")]
-    pub(crate) fn filter_inputs(&self) -> impl Iterator<Item = &Input> {
+    pub fn filter_inputs(&self) -> impl Iterator<Item = &Input> {
         let operands = self.filter.iter().flat_map(|filter| &filter.operands);
         operands.filter_map(|operand| Some(&self.inputs[operand.input()?]))
     }
 
     /// The fields of the column of this name.
-    #[cfg(feature = "postgres")]
-    pub(crate) fn column_inputs<'m>(&'m self, name: &str) -> impl Iterator<Item = &'m Input> + use<'m> {
+    pub fn column_inputs<'m>(&'m self, name: &str) -> impl Iterator<Item = &'m Input> + use<'m> {
         let origin = self.schema().and_then(|schema| self.columns.get(schema.column(name)?)?.as_ref());
         origin.into_iter().flat_map(|origin| self.inputs_of(origin))
     }
@@ -162,12 +178,13 @@ impl Mapping {
         !matches!(self.target, Target::Update(..))
     }
 
-    pub(super) fn is_plain(&self) -> bool {
+    /// Whether its map has no columns, and stores a record as it is.
+    pub fn is_plain(&self) -> bool {
         matches!(self.target, Target::Plain)
     }
 
     /// The types of the columns that read an input as it is.
-    pub(crate) fn kinds(&self, input: &Input) -> impl Iterator<Item = Kind> {
+    pub fn kinds(&self, input: &Input) -> impl Iterator<Item = Kind> {
         let columns = self.columns.iter().zip(self.schema().map_or(&[][..], Schema::columns));
         columns
             .filter(|(origin, _)| matches!(origin, Some(Origin::Path(operand)) if operand.input() == Some(input.index)))
@@ -175,30 +192,30 @@ impl Mapping {
     }
 
     /// Whether an expression computes with an input.
-    pub(crate) fn is_operand(&self, input: &Input) -> bool {
+    pub fn is_operand(&self, input: &Input) -> bool {
         let formulas =
             self.columns.iter().flatten().chain([&self.key]).filter_map(Origin::formula).chain(&self.filter);
         formulas.flat_map(|formula| &formula.operands).any(|operand| operand.input() == Some(input.index))
     }
 
     /// The value of an optional field that is not set, in an encoding without null: an update leaves its column alone.
-    pub(super) fn unset(&self) -> Option<Field<'static>> {
+    pub fn unset(&self) -> Option<Field<'static>> {
         self.is_put().then_some(Field::Scalar(Scalar::Null))
     }
 
     /// Whether a table, a pattern or a message type must have an input: it is required, and no hive partition can give it.
-    pub(crate) fn expects(&self, input: &Input) -> bool {
+    pub fn expects(&self, input: &Input) -> bool {
         input.is_required
             && !self.nested_files.as_ref().is_some_and(|pattern| hive::may_have(pattern, &input.name))
     }
 
     /// Whether the file at this path must have an input.
-    pub(crate) fn expects_in(&self, path: &str, input: &Input) -> bool {
+    pub fn expects_in(&self, path: &str, input: &Input) -> bool {
         input.is_required && hive::partition(path, &input.name).is_none()
     }
 
     /// Refuses the file at `path` if it lacks an input, and has one of these `names` that differs from it only in case and that nothing reads.
-    pub(crate) fn check_case<'n>(
+    pub fn check_case<'n>(
         &self,
         path: &str,
         lacked: &Input,
@@ -220,7 +237,7 @@ impl Mapping {
     }
 
     /// Looks up each input in `owner`, such as the header of the file at `path`. Fails if it lacks one that is expected there.
-    pub(super) fn resolve<T>(
+    pub fn resolve<T>(
         &self,
         owner: &str,
         path: Option<&str>,

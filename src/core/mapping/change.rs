@@ -5,86 +5,67 @@
 
 use std::sync::atomic::Ordering::Relaxed;
 
-use bytes::Bytes;
-
-use super::{Mapping, origin::Record};
-use crate::{
-    decode::{Field, Fields, Input, Metadata, NoFields, Part, check_size},
-    source::{Context, Decoded, Item},
-};
+use super::{Decoded, Field, Fields, Input, Mapping, Metadata, NoFields, Part, check_size, origin::Record};
+use crate::catalog::DeleteEffect;
 use embergrid_base::{
     mutant::Mutant,
-    types::{Error, KeyKind, Offset, Result},
+    types::{Error, KeyKind, Result},
 };
-use embergrid_core::catalog::DeleteEffect;
 
 const TOMBSTONE_HINT: &str =
     "the key of a tombstone must identify its row: write a JSON object or an Avro record of key and affinity";
 
 /// A change of one row at the origin.
 #[derive(Clone, Copy)]
-pub(crate) enum Change<'a> {
+pub enum Change<'a> {
+    /// An insert of this row.
     Insert(&'a dyn Fields),
-    Update { old: Old<'a>, new: &'a dyn Fields },
+    /// An update.
+    Update {
+        /// What is known of the row before the update.
+        old: Old<'a>,
+        /// The row after the update.
+        new: &'a dyn Fields,
+    },
+    /// A delete of this row.
     Delete(Old<'a>),
 }
 
 /// The part of a row's former state that a change discloses.
 #[derive(Clone, Copy)]
-pub(crate) enum Old<'a> {
+pub enum Old<'a> {
     /// Only the record's `@key`, if it has one. An update has not changed the key.
     Unknown,
     /// The origin's key. Other fields are absent or null.
     Key(&'a dyn Fields),
+    /// The whole row, as with `REPLICA IDENTITY FULL`.
     Row(&'a dyn Fields),
 }
 
 /// The records that a change stands for, the removal first. It has both only if the row's key has changed.
-pub(crate) struct Writes {
-    pub(crate) removal: Option<Result<Decoded>>,
+pub struct Writes {
+    /// The removal of the old row.
+    pub removal: Option<Result<Decoded>>,
     /// `Ok(None)` if `where` has dropped the change.
-    pub(crate) write: Option<Result<Option<Decoded>>>,
+    pub write: Option<Result<Option<Decoded>>>,
 }
 
 impl Writes {
     /// The writes of a change that has no effect.
-    pub(crate) const NONE: Writes = Writes { removal: None, write: None };
+    pub const NONE: Writes = Writes { removal: None, write: None };
 
     /// The write, or else the removal.
-    pub(crate) fn single(self) -> Result<Option<Decoded>> {
+    pub fn single(self) -> Result<Option<Decoded>> {
         self.write.unwrap_or_else(|| self.removal.transpose())
     }
 
-    /// Adds an item for each write. The last one gets `end`, the offset of their record. A removal before it gets `within`, which
-    /// must lie above all earlier offsets, and make a reader that resumes there read the record again.
-    #[inline]
-    pub(crate) fn push_to(
-        self,
-        items: &mut Vec<Item>,
-        within: Offset,
-        end: Offset,
-        payload: Bytes,
-        context: Context,
-    ) {
-        let decoded = match (self.removal, self.write) {
-            (None, None) => return,
-            (None, Some(write)) => write,
-            (Some(removal), None) => removal.map(Some),
-            (Some(removal), Some(write)) => {
-                let (payload, context) = (payload.clone(), context.clone());
-                items.push(Item { offset: within, decoded: removal.map(Some), payload, context });
-                write
-            }
-        };
-        items.push(Item { offset: end, decoded, payload, context });
-    }
-
-    pub(in crate::decode) fn of_write(write: Result<Option<Decoded>>) -> Self {
+    /// A write without a removal.
+    pub fn of_write(write: Result<Option<Decoded>>) -> Self {
         Writes { removal: None, write: Some(write) }
     }
 
     /// `Ok(None)` is the removal of a row that `where` had dropped.
-    pub(crate) fn of_removal(removal: Result<Option<Decoded>>) -> Self {
+    pub fn of_removal(removal: Result<Option<Decoded>>) -> Self {
         Writes { write: matches!(removal, Ok(None)).then_some(Ok(None)), removal: removal.transpose() }
     }
 }
@@ -98,7 +79,7 @@ impl From<Error> for Writes {
 
 impl Mapping {
     /// The writes that make the map follow a change.
-    pub(crate) fn change(&self, metadata: &Metadata<'_>, change: Change<'_>) -> Writes {
+    pub fn change(&self, metadata: &Metadata<'_>, change: Change<'_>) -> Writes {
         match change {
             Change::Insert(new) => Writes::of_write(self.insert(metadata, new)),
             Change::Update { old, new } => self.update(metadata, old, &Completed { old, new }),
@@ -109,7 +90,7 @@ impl Mapping {
     /// The write of an inserted row. Its key may be stored already: PostgreSQL reports a row that changes its partition as a delete
     /// and an insert.
     #[inline]
-    pub(crate) fn insert(&self, metadata: &Metadata<'_>, new: &dyn Fields) -> Result<Option<Decoded>> {
+    pub fn insert(&self, metadata: &Metadata<'_>, new: &dyn Fields) -> Result<Option<Decoded>> {
         match self.write(metadata, new)? {
             Some(written) => Ok(Some(written)),
             None => self.labels_of_dropped(metadata, new),
@@ -117,7 +98,7 @@ impl Mapping {
     }
 
     /// Counts a delete or a truncation that leaves the map as it is.
-    pub(crate) fn count_ignored(&self) {
+    pub fn count_ignored(&self) {
         self.watch.ignored.fetch_add(1, Relaxed);
     }
 
@@ -142,7 +123,7 @@ impl Mapping {
     }
 
     /// The removal of the row that `@key` identifies, for a record without a value. None if its metadata alone fails `where`.
-    pub(crate) fn tombstone(&self, metadata: &Metadata<'_>) -> Result<Option<Decoded>> {
+    pub fn tombstone(&self, metadata: &Metadata<'_>) -> Result<Option<Decoded>> {
         self.read_key(metadata, |key| key.delete()).map_err(|error| error.hint(TOMBSTONE_HINT))
     }
 
@@ -167,7 +148,7 @@ impl Mapping {
     }
 
     /// The outcome of a record whose value cannot be decoded: a dead letter, unless its metadata alone fails `where`.
-    pub(crate) fn undecodable(&self, metadata: &Metadata<'_>, error: Error) -> Writes {
+    pub fn undecodable(&self, metadata: &Metadata<'_>, error: Error) -> Writes {
         let may_pass = Record::partial(self, metadata, &NoFields).passes().unwrap_or(true);
         Writes::of_write(if may_pass { Err(error) } else { Ok(None) })
     }

@@ -4,7 +4,7 @@ use std::fmt::Display;
 
 use serde_json::Value;
 
-use super::{Field, Fields, Input, Part, json};
+use super::{Field, Fields, Input, Part, json_object};
 use embergrid_base::{
     row::Scalar,
     types::{Result, Timestamp},
@@ -12,24 +12,24 @@ use embergrid_base::{
 
 /// The parts of a record beside its value.
 #[derive(Clone, Copy)]
-pub(crate) struct Metadata<'a> {
+pub struct Metadata<'a> {
     /// The bytes of a Kafka record's key.
-    pub(crate) key: Option<&'a [u8]>,
+    pub key: Option<&'a [u8]>,
     /// `@key`, by the path of an input and not by its index. The empty path is the whole key. Without it, `key` is text or JSON.
-    pub(crate) decoded_key: Option<&'a dyn Fields>,
+    pub decoded_key: Option<&'a dyn Fields>,
     /// `@headers`, likewise by path.
-    pub(crate) headers: Option<&'a dyn Fields>,
+    pub headers: Option<&'a dyn Fields>,
     /// `@time`: the time of a Kafka record, of a commit, of the arrival of a message.
-    pub(crate) time: Option<Timestamp>,
+    pub time: Option<Timestamp>,
     /// `@topic`: the topic, the table, or the path of the file.
-    pub(crate) topic: &'a str,
+    pub topic: &'a str,
     /// `@id`: names the split and the offset, and no other record. None if the record has no lasting position.
-    pub(crate) id: Option<&'a dyn Display>,
+    pub id: Option<&'a dyn Display>,
 }
 
 impl<'a> Metadata<'a> {
     /// The metadata of a record that has only a topic.
-    pub(crate) const fn of(topic: &'a str) -> Self {
+    pub const fn of(topic: &'a str) -> Self {
         Metadata { key: None, decoded_key: None, headers: None, time: None, topic, id: None }
     }
 
@@ -57,19 +57,19 @@ impl<'a> Metadata<'a> {
     }
 
     /// Whether the key has fields, and is not a single value.
-    pub(super) fn has_key_fields(&self) -> bool {
+    pub fn has_key_fields(&self) -> bool {
         match self.decoded_key {
             Some(key) => {
                 matches!(key.get(&Input::new(0, Vec::new())), Ok(Some(Field::Json(Value::Object(_)))))
             }
-            None => self.key.and_then(json::object).is_some(),
+            None => self.key.and_then(json_object).is_some(),
         }
     }
 
     /// The value at a path within the key. A whole key with one field is that field, and one with several is their JSON.
-    pub(super) fn in_key(&self, input: &Input) -> Result<Option<Field<'a>>> {
+    pub fn in_key(&self, input: &Input) -> Result<Option<Field<'a>>> {
         let Some(key) = self.decoded_key else {
-            let raw = self.key.and_then(json::object).or(self.key);
+            let raw = self.key.and_then(json_object).or(self.key);
             return raw.map_or(Ok(None), |raw| Field::Scalar(Scalar::Bytes(raw)).follow(&input.path));
         };
         match key.get(input)? {
@@ -82,7 +82,7 @@ impl<'a> Metadata<'a> {
     }
 
     /// The bytes of a header; none if it is absent or null.
-    pub(super) fn header(&self, name: &Input) -> Option<&'a [u8]> {
+    pub fn header(&self, name: &Input) -> Option<&'a [u8]> {
         match self.headers?.get(name) {
             Ok(Some(Field::Scalar(Scalar::Bytes(bytes)))) => Some(bytes),
             _ => None,

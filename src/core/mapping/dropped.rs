@@ -2,15 +2,11 @@
 //! the record's labels.
 
 use super::{
-    Mapping, Stream,
+    Decoded, Field, Fields, Input, Mapping, Metadata, Stream,
     origin::{Record, Role},
 };
-use crate::{
-    decode::{Field, Fields, Input, Metadata},
-    source::Decoded,
-};
+use crate::catalog::DeleteEffect;
 use embergrid_base::types::Result;
-use embergrid_core::catalog::DeleteEffect;
 
 impl Mapping {
     /// Whether `where` has dropped a record for the values of its row. If it was for the event's fields, the record may be about
@@ -24,11 +20,7 @@ impl Mapping {
 
     /// The removal for a dropped record that is the new state of its `@key`. None unless that is also its key in the map: else the
     /// row may have come from another key.
-    pub(in crate::decode) fn superseded(
-        &self,
-        metadata: &Metadata<'_>,
-        fields: &dyn Fields,
-    ) -> Option<Decoded> {
+    pub fn superseded(&self, metadata: &Metadata<'_>, fields: &dyn Fields) -> Option<Decoded> {
         if self.deletes != DeleteEffect::RemovesRow || !self.is_put() || !self.excludes(metadata, fields) {
             return None;
         }
@@ -39,11 +31,7 @@ impl Mapping {
 
     /// The record that makes the labels of an event follow a row that `where` drops. It never creates a row. None in a state map,
     /// and if the row has no label or no valid key.
-    pub(crate) fn labels_of_dropped(
-        &self,
-        metadata: &Metadata<'_>,
-        fields: &dyn Fields,
-    ) -> Result<Option<Decoded>> {
+    pub fn labels_of_dropped(&self, metadata: &Metadata<'_>, fields: &dyn Fields) -> Result<Option<Decoded>> {
         if !self.puts_events || self.labels.is_empty() || !self.excludes(metadata, fields) {
             return Ok(None);
         }

@@ -3,17 +3,12 @@
 use std::ops::Range;
 
 use super::{
-    Mapping, Stream, Target,
+    Decoded, Field, Fields, Mapping, Metadata, Stream, Target, hive,
     origin::{Basis, Operand, Origin, Record, Role},
     time_hint::with_time_hint,
+    watch::{Presence, naming_hint},
 };
-use crate::{
-    decode::{
-        Field, Fields, Metadata, hive,
-        watch::{Presence, naming_hint},
-    },
-    source::Decoded,
-};
+use crate::partition::{RecordOp, Replacement, ReplacementKind};
 use embergrid_base::{
     row::{
         Builder, Kind, MAX_ROW_BYTES, Patcher, RowRef, Scalar, Schema, SortKey, require_affinity,
@@ -21,18 +16,17 @@ use embergrid_base::{
     },
     types::{Error, Key, KeyKind, Result, shown_name},
 };
-use embergrid_core::partition::{RecordOp, Replacement, ReplacementKind};
 
 impl Mapping {
     /// The put or the update, as the source says, that a record stands for; none if `where` drops it. It has passed all checks of
     /// a client's write.
-    pub(crate) fn write(&self, metadata: &Metadata<'_>, fields: &dyn Fields) -> Result<Option<Decoded>> {
+    pub fn write(&self, metadata: &Metadata<'_>, fields: &dyn Fields) -> Result<Option<Decoded>> {
         let record = Record::new(self, metadata, fields).with_role(Role::Written);
         record.passes()?.then(|| record.write()).transpose()
     }
 
     /// As [`Mapping::write`]; the value in a plain map is `bytes`, the record itself. A dropped upsert still concerns its row.
-    pub(in crate::decode) fn write_record(
+    pub fn write_record(
         &self,
         metadata: &Metadata<'_>,
         fields: &dyn Fields,
@@ -50,12 +44,7 @@ impl Mapping {
     }
 
     /// The record's key and its value of the column `time`, whatever `where` says; none if either is invalid.
-    pub(crate) fn sort_key(
-        &self,
-        time: usize,
-        metadata: &Metadata<'_>,
-        fields: &dyn Fields,
-    ) -> Option<SortKey> {
+    pub fn sort_key(&self, time: usize, metadata: &Metadata<'_>, fields: &dyn Fields) -> Option<SortKey> {
         let (record, schema) = (Record::new(self, metadata, fields), self.schema()?);
         let mut builder = Builder::new(schema);
         for at in schema.affinity().into_iter().chain([time]) {
@@ -68,8 +57,7 @@ impl Mapping {
     }
 
     /// The removal of the record's row, whatever `where` says. Only the key and the affinity are read.
-    #[cfg(feature = "postgres")]
-    pub(crate) fn remove(&self, metadata: &Metadata<'_>, fields: &dyn Fields) -> Result<Decoded> {
+    pub fn remove(&self, metadata: &Metadata<'_>, fields: &dyn Fields) -> Result<Decoded> {
         Record::new(self, metadata, fields).removal()
     }
 }

@@ -18,12 +18,12 @@ use embergrid_api::resource::warning::{Warning, WarningKind};
 
 /// The statistics that all decoders of one task, or of one dry run, share.
 #[derive(Debug, Default)]
-pub(crate) struct FieldWatch {
+pub struct FieldWatch {
     fields: Mutex<BTreeMap<Watched, Arc<Gaps>>>,
     /// Whether the key of a record has named another row than its value.
-    pub(crate) has_key_mismatch: AtomicBool,
+    pub has_key_mismatch: AtomicBool,
     /// The deletes and truncations that have had no effect. They are not sent, so no partition counts them.
-    pub(crate) ignored: AtomicU64,
+    pub ignored: AtomicU64,
 }
 
 /// A field, as one expression reads it.
@@ -44,7 +44,7 @@ impl FieldWatch {
     }
 
     /// Stops expecting the fields of some columns.
-    pub(crate) fn excuse(&self, is_excused: impl Fn(usize) -> bool) {
+    pub fn excuse(&self, is_excused: impl Fn(usize) -> bool) {
         for (field, gaps) in &*self.fields.lock() {
             if field.is_expected && gaps.is_missing() && field.column.is_some_and(&is_excused) {
                 gaps.was_present.store(true, Relaxed);
@@ -53,14 +53,15 @@ impl FieldWatch {
     }
 
     /// The columns of which a record has had a field, if only as a null.
-    pub(crate) fn seen_columns(&self) -> Vec<usize> {
+    pub fn seen_columns(&self) -> Vec<usize> {
         let fields = self.fields.lock();
         let seen =
             fields.iter().filter(|(_, gaps)| gaps.values.load(Relaxed) > 0 || gaps.was_present.load(Relaxed));
         seen.filter_map(|(field, _)| field.column).collect()
     }
 
-    pub(crate) fn warnings(&self) -> Vec<Warning> {
+    /// The warnings about fields that records lack, for the status of the source.
+    pub fn warnings(&self) -> Vec<Warning> {
         let mut warnings = Vec::new();
         if let Some(names) = self.names(|field, gaps| field.is_expected && gaps.is_missing()) {
             let remedy =
@@ -195,8 +196,8 @@ mod tests {
     #[test]
     fn a_sparse_field_has_stopped_only_after_its_last_value() {
         for one_in in [2, 30, 1000] {
-            let mut random = fastrand::Rng::with_seed(1);
-            let alarms = alarms(300_000, |at| at < 200_000 && random.u32(..one_in) == 0);
+            let is_drawn = |at: u64| xxhash_rust::xxh3::xxh3_64(&at.to_le_bytes()).is_multiple_of(one_in);
+            let alarms = alarms(300_000, |at| at < 200_000 && is_drawn(at));
             assert!(alarms[0] > 200_000, "one in {one_in}");
         }
     }

@@ -1,21 +1,22 @@
 //! Compiles a source's `where`, `columns` and `set` against its map.
 
+use std::sync::Arc;
+
 use super::{
-    Mapping, Stream, Target,
+    FieldWatch, Input, Mapping, Part, Stream, Target,
     origin::{Formula, Operand, Origin, Place},
+    watch::Watched,
 };
+
 use crate::{
-    decode::{Input, Part, watch::Watched},
-    definition::SourceDefinition,
+    catalog::{DeleteEffect, Map},
+    expr::{FieldPath, RecordExpr},
+    partition::MapView,
 };
 use embergrid_api::resource::source::{SourceSpec, Tombstones, WriteMode};
 use embergrid_base::{
     row::{Column, Kind, Patcher},
     types::{Error, KeyKind, Result, nearest, shown_name},
-};
-use embergrid_core::{
-    catalog::{DeleteEffect, Map},
-    expr::{FieldPath, RecordExpr},
 };
 
 /// The name in `columns` of a key that has no name in its map.
@@ -23,12 +24,12 @@ const UNNAMED_KEY: &str = "key";
 
 impl Mapping {
     /// Fails if `columns` does not fit the map, or if the map is plain: fields alone make no value for it.
-    pub(crate) fn new(source: &SourceDefinition) -> Result<Self> {
-        let mapping = Self::of_any_map(source)?;
+    pub fn new(spec: &SourceSpec, view: &MapView, watch: &Arc<FieldWatch>) -> Result<Self> {
+        let mapping = Self::of_any_map(spec, view, watch)?;
         if mapping.is_plain() {
             return Err(Error::invalid(format!(
                 "the map `{}` is plain, and this source's records need a map with columns",
-                source.map.map.name
+                view.map.name
             ))
             .hint("a plain map takes only records of `json`, `csv`, `text` or `protobuf`, without an `envelope`"));
         }
@@ -36,15 +37,14 @@ impl Mapping {
     }
 
     /// As [`Mapping::new`], for a caller that has the bytes of each record and so can write to a plain map.
-    pub(in crate::decode) fn of_any_map(source: &SourceDefinition) -> Result<Self> {
-        let (spec, map) = (&source.entry.spec, &*source.map.map);
+    pub fn of_any_map(spec: &SourceSpec, view: &MapView, watch: &Arc<FieldWatch>) -> Result<Self> {
+        let map = &*view.map;
         let key_name = map.key_name.as_deref().unwrap_or(UNNAMED_KEY);
         check_columns(spec, map, key_name)?;
         let mut planner = Planner { spec, inputs: Vec::new() };
         let mut key = planner.origin(key_name, true)?;
         check_key(&key, key_name, map.key_kind)?;
-        let model_inputs =
-            if spec.write == WriteMode::Put { source.map.model_inputs.clone() } else { Vec::new() };
+        let model_inputs = if spec.write == WriteMode::Put { view.model_inputs.clone() } else { Vec::new() };
         let written = map.schema().map_or(&[][..], |schema| &schema.columns()[..schema.data_columns()]);
         let columns =
             written.iter().enumerate().map(|(at, column)| planner.column(column, model_inputs.contains(&at)));
@@ -76,18 +76,18 @@ impl Mapping {
             events_outlive_rows: map.rolling.is_some() && map.may_have_lost_rows(),
             puts_events: map.is_event_map() && spec.write == WriteMode::Put,
             deletes: DeleteEffect::of(spec, map),
-            watch: source.watch.clone(),
+            watch: watch.clone(),
             target: Target::new(map, spec.write)?,
         };
-        mapping.watch(source);
+        mapping.watch_fields(map, watch);
         Ok(mapping)
     }
 
     /// Watches each field whose lack need not make a dead letter.
-    fn watch(&mut self, source: &SourceDefinition) {
+    fn watch_fields(&mut self, map: &Map, watch: &FieldWatch) {
         let add = |operand: &mut Operand, column, is_expected, may_stop| {
             operand.gaps =
-                Some(source.watch.add(Watched { name: operand.name.clone(), column, is_expected, may_stop }));
+                Some(watch.add(Watched { name: operand.name.clone(), column, is_expected, may_stop }));
         };
         for operand in self.filter.iter_mut().flat_map(|filter| &mut filter.operands) {
             // No record need have the field of `deleted_at IS NULL`.
@@ -97,7 +97,7 @@ impl Mapping {
         for operand in self.key.operands_mut().iter_mut().filter(|operand| operand.is_optional) {
             add(operand, None, true, false);
         }
-        let (map, is_put) = (&source.map.map, source.entry.spec.write == WriteMode::Put);
+        let is_put = self.is_put();
         let Some(schema) = map.schema() else { return };
         for (at, (column, origin)) in schema.columns().iter().zip(&mut self.columns).enumerate() {
             let may_lack = column.nullable || !(is_put || column.is_affinity);

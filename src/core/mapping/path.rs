@@ -16,20 +16,22 @@ use embergrid_base::{
 
 /// A field that a [`Mapping`](super::Mapping) reads.
 #[derive(Debug)]
-pub(crate) struct Input {
+pub struct Input {
     /// The field's index in [`Mapping::inputs`](super::Mapping::inputs), by which a reader can find a column that it has looked up before.
-    pub(crate) index: usize,
+    pub index: usize,
     /// The field's path without quotes, such as `items[1].sku`. A field of exactly that name comes before a nested one.
-    pub(crate) name: String,
-    pub(crate) path: Vec<Step>,
+    pub name: String,
+    /// The steps from the record to the field.
+    pub path: Vec<Step>,
     /// Whether a header, a file or a table must have it: no row can be made without it, or the source names it.
-    pub(crate) is_required: bool,
+    pub is_required: bool,
     /// Whether an expression takes it for a number, without a cast.
-    pub(super) is_number: bool,
+    pub is_number: bool,
 }
 
 impl Input {
-    pub(super) fn new(index: usize, path: Vec<Step>) -> Self {
+    /// An optional field of any type.
+    pub fn new(index: usize, path: Vec<Step>) -> Self {
         let name: String = path.iter().map(Step::to_string).collect();
         Input {
             index,
@@ -41,18 +43,12 @@ impl Input {
     }
 
     /// The field of a name in a key or in headers, which are not read by index.
-    pub(super) fn named(name: &str) -> Self {
+    pub fn named(name: &str) -> Self {
         Input::new(0, vec![Step::Member(name.to_owned())])
     }
 
-    #[cfg(all(test, feature = "postgres"))]
-    pub(crate) fn parse(index: usize, path: &str) -> Self {
-        let parsed = embergrid_core::expr::RecordExpr::parse(path).expect("an expression");
-        Input::new(index, parsed.as_field().expect("a path").steps.clone())
-    }
-
     /// The name of each prefix of its path, with the steps after it. The longest comes first.
-    pub(crate) fn splits(&self) -> impl Iterator<Item = (&str, &[Step])> {
+    pub fn splits(&self) -> impl Iterator<Item = (&str, &[Step])> {
         (1..=self.path.len()).rev().scan(self.name.len(), move |end, len| {
             *end -= self.path.get(len).map_or(0, |step| match step {
                 Step::Member(name) => ".".len() + name.len(),
@@ -66,7 +62,7 @@ impl Input {
 impl Field<'_> {
     /// The value at a path within this one, which may be JSON in a text. The members of null are null.
     #[inline]
-    pub(crate) fn follow(self, path: &[Step]) -> Result<Option<Self>> {
+    pub fn follow(self, path: &[Step]) -> Result<Option<Self>> {
         match (&self, path) {
             (_, []) | (Field::Unchanged | Field::Scalar(Scalar::Null), _) => Ok(Some(self)),
             (Field::Json(value), _) => in_value(value, path),
@@ -96,7 +92,7 @@ fn in_value(value: &Value, path: &[Step]) -> Result<Option<Field<'static>>> {
 }
 
 /// Follows a path through JSON text. It builds no tree, which could take a hundred times the memory of the text.
-pub(super) fn in_text(text: &str, path: &[Step]) -> Result<Option<Field<'static>>> {
+pub fn in_text(text: &str, path: &[Step]) -> Result<Option<Field<'static>>> {
     let malformed = |error: serde_json::Error| Error::invalid(format!("a field has malformed JSON: {error}"));
     let text = text.trim();
     match (text.as_bytes(), path) {
@@ -123,7 +119,7 @@ pub(super) fn in_text(text: &str, path: &[Step]) -> Result<Option<Field<'static>
 
 /// A member's name: borrowed, unless it has escapes.
 #[derive(Deserialize)]
-pub(super) struct Name<'a>(#[serde(borrow)] pub(super) Cow<'a, str>);
+pub struct Name<'a>(#[serde(borrow)] pub Cow<'a, str>);
 
 /// Finds the text of one member or element.
 struct Pick<'s>(&'s Step);
@@ -155,4 +151,14 @@ impl<'de> Visitor<'de> for Pick<'_> {
         }
         Ok(found)
     }
+}
+
+/// The text of a record that begins like a JSON object, without a schema registry's prefix or a byte order mark.
+#[inline]
+pub fn json_object(record: &[u8]) -> Option<&[u8]> {
+    let text = match record {
+        [0, _, _, _, _, text @ ..] | [0xef, 0xbb, 0xbf, text @ ..] => text,
+        text => text,
+    };
+    text.trim_ascii_start().starts_with(b"{").then_some(text)
 }

@@ -12,7 +12,7 @@ use embergrid_base::{
 
 /// The value of one field.
 #[derive(Clone, Debug, PartialEq)]
-pub(crate) enum Field<'a> {
+pub enum Field<'a> {
     /// A typed value, which converts to any type that holds it without loss.
     Scalar(Scalar<'a>),
     /// Text that is parsed by the type of its column, like a quoted cell of a CSV file. Empty text is a value of `str` and
@@ -25,7 +25,7 @@ pub(crate) enum Field<'a> {
 }
 
 /// A record with named fields.
-pub(crate) trait Fields {
+pub trait Fields {
     /// The field of an input; none if the record does not have it, which is not the same as null.
     fn get(&self, input: &Input) -> Result<Option<Field<'_>>>;
 
@@ -36,7 +36,7 @@ pub(crate) trait Fields {
 }
 
 /// A record whose value is absent or opaque.
-pub(crate) struct NoFields;
+pub struct NoFields;
 
 impl Fields for NoFields {
     fn get(&self, _: &Input) -> Result<Option<Field<'_>>> {
@@ -46,13 +46,13 @@ impl Fields for NoFields {
 
 impl Field<'_> {
     /// An unsigned integer. One beyond `i64` still fits a key of type `str`, or a float that holds it exactly.
-    pub(crate) fn unsigned(number: u64) -> Self {
+    pub fn unsigned(number: u64) -> Self {
         i64::try_from(number)
             .map_or_else(|_| Field::Json(number.into()), |number| Field::Scalar(Scalar::I64(number)))
     }
 
     /// The value as JSON.
-    pub(crate) fn into_json(self) -> Value {
+    pub fn into_json(self) -> Value {
         match self {
             Field::Json(value) => value,
             other => other.as_scalar().map_or(Value::Null, scalar_to_json),
@@ -60,7 +60,7 @@ impl Field<'_> {
     }
 
     /// The value as a scalar; none for an unchanged one, an array, an object, and an integer beyond `i64`.
-    pub(crate) fn as_scalar(&self) -> Option<Scalar<'_>> {
+    pub fn as_scalar(&self) -> Option<Scalar<'_>> {
         match self {
             Field::Scalar(value) => Some(*value),
             Field::Text(text) => Some(Scalar::Str(text)),
@@ -73,12 +73,13 @@ impl Field<'_> {
         }
     }
 
-    pub(super) fn is_null(&self) -> bool {
+    /// Whether the field is present, and null.
+    pub fn is_null(&self) -> bool {
         matches!(self, Field::Scalar(Scalar::Null) | Field::Json(Value::Null))
     }
 
     /// Turns JSON that is no scalar into its text.
-    pub(super) fn flattened(self) -> Self {
+    pub fn flattened(self) -> Self {
         match &self {
             Field::Json(value) if self.as_scalar().is_none() => Field::Text(value.to_string().into()),
             _ => self,

@@ -2,12 +2,12 @@
 
 use std::sync::LazyLock;
 
-use crate::decode::Field;
+use super::Field;
+use crate::expr::{Argument, RecordExpr, StepBudget, epoch_function};
 use embergrid_base::{
     row::{Column, Kind, Scalar},
     types::{Error, TimeUnit, WrongUnit},
 };
-use embergrid_core::expr::{Argument, RecordExpr, StepBudget, epoch_function};
 
 /// Smaller numbers are days (up to the year 2243), and not seconds of the first two days of 1970.
 const MAX_DAYS: f64 = 100_000.0;

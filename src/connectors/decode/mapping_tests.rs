@@ -107,20 +107,20 @@ fn a_model_takes_only_a_stated_default_for_an_absent_field() {
         let mut source = SourceDefinition::from_toml(MAP, &format!("columns.n = '{text}'"));
         Arc::get_mut(&mut source.map).unwrap().model_inputs = vec![0];
         let written =
-            Mapping::new(&source).unwrap().write(&Metadata::of("t"), &Row(json!({"id": 1, "nothing": null})));
+            source.mapping().unwrap().write(&Metadata::of("t"), &Row(json!({"id": 1, "nothing": null})));
         assert_eq!(written.is_ok(), is_accepted, "{text}");
     }
 }
 
 const EVENTS: &str = "events = true
 key = { name = 'id', type = 'i64' }
-columns = [{ name = 'n', type = 'i64', nullable = true }, { name = 'void', type = 'bool', label = true }]";
+columns = [{ name = 'n', type = 'i64', nullable = true }, { name = 'void', type = 'bool', nullable = true, label = true }]";
 
 /// The kinds of the writes for a change under a filter.
 fn writes(map: &str, spec: &str, change: Change<'_>) -> String {
     let spec = format!("table = 't'\nwhere = 'paid AND id < 100'\ncolumns.n = 'length(note)'\n{spec}");
     let source = SourceDefinition::from_toml(map, &spec);
-    let Writes { removal, write } = Mapping::new(&source).unwrap().change(&Metadata::of("t"), change);
+    let Writes { removal, write } = source.mapping().unwrap().change(&Metadata::of("t"), change);
     let kind =
         |decoded: Result<Option<Decoded>>| match decoded.map(|decoded| decoded.map(|decoded| decoded.op)) {
             Err(_) => "letter",
@@ -246,7 +246,7 @@ fn a_field_warns_where_its_lack_matters() {
         ("columns.n = 'CASE WHEN id = 1 THEN old END'", None),
     ] {
         let source = SourceDefinition::from_toml(MAP, spec);
-        let mapping = Mapping::new(&source).unwrap();
+        let mapping = source.mapping().unwrap();
         for at in 0..300 {
             let row = if at < 50 { json!({"id": 1, "n": 1, "old": 1}) } else { json!({"id": 2, "n": 1}) };
             mapping.write(&Metadata::of("t"), &Row(row)).unwrap();

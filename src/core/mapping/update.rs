@@ -1,12 +1,8 @@
 //! The writes that follow an update at the origin (protocol rule 97).
 
-use super::{Mapping, Old, Writes, change::KeyFields, origin::Record};
-use crate::{
-    decode::{Fields, Metadata, Part},
-    source::Decoded,
-};
+use super::{Decoded, Fields, Mapping, Metadata, Old, Part, Writes, change::KeyFields, origin::Record};
+use crate::{catalog::DeleteEffect, partition::ReplacementKind};
 use embergrid_base::types::Result;
-use embergrid_core::{catalog::DeleteEffect, partition::ReplacementKind};
 
 impl Mapping {
     pub(super) fn update(&self, metadata: &Metadata<'_>, old: Old<'_>, new: &dyn Fields) -> Writes {

@@ -1,0 +1,61 @@
+//! The write that a record has become, and the limit on the size of a record.
+
+use embergrid_base::{
+    row::SortKey,
+    types::{Error, Key, Result},
+};
+
+use crate::partition::{MapView, RecordOp, SnapshotKind};
+
+/// The row that a record is about, and its effect on it.
+#[derive(Clone, Debug)]
+pub struct Decoded {
+    /// With the affinity, and of the map's key type.
+    pub key: Key,
+    /// What happens to the row.
+    pub op: RecordOp,
+    /// See [`SourceRecord::absent`](crate::partition::SourceRecord::absent).
+    pub absent: Vec<u16>,
+    /// Whether one of its times suggests that its expression has the wrong unit.
+    pub has_time_in_1970: bool,
+    /// See [`SourceRecord::is_filtered`](crate::partition::SourceRecord::is_filtered).
+    pub is_filtered: bool,
+    /// See [`SourceRecord::position`](crate::partition::SourceRecord::position).
+    pub position: Option<u64>,
+    /// See [`SourceRecord::snapshot`](crate::partition::SourceRecord::snapshot).
+    pub snapshot: Option<SnapshotKind>,
+}
+
+impl Decoded {
+    /// A change that has all of its fields, and no position at the origin.
+    #[inline]
+    pub fn new(key: Key, op: RecordOp) -> Self {
+        Decoded {
+            key,
+            op,
+            absent: Vec::new(),
+            has_time_in_1970: false,
+            is_filtered: false,
+            position: None,
+            snapshot: None,
+        }
+    }
+
+    /// The place of the written row in the order of `map load`; none unless the map has rolling features.
+    pub fn sort_key(&self, map: &MapView) -> Option<SortKey> {
+        Some(SortKey { time: map.rolling.as_ref()?.time_in(self.op.row()?)?, key: self.key.clone() })
+    }
+}
+
+/// The largest record that is decoded.
+pub const MAX_RECORD_BYTES: usize = 4 << 20;
+
+/// Fails as `invalid` for a record of more than [`MAX_RECORD_BYTES`].
+pub fn check_size(record: &[u8]) -> Result<()> {
+    if record.len() > MAX_RECORD_BYTES { Err(too_long()) } else { Ok(()) }
+}
+
+/// The reason for the dead letter of an oversized record.
+pub fn too_long() -> Error {
+    Error::invalid(format!("the record has more than {} MiB", MAX_RECORD_BYTES >> 20))
+}
