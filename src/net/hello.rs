@@ -10,9 +10,9 @@ use embergrid_types::{Incarnation, NodeId, codec};
 
 /// The version of the peer protocol. Every change increases it. Adjacent versions interoperate: a newer node
 /// uses new messages only once the cluster's format shows that all nodes understand them (protocol rule 44).
-pub(super) const VERSION: u16 = if cfg!(feature = "next-release") { 39 } else { 38 };
+pub(super) const VERSION: u16 = if cfg!(feature = "next-release") { 40 } else { 39 };
 /// The first version that supports rolling upgrades.
-const FIRST_COMPATIBLE: u16 = 38;
+const FIRST_COMPATIBLE: u16 = 39;
 /// The longest hello, in bytes.
 pub(super) const MAX_BYTES: usize = 1 << 10;
 /// The longest address, in bytes.
