@@ -507,7 +507,8 @@ class Grid:
         Args:
             name: The source or the sink.
             to: ``"earliest"``, ``"latest"``, or a time with its zone such as ``"2027-01-31T08:00:00Z"``.
-            force: Resets it even if records may then count twice in rolling features.
+            force: Resets it even if records may then count twice in rolling features. A PostgreSQL source then also
+                loads the events that may have expired or been erased.
 
         Raises:
             NotFoundError: There is no such connector.

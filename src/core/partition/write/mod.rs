@@ -3,7 +3,7 @@
 //! An operation passes the [`Stage`]s from top to bottom, and skips those that its map does not need. A stage is the function and
 //! the file of its name. It returns [`Next`], and never calls another stage. Only [`WritePath::advance`] parks an operation, and
 //! only [`WritePath::wake`] resumes it. A cut-over sends it back to an earlier stage. An operation that waits after `Lock` holds
-//! its key, unless it is a dry run. An event is a new row of a map with rolling features; rules are those of `docs/internals/protocol.md`.
+//! its key, unless it is a dry run. An event is a new row of an event map; rules are those of `docs/internals/protocol.md`.
 
 use self::{
     append::Completion,
