@@ -114,13 +114,16 @@ pub(crate) fn support() -> ConnectorSupport {
 }
 
 /// The map, its binding and its connectors. Without rolling features the binding is strict, so that a record may be refused while
-/// later ones are being scored. With windows of another entity, the records take turns. A quarter of the sources read a table.
+/// later ones are being scored. With windows of another entity, the records take turns. A quarter of the sources read a table, and
+/// mirror it in a state map.
 pub(crate) fn birth(dice: &mut Dice) -> [Command; 3] {
     let percentile = dice.below(100);
-    let (is_rolling, has_context) = (percentile < 70, percentile < 20);
+    let reads_table = percentile % 4 == 3;
+    let is_rolling = !reads_table && percentile < 80;
+    let has_context = !reads_table && percentile < 25;
     let origin = match percentile % 4 {
+        _ if reads_table => "connection = 'database'\ntable = 'origin'",
         1 => "connection = 'broker'\ntopic = 'readings'\norder = 'split'",
-        3 => "connection = 'database'\ntable = 'origin'",
         _ => "connection = 'broker'\ntopic = 'readings'\norder = 'time'",
     };
     let binding = grid::binding(MAP, if is_rolling { "store_unscored" } else { "reject" });
@@ -132,6 +135,8 @@ pub(crate) fn birth(dice: &mut Dice) -> [Command; 3] {
 }
 
 fn map(is_rolling: bool, has_context: bool) -> MapFile {
+    // The oracle must see every record in its row, and a later write of an event changes only labels.
+    let label = if is_rolling { ", nullable = true, label = true" } else { "" };
     let mut text = format!(
         "format = 1
         map = '{MAP}'
@@ -140,8 +145,8 @@ fn map(is_rolling: bool, has_context: bool) -> MapFile {
             {{ name = 'amount', type = 'i64' }},
             {{ name = 'sensor', type = 'i64' }},
             {{ name = 'time', type = 'timestamp' }},
-            {{ name = 'serial', type = 'i64' }},
-            {{ name = 'previous', type = 'i64' }},
+            {{ name = 'serial', type = 'i64'{label} }},
+            {{ name = 'previous', type = 'i64'{label} }},
         ]
         scores = [{{ name = 'risk', type = 'f32' }}]\n"
     );

@@ -3,12 +3,11 @@
 //! The topic may be the change log of a table. Then only its last split grows, and each new split begins with a resync.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
 
 use embergrid_base::row::Schema;
 use embergrid_base::topology::partition_of;
 use embergrid_base::types::{Key, Offset, PartitionId};
-use embergrid_core::catalog::Split;
+use embergrid_core::catalog::{Map, Split};
 use embergrid_core::partition::RecordOp;
 
 use super::clock;
@@ -110,22 +109,23 @@ impl Topic {
     }
 
     /// Appends a burst of records to one split.
-    pub(crate) fn produce(&mut self, dice: &mut Dice, schema: &Arc<Schema>, now_us: u64) {
+    pub(crate) fn produce(&mut self, dice: &mut Dice, map: &Map, now_us: u64) {
         let split = dice.below(self.logs.len() as u64) as usize;
         for _ in 0..dice.between(1, 9) {
             let reading = Reading::any(dice, split, now_us, clock::elapsed(0));
-            self.logs[split].append(dice, schema, reading, now_us);
+            self.logs[split].append(dice, map, reading, now_us);
         }
         if dice.percent(10) {
             self.logs[split].garble(Reading::any(dice, split, now_us, clock::elapsed(0)), now_us);
         }
         if dice.percent(10) {
-            self.logs[split].overtake(dice, schema, now_us);
+            self.logs[split].overtake(dice, map.schema().unwrap(), now_us);
         }
     }
 
     /// Appends a burst of a table's changes to the last split, or begins another with a resync.
-    pub(crate) fn change_table(&mut self, dice: &mut Dice, schema: &Arc<Schema>, now_us: u64) {
+    pub(crate) fn change_table(&mut self, dice: &mut Dice, map: &Map, now_us: u64) {
+        let schema = map.schema().unwrap();
         let has_capacity = self.logs.len() < MAX_SPLITS;
         let log = self.logs.last_mut().unwrap();
         if has_capacity && log.records.len() > RESYNC_RECORDS && dice.percent(2) {
@@ -137,7 +137,7 @@ impl Topic {
             let reading = Reading::any(dice, ids, now_us, clock::elapsed(0));
             match dice.below(100) {
                 0..15 => log.replace(schema, reading, now_us),
-                _ => log.append(dice, schema, reading, now_us),
+                _ => log.append(dice, map, reading, now_us),
             }
         }
     }
@@ -167,7 +167,8 @@ impl Log {
         self.records.binary_search_by_key(&offset, |record| record.offset).ok().map(|at| &self.records[at])
     }
 
-    fn append(&mut self, dice: &mut Dice, schema: &Arc<Schema>, new: Reading, produced_us: u64) {
+    fn append(&mut self, dice: &mut Dice, map: &Map, new: Reading, produced_us: u64) {
+        let schema = map.schema().unwrap();
         let offset = Offset::new(self.end().major + dice.one_of(&[1, 1, 1, 3]));
         let put = |reading: &Reading| RecordOp::Put(reading.pack(schema).into());
         let update = |reading: &Reading| reading.update(schema);
@@ -181,6 +182,10 @@ impl Log {
             (4..5, _) => refused(&update),
             (5..10, _) => Content::Marker,
             (10..26, Some(old)) => self.valid(offset, old, update),
+            // The delete of an event changes no row, so it is no link of the chain.
+            (26..34, Some(old)) if map.is_event_map() => {
+                Content::Valid(Write::new(old.key(), RecordOp::Remove))
+            }
             (26..34, Some(old)) => {
                 self.recent.retain(|other| other.key() != old.key());
                 self.valid(offset, old, |_| RecordOp::Remove)

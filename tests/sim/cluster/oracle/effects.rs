@@ -115,7 +115,7 @@ pub(super) fn spontaneous(of: &Timeline, entry: &Entry) -> Verdict {
     };
     let expected = match &entry.changes[..] {
         changes @ [_, ..] if changes.iter().all(is_upkeep) => true,
-        [Change::Define { .. }] => true,
+        [Change::Define { .. }, marks @ ..] => marks.iter().all(is_hidden),
         [Change::Catalog(_), defined @ ..] => defined.iter().all(|change| {
             matches!(change, Change::Define { .. } | Change::Remove { map: MapId::JOB_POSITIONS, .. })
         }),

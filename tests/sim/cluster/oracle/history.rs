@@ -227,15 +227,10 @@ impl Timeline {
         let may_score = !self.is_backfill(change)
             && !reasons::is_explanation(change)
             && !latest::is_latest(&self.view, change);
-        // A restored row keeps its score as if it were overwritten.
-        let overwrite =
-            self.sources.restored(change, entry).zip(change.row()).and_then(|(old, (map, _, new))| {
-                Some(Change::Put { map, old: Some(old.clone()), new: new?.clone() })
-            });
         let said = chain::check(self, change)
             .or_else(|| decisions::check_job(self, change, entry))
             .or_else(|| stored_events::check_scores(self, change))
-            .unwrap_or_else(|| self.check_scores(overwrite.as_ref().unwrap_or(change), may_score));
+            .unwrap_or_else(|| self.check_scores(change, may_score));
         said.map_err(|broken| format!("{broken}: {entry:?}"))?;
         self.scored_late += u64::from(matches!(change, Change::Scored { .. }) && may_score);
         self.expired += u64::from(matches!(change, Change::Expire { .. }));

@@ -9,6 +9,7 @@ use embergrid_base::types::{Key, MapId, Timestamp};
 use embergrid_core::partition::{Change, Entry, Op, Request, View};
 use embergrid_core::store::Record;
 
+use super::effects::is_hidden;
 use super::{Verdict, ensure};
 use crate::grid;
 use crate::payments::{self, COPIED, FORGET_AFTER_MS, LATEST, Payment, SILENT_AFTER_MS};
@@ -92,7 +93,8 @@ impl Ledger {
                 _ => self.take_change(record.key(), payment, new.is_none()),
             });
         }
-        if entry.changes.len() == 1 {
+        // An expiry may also raise the marks of the horizon.
+        if entry.changes.iter().filter(|change| !is_hidden(change)).count() == 1 {
             changed.extend(found.keys().filter_map(|card| self.take_due(*card, entry.time)));
         }
         let present = |card: i64| (card, self.cards.get(&card).map(|newest| newest.shown.clone()));

@@ -10,13 +10,12 @@ use embergrid_base::types::{CatalogVersion, Error, MapId, RequestId};
 use embergrid_core::partition::{Answer, Change, Outcome};
 use embergrid_core::store::Record;
 
-use super::{History, Timeline, sources::retained_in};
+use super::{History, Timeline};
 use crate::cluster::draft::{Done, What};
 
 const PURGED: &str = "an erasure has purged";
 
 /// The packed rows that entries have replaced or removed, by the entries' maps and catalog versions. Its version makes each unique.
-/// A row that a tombstone retains (rule 97) lives until an entry drops it from there.
 pub(crate) fn dead_rows(
     of: &Timeline,
     is_purged: impl Fn(MapId, CatalogVersion) -> bool,
@@ -27,17 +26,8 @@ pub(crate) fn dead_rows(
             .changes
             .iter()
             .filter_map(replaced)
-            .filter(|(table, _)| is_purged(table.owner(), entry.view));
-        let rows =
-            purged.filter_map(
-                |(table, old)| if table < MapId::HIDDEN { Some(old.clone()) } else { retained(table, old) },
-            );
-        dead.extend(rows.map(|row| row.bytes().to_vec()));
-        for row in
-            entry.changes.iter().filter_map(Change::row).filter_map(|(table, _, new)| retained(table, new?))
-        {
-            dead.remove(row.bytes());
-        }
+            .filter(|(table, _)| *table < MapId::HIDDEN && is_purged(*table, entry.view));
+        dead.extend(purged.map(|(_, row)| row.bytes().to_vec()));
     }
     dead
 }
@@ -51,11 +41,6 @@ fn replaced(change: &Change) -> Option<(MapId, &Record)> {
         | Change::Expire { map, old } => Some((*map, old)),
         _ => None,
     }
-}
-
-/// The row that a record retains, if it is a tombstone.
-fn retained(table: MapId, record: &Record) -> Option<Record> {
-    (table == table.marks()).then(|| retained_in(record))?
 }
 
 /// The offset of the first of these rows in a file. No row is a prefix of another.

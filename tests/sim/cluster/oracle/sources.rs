@@ -3,7 +3,7 @@
 //! Each valid record names the one before it in its split and partition, so a repeat, a gap or a swap breaks the chain at once. A
 //! generation has a chain of its own: what it has not inherited must be read again.
 //!
-//! A removed row that the source writes again is no event, and gets its values back if the origin has kept it (rule 97).
+//! A source never removes an event, and only the first write of a key counts (rule 97).
 //! A resync leaves exactly those rows of the source that its snapshot had (rule 98).
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -11,11 +11,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use embergrid_base::row::{RowRef, Scalar};
 use embergrid_base::types::{Key, KeyRef, MapId, Offset, PartitionId, SplitId};
 use embergrid_core::catalog::{Catalog, Command, Source, Split};
-use embergrid_core::partition::{Change, Entry, View, Watermark, WindowChange};
+use embergrid_core::partition::{Change, Entry, RecordOp, View, Watermark, WindowChange};
 use embergrid_core::store::{Parts, Record};
 
 use super::{History, Oracles, Timeline, Verdict, ensure};
-use crate::cluster::topic::{self, Content, Topic};
+use crate::cluster::topic::{self, Content, Topic, Write};
 use crate::payments::number;
 use crate::readings::{self, EARLIER, LETTERS, RETRIED, SOURCE};
 
@@ -29,12 +29,6 @@ pub(crate) struct Ledger {
     last: BTreeMap<SplitId, u64>,
     /// By sensor.
     events: BTreeMap<i64, u64>,
-    /// The keys whose rows were ever removed. All readings have the same time, and no run outlasts their window.
-    removed: BTreeSet<Vec<u8>>,
-    /// The rows in tombstones, by key.
-    retained: BTreeMap<Vec<u8>, Record>,
-    /// By key: the last split that has given the retained row another mark.
-    renewed: BTreeMap<Vec<u8>, SplitId>,
     letters: BTreeSet<Letter>,
     /// For each row, the records that have written it since a client last did.
     writers: BTreeMap<Key, Vec<(SplitId, Offset)>>,
@@ -47,8 +41,6 @@ pub(crate) struct Ledger {
 impl Ledger {
     /// An entry is committed, which leaves the partition with this view.
     pub(super) fn append(&mut self, view: &View, entry: &Entry) -> Verdict {
-        let restored = entry.changes.first().and_then(|first| self.restored(first, entry)).cloned();
-        self.note_tombstones(view, entry);
         let Some((map, old, new)) = written(view, entry) else { return Ok(()) };
         let of = &view.maps[&map].map;
         let row = new.map(|new| RowRef::new(of.schema().unwrap(), new.value()).unwrap());
@@ -56,6 +48,7 @@ impl Ledger {
             let letter = (text(row, "split"), text(row, "offset"));
             return ensure(self.letters.insert(letter), || format!("a second dead letter: {row:?}"));
         }
+        ensure(new.is_some() || !of.is_event_map(), || format!("a source removes an event: {entry:?}"))?;
         self.note_writer(entry, old, new);
         if entry.answered.is_none()
             && !is_sweep(entry)
@@ -63,51 +56,14 @@ impl Ledger {
         {
             self.follow(entry, row)?;
         }
-        self.removed.extend(old.filter(|_| new.is_none()).map(|old| old.key().to_vec()));
         let Some(event) = row.filter(|_| old.is_none() && view.maps[&map].rolling.is_some()) else {
             return Ok(());
         };
-        if entry.answered.is_none() && new.is_some_and(|new| self.removed.contains(new.key())) {
-            let served =
-                restored.and_then(|row| number(RowRef::new(event.schema(), row.value()).unwrap(), EARLIER));
-            ensure(number(event, EARLIER) == served, || {
-                format!("a row returns with other features: {entry:?}")
-            })?;
-            let is_trace = |change: &Change| {
-                change.row().is_some_and(|(table, ..)| [MapId::WATERMARKS, map.marks()].contains(&table))
-            };
-            return ensure(entry.changes[1..].iter().all(is_trace), || {
-                format!("a row counts twice: {entry:?}")
-            });
-        }
         let count = self.events.entry(readings::sensor(event)).or_default();
         *count += 1;
         ensure(number(event, EARLIER) == Some((*count - 1) as f64), || {
             format!("wrong features of event {count} of its sensor: {event:?}")
         })
-    }
-
-    /// The retained row that a change of the source must take as its previous version.
-    pub(super) fn restored(&self, change: &Change, entry: &Entry) -> Option<&Record> {
-        let Change::Put { old: None, new, .. } = change else { return None };
-        self.retained.get(new.key()).filter(|_| entry.answered.is_none())
-    }
-
-    fn note_tombstones(&mut self, view: &View, entry: &Entry) {
-        let is_marks = |table: MapId| table == table.marks() && view.maps.contains_key(&table.owner());
-        for (_, old, new) in
-            entry.changes.iter().filter_map(Change::row).filter(|(table, ..)| is_marks(*table))
-        {
-            let [old, new] = [old, new].map(|mark| mark.and_then(retained_in));
-            if let Some(old) = old {
-                self.retained.remove(old.key());
-                if new.as_ref().is_some_and(|new| new.parts().source_mark != old.parts().source_mark) {
-                    self.renewed.extend(watermarks(entry).map(|(split, ..)| (old.key().to_vec(), split)));
-                }
-            }
-            self.removed.extend(new.as_ref().map(|row| row.key().to_vec()));
-            self.retained.extend(new.map(|row| (row.key().to_vec(), row)));
-        }
     }
 
     fn note_writer(&mut self, entry: &Entry, old: Option<&Record>, new: Option<&Record>) {
@@ -121,14 +77,8 @@ impl Ledger {
         }
     }
 
-    /// A sweep has ended, after a snapshot with these keys in the split `resync`.
-    fn check_sweep(
-        &self,
-        topic: &Topic,
-        source: &Source,
-        resync: SplitId,
-        snapshot: &BTreeSet<Key>,
-    ) -> Verdict {
+    /// A sweep has ended, after a snapshot with these keys.
+    fn check_sweep(&self, topic: &Topic, source: &Source, snapshot: &BTreeSet<Key>) -> Verdict {
         let is_put = |(split, offset): &(SplitId, Offset)| {
             let record = topic.log(&source.splits[split]).at(*offset).unwrap();
             matches!(&record.content, Content::Valid(write) if write.op.row().is_some())
@@ -137,15 +87,6 @@ impl Ledger {
             |key: &Key, writers: &[(SplitId, Offset)]| writers.iter().any(is_put) && !snapshot.contains(key);
         let left = self.writers.iter().find(|(key, writers)| is_stale(key, writers));
         ensure(left.is_none(), || format!("a sweep leaves a row that its origin lacks: {left:?}"))?;
-        let is_swept = |row: &Record| self.swept.contains_key(&Key::from_packed(row.key()).unwrap());
-        // A record of which only the key can be read renews the mark of that key's retained row.
-        let is_renewed = |row: &Record| {
-            self.renewed.get(row.key()) == Some(&resync)
-                && snapshot.contains(&Key::from_packed(row.key()).unwrap())
-        };
-        let mut marked = self.retained.values().filter(|row| row.parts().source_mark.is_some());
-        let kept = marked.find(|row| !is_swept(row) && !is_renewed(row));
-        ensure(kept.is_none(), || format!("a sweep leaves a withdrawn row: {kept:?}"))?;
         let lost = self.swept.iter().find(|(key, writers)| !is_stale(key, writers));
         ensure(lost.is_none(), || format!("a sweep removes a row of its snapshot or of a client: {lost:?}"))
     }
@@ -166,12 +107,6 @@ impl Ledger {
     }
 }
 
-/// The record after the event time of a tombstone. Other marks have no negative ids.
-pub(super) fn retained_in(mark: &Record) -> Option<Record> {
-    let is_tombstone = matches!(KeyRef::from_packed(mark.key()), Ok(KeyRef::I64(..0)));
-    Record::from_packed(mark.value().get(8..).filter(|_| is_tombstone)?).ok()
-}
-
 fn was_garbled(row: &Record) -> bool {
     matches!(KeyRef::from_packed(row.key()), Ok(KeyRef::I64(topic::GARBLED_IDS..)))
 }
@@ -183,8 +118,7 @@ fn is_retried(row: RowRef<'_>) -> bool {
 /// Whether an entry is one removal of a sweep.
 pub(crate) fn is_sweep(entry: &Entry) -> bool {
     entry.answered.is_none()
-        && matches!(&entry.changes[..], [Change::Remove { map, .. }, tombstone @ ..]
-            if *map < MapId::HIDDEN && tombstone.iter().all(|change| change.row().is_some_and(|(table, ..)| table == map.marks())))
+        && matches!(&entry.changes[..], [Change::Remove { map, .. }] if *map < MapId::HIDDEN)
 }
 
 /// Whether a change gives a row another source mark, and nothing else.
@@ -268,7 +202,7 @@ impl Oracles {
                     Content::Valid(_) | Content::Kept(_) | Content::Marker => false,
                     Content::Sweep(snapshot) => {
                         let timeline = self.of(partition).of(entry.position.generation).unwrap();
-                        timeline.sources.check_sweep(topic, source, id, snapshot)?;
+                        timeline.sources.check_sweep(topic, source, snapshot)?;
                         false
                     }
                 };
@@ -334,13 +268,16 @@ impl Oracles {
         if map != source.connector.map || !is_retried(RowRef::new(schema, new.value()).unwrap()) {
             return Ok(false);
         }
+
+        // The delete of an event has no effect, and so outdates nothing.
+        let is_event = timeline.view.maps[&map].map.is_event_map();
+        let outdates =
+            |write: &Write| write.key.packed() == new.key() && !(is_event && write.op == RecordOp::Remove);
         let is_overtaken = source.splits.iter().any(|(id, split)| {
             let upto = watermark(timeline, *id, split);
             let mut applied =
                 topic.log(split).after(Offset::ZERO).iter().take_while(|record| record.offset <= upto);
-            applied.any(
-                |record| matches!(&record.content, Content::Valid(write) if write.key.packed() == new.key()),
-            )
+            applied.any(|record| matches!(&record.content, Content::Valid(write) if outdates(write)))
         });
         ensure(old.is_none() && !is_overtaken, || format!("an outdated dead letter is written: {entry:?}"))?;
         Ok(true)

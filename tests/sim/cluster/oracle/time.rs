@@ -28,8 +28,6 @@ pub(crate) fn check_node(time: Timestamp, elapsed: Timestamp, now: Timestamp) ->
 
 fn is_dated(change: &Change) -> bool {
     match change {
-        // A tombstone needs no clock: partition time is not behind the admission of its event.
-        Change::Put { map, .. } if *map == map.marks() => false,
         Change::Put { old, new, .. } => {
             new.expires_at().is_some() && new.expires_at() != old.as_ref().and_then(|old| old.expires_at())
         }

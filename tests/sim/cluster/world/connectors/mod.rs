@@ -82,10 +82,10 @@ impl World {
         if self.is_calm {
             return;
         }
-        let schema = grid::schema(&self.view, grid::map_id(&self.view, readings::MAP)).unwrap();
+        let map = &self.view.maps[&grid::map_id(&self.view, readings::MAP)].map;
         match self.reads_table() {
-            true => self.connectors.topic.change_table(&mut self.dice, schema, self.now_us),
-            false => self.connectors.topic.produce(&mut self.dice, schema, self.now_us),
+            true => self.connectors.topic.change_table(&mut self.dice, map, self.now_us),
+            false => self.connectors.topic.produce(&mut self.dice, map, self.now_us),
         }
         let pause_us = self.dice.between(self.plan.pause_us / 4, self.plan.pause_us * 3 / 2);
         self.after(pause_us, Event::Produce);
