@@ -48,7 +48,7 @@ pub struct ResetConnector {
     /// `earliest`, `latest`, or an RFC 3339 time.
     #[schemars(with = "String")]
     pub to: Start,
-    /// Also if events may then count twice in rolling features.
+    /// Also if expired events may then count twice in rolling features, and erased ones come back.
     #[serde(default)]
     pub force: bool,
 }

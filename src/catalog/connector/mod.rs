@@ -149,7 +149,7 @@ pub struct Source {
     pub spec: SourceSpec,
     /// The position that its home task has to find before anything is read. The next [`SplitChange`] clears it.
     pub seek: Option<Seek>,
-    /// Whether it was created or last reset with `--force`. Its snapshot of a whole table then also inserts the events that may have
+    /// Whether it was last reset with `--force`. Its snapshot of a whole table then also inserts the events that may have
     /// expired or been erased (protocol rule 98).
     pub is_forced: bool,
     /// For a table: how many of the map's written columns the stored rows have from it. It is 0 while all rows are being read, and

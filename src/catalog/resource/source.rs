@@ -135,7 +135,7 @@ impl Kind for SourceSpec {
             None => Source {
                 connector: connector::create(catalog, name, &spec.connection, &spec.map)?,
                 seek: Some(Seek::To(spec.start)),
-                is_forced: set.force,
+                is_forced: false,
                 filled_columns: 0,
                 labels: BTreeSet::new(),
                 spec,

@@ -32,9 +32,6 @@ pub(crate) struct SourceRules {
     pub(crate) on_delete: OnDelete,
     /// Whether its records are the changes of a table, from PostgreSQL or Debezium.
     pub(crate) follows_changes: bool,
-    /// Whether its snapshots insert no event that is as old as the map's last erasure. Only a source that reads the table itself
-    /// can be told to load those after all.
-    pub(crate) skips_erased_rows: bool,
     /// The source's `label_delay`.
     pub(crate) label_delay_ms: Option<i64>,
 }
@@ -63,7 +60,6 @@ impl SourceRules {
         let mut rules = SourceRules {
             id: connector.id,
             follows_changes: spec.follows_table(),
-            skips_erased_rows: spec.table.is_some(),
             // The catalog has checked the setting.
             label_delay_ms: spec.label_delay_ms().unwrap_or_default(),
             ..SourceRules::default()

@@ -6,7 +6,7 @@
 //! |---|---|---|
 //! | a put | its labels are taken | an event |
 //! | an update at the origin, a refresh | the same | skipped |
-//! | an upsert | the same | an event if it is newer than every expired row, and for PostgreSQL than the last erasure |
+//! | an upsert | the same | an event if it is newer than every expired row, and in a snapshot than the last erasure |
 //! | a delete | it changes labels, or nothing | skipped |
 
 use std::{
@@ -99,7 +99,7 @@ impl WritePath<'_> {
         let Some(row) = record.op.row() else { return Ok(complete(op, None)) };
         check_schema(view, row)?;
         if let RecordOp::Replace(replacement) = &record.op {
-            if !self.inserts(replacement, view) || may_be_erased(record, rules, row, view) {
+            if !self.inserts(replacement, view) || may_be_erased(record, row, view) {
                 return Ok(complete(op, None));
             }
             check_complete(replacement, view)?;
@@ -160,9 +160,9 @@ impl WritePath<'_> {
 }
 
 /// Whether the row of a snapshot may be an event that an erasure has removed. Without event times, any row may be.
-fn may_be_erased(record: &SourceRecord, rules: &SourceRules, row: &Bytes, view: &MapView) -> bool {
+fn may_be_erased(record: &SourceRecord, row: &Bytes, view: &MapView) -> bool {
     let Some(erased_at) = view.map.erased_at else { return false };
-    if record.snapshot.is_none() || !rules.skips_erased_rows {
+    if record.snapshot.is_none() || !view.map.is_event_map() {
         return false;
     }
     view.rolling.as_ref().and_then(|plan| plan.time_in(row)).is_none_or(|time| time <= erased_at)
