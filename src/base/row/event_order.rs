@@ -1,8 +1,10 @@
 //! The order in which a bulk write admits the events of a map with rolling features: by event time, then key.
+//!
+//! History that states its admission times, as an export does, goes by those instead. Its late events then come late again.
 
 use std::{collections::HashMap, sync::Arc};
 
-use super::{RowRef, Schema, with_affinity};
+use super::{ADMITTED, RowRef, Schema, with_affinity};
 use crate::types::{Key, Timestamp};
 
 /// The sort order of one map's rows.
@@ -10,13 +12,15 @@ use crate::types::{Key, Timestamp};
 pub struct EventOrder {
     schema: Arc<Schema>,
     time: usize,
+    /// The column [`ADMITTED`], which only a row of history may bring.
+    admitted: Option<usize>,
 }
 
 /// The sort key of a row.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct SortKey {
-    /// The event time.
-    pub time: Timestamp,
+    /// The event time or the stated admission time, in microseconds.
+    pub time_us: i64,
     /// The key, with the entity as its affinity.
     pub key: Key,
 }
@@ -24,27 +28,29 @@ pub struct SortKey {
 impl EventOrder {
     /// The order by the column of event times with this index.
     pub fn new(schema: &Arc<Schema>, time: usize) -> Self {
-        EventOrder { schema: schema.clone(), time }
+        EventOrder { schema: schema.clone(), time, admitted: schema.column(ADMITTED) }
     }
 
     /// The sort key of a packed row. A malformed row, which will be refused, comes first.
     pub fn sort_key(&self, key: &Key, row: &[u8]) -> SortKey {
         let of_row = |row: RowRef<'_>| {
-            Some(SortKey { time: Timestamp(row.i64(self.time)?), key: with_affinity(key.clone(), row).ok()? })
+            let event_us = Timestamp(row.i64(self.time)?).as_micros();
+            let time_us = self.admitted.and_then(|at| row.i64(at)).unwrap_or(event_us);
+            Some(SortKey { time_us, key: with_affinity(key.clone(), row).ok()? })
         };
         let sort_key = RowRef::trusted(&self.schema, row).ok().and_then(of_row);
-        sort_key.unwrap_or_else(|| SortKey { time: Timestamp(i64::MIN), key: key.clone() })
+        sort_key.unwrap_or_else(|| SortKey { time_us: i64::MIN, key: key.clone() })
     }
 }
 
-/// The indices of rows in the order of their sort keys. Rows with equal keys keep their order whatever their times: the first
-/// is the event, and the last wins.
+/// The indices of rows in the order of their sort keys. Rows with equal keys keep their order whatever their times, so that
+/// the first is the event.
 pub fn event_order(rows: &[SortKey]) -> Vec<usize> {
     let mut latest = HashMap::with_capacity(rows.len());
     let mut sorted = Vec::with_capacity(rows.len());
-    for (index, SortKey { time, key }) in rows.iter().enumerate() {
-        let latest = latest.entry(key).or_insert(*time);
-        *latest = (*time).max(*latest);
+    for (index, SortKey { time_us, key }) in rows.iter().enumerate() {
+        let latest = latest.entry(key).or_insert(*time_us);
+        *latest = (*time_us).max(*latest);
         sorted.push((*latest, key, index));
     }
     sorted.sort_unstable();
@@ -58,7 +64,7 @@ mod tests {
     #[test]
     fn sorts_by_time_then_key_and_keeps_the_order_of_equal_keys() {
         let rows = [(5, 9), (5, 3), (1, 7), (0, 9), (2, 7)];
-        let rows = rows.map(|(time, key)| SortKey { time: Timestamp(time), key: Key::from(key) });
+        let rows = rows.map(|(time_us, key)| SortKey { time_us, key: Key::from(key) });
         assert_eq!(event_order(&rows), [2, 4, 1, 0, 3]);
     }
 }

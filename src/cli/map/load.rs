@@ -125,5 +125,5 @@ fn too_late(rows: u64, first_line: u64) -> Error {
         "rows that were too late to get rolling features, and are stored with nulls for them: {}, the first in line {first_line}",
         count(rows)
     ))
-    .hint("load older rows before newer ones, into a new map; files are sorted, stdin and pipes are not. `--allow-late` accepts such rows")
+    .hint("load older rows before newer ones, into a new map; files are sorted, by `__admitted_us` if they have it, and stdin and pipes are not. `--allow-late` accepts such rows")
 }

@@ -47,10 +47,9 @@ pub(super) fn arrange(mut letters: Vec<(Due, Vec<RowEffect>)>) -> VecDeque<Due> 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use embergrid_base::types::Timestamp;
 
     fn effect(row: i64, time: Option<i64>) -> RowEffect {
-        let event = time.map(|ms| SortKey { time: Timestamp(ms), key: Key::from(row) });
+        let event = time.map(|time_us| SortKey { time_us, key: Key::from(row) });
         RowEffect { key: Key::from(row), event, columns: Vec::new(), is_present: false }
     }
 

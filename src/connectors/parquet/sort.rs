@@ -11,7 +11,7 @@ use super::{
 use crate::{definition::SourceDefinition, files::Scratch};
 use embergrid_base::{
     row::{EventOrder, SortKey},
-    types::{Error, Key, Result, Timestamp},
+    types::{Error, Key, Result},
 };
 use embergrid_service::row_files::{
     EventSorter, OrderCheck,
@@ -72,7 +72,7 @@ impl Sort {
             (self.scratch.capacity().map_err(|error| self.failed(error))?, 0, 0);
         while let Some(batch) = self.next_batch(&mut reader)? {
             for row in batch.rows().map(|index| decoder.row(&batch, index)) {
-                let first = || SortKey { time: Timestamp(i64::MIN), key: Key::from(i64::MIN) };
+                let first = || SortKey { time_us: i64::MIN, key: Key::from(i64::MIN) };
                 let (key, packed) = (row.sort_key(self.time).unwrap_or_else(first), pack(row.values()));
                 let size = (ROW_OVERHEAD_BYTES + key.key.packed().len() + packed.len()) as u64;
                 (bytes, largest) = (bytes + size, size.max(largest));

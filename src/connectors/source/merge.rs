@@ -148,5 +148,5 @@ impl MergeWriter {
 /// The sort key of `map load`. An event from the future has none: the map refuses or replaces its time.
 fn sort_key(map: &MapView, decoded: &Decoded, now: Timestamp) -> Option<SortKey> {
     decoded.op.event_row()?;
-    decoded.sort_key(map).filter(|key| !is_future(key.time, now))
+    decoded.sort_key(map).filter(|key| !is_future(Timestamp(key.time_us / 1_000), now))
 }

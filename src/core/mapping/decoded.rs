@@ -43,7 +43,8 @@ impl Decoded {
 
     /// The place of the written row in the order of `map load`; none unless the map has rolling features.
     pub fn sort_key(&self, map: &MapView) -> Option<SortKey> {
-        Some(SortKey { time: map.rolling.as_ref()?.time_in(self.op.row()?)?, key: self.key.clone() })
+        let time = map.rolling.as_ref()?.time_in(self.op.row()?)?;
+        Some(SortKey { time_us: time.as_micros(), key: self.key.clone() })
     }
 }
 

@@ -53,7 +53,7 @@ impl Mapping {
         let row = builder.finish_partial().ok()?;
         let row = RowRef::trusted(schema, &row).ok()?;
         let Scalar::Timestamp(time) = row.value(time) else { return None };
-        Some(SortKey { time, key: with_affinity(record.key().ok()?, row).ok()? })
+        Some(SortKey { time_us: time.as_micros(), key: with_affinity(record.key().ok()?, row).ok()? })
     }
 
     /// The removal of the record's row, whatever `where` says. Only the key and the affinity are read.

@@ -11,7 +11,7 @@ use std::{
 use super::{Fault, Line, Lines, Parsed};
 use embergrid_base::{
     row::{EventOrder, SortKey},
-    types::{Error, Key, Timestamp},
+    types::{Error, Key},
 };
 use external::{Sorted, Sorter, Spill};
 
@@ -23,7 +23,7 @@ const MAX_TIED_ENTITIES: usize = 1 << 16;
 /// Checks whether a file is already sorted: times never decrease, nor do the keys of an entity within one time.
 pub struct OrderCheck {
     order: EventOrder,
-    time: Timestamp,
+    time_us: i64,
     /// The last key of each entity at that time, by the entity's hash.
     tied: BTreeMap<u64, Key>,
     spans_entities: bool,
@@ -34,13 +34,7 @@ impl OrderCheck {
     /// Begins the check of a file against this order. With `spans_entities`, all rows count as those of one entity: in a live load,
     /// they may meet in context windows (protocol rule 93).
     pub fn new(order: EventOrder, spans_entities: bool) -> Self {
-        OrderCheck {
-            order,
-            time: Timestamp(i64::MIN),
-            tied: BTreeMap::new(),
-            spans_entities,
-            is_sorted: true,
-        }
+        OrderCheck { order, time_us: i64::MIN, tied: BTreeMap::new(), spans_entities, is_sorted: true }
     }
 
     /// Checks the next line.
@@ -49,13 +43,13 @@ impl OrderCheck {
     }
 
     /// Whether the next row, given by its sort key, may follow the earlier ones.
-    pub fn follows(&mut self, SortKey { time, key }: SortKey) -> bool {
-        if time > self.time {
+    pub fn follows(&mut self, SortKey { time_us, key }: SortKey) -> bool {
+        if time_us > self.time_us {
             self.tied.clear();
         }
         let entity = if self.spans_entities { 0 } else { key.placement_hash() };
         let before = self.tied.insert(entity, key.clone());
-        std::mem::replace(&mut self.time, time) <= time
+        std::mem::replace(&mut self.time_us, time_us) <= time_us
             && before.is_none_or(|before| before <= key)
             && self.tied.len() <= MAX_TIED_ENTITIES
     }
@@ -138,12 +132,12 @@ impl EventSorter {
     /// Adds a row. One that will not be written, as a filter drops it, does not delay the later rows of its key.
     pub fn push(
         &mut self,
-        SortKey { time, key }: SortKey,
+        SortKey { time_us, key }: SortKey,
         number: u64,
         row: Vec<u8>,
         is_written: bool,
     ) -> io::Result<()> {
-        self.by_key.push(ByKey { key, number, time, row, is_written })
+        self.by_key.push(ByKey { key, number, time_us, row, is_written })
     }
 
     /// The rows in order, each after its number.
@@ -151,18 +145,18 @@ impl EventSorter {
         Ok(self.by_time()?.map(|line| line.map(|ByTime(_, line)| (line.number, line.row))))
     }
 
-    /// Sorts by time. No line comes before an earlier one of its key, so the last still wins.
+    /// Sorts by time. No line comes before an earlier one of its key, so the first is still the event.
     fn by_time(self) -> io::Result<Sorted<ByTime>> {
         let (mut sorter, mut before) = (self.by_time, None::<SortKey>);
         for line in self.by_key.finish()? {
             let mut line = line?;
             if let Some(before) = before.as_ref().filter(|before| before.key == line.key) {
-                line.time = line.time.max(before.time);
+                line.time_us = line.time_us.max(before.time_us);
             }
             if line.is_written {
-                before = Some(SortKey { time: line.time, key: line.key.clone() });
+                before = Some(SortKey { time_us: line.time_us, key: line.key.clone() });
             }
-            sorter.push(ByTime(line.time, line))?;
+            sorter.push(ByTime(line.time_us, line))?;
         }
         sorter.finish()
     }
@@ -173,14 +167,14 @@ impl EventSorter {
 struct ByKey {
     key: Key,
     number: u64,
-    time: Timestamp,
+    time_us: i64,
     row: Vec<u8>,
     is_written: bool,
 }
 
 /// A line, ordered by its time first.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
-struct ByTime(Timestamp, ByKey);
+struct ByTime(i64, ByKey);
 
 impl Spill for ByKey {
     fn bytes(&self) -> usize {
@@ -191,7 +185,7 @@ impl Spill for ByKey {
         let key = self.key.packed();
         let head = [
             self.number,
-            self.time.0.cast_unsigned(),
+            self.time_us.cast_unsigned(),
             key.len() as u64,
             self.row.len() as u64,
             self.is_written.into(),
@@ -213,7 +207,7 @@ impl Spill for ByKey {
         Ok(ByKey {
             key,
             number,
-            time: Timestamp(time.cast_signed()),
+            time_us: time.cast_signed(),
             row: take(row_bytes)?,
             is_written: is_written != 0,
         })
@@ -230,7 +224,7 @@ impl Spill for ByTime {
     }
 
     fn read(from: &mut impl Read) -> io::Result<Self> {
-        ByKey::read(from).map(|line| ByTime(line.time, line))
+        ByKey::read(from).map(|line| ByTime(line.time_us, line))
     }
 }
 
@@ -240,7 +234,7 @@ mod tests {
 
     use embergrid_base::{
         row::{Builder, Column, Kind, Scalar, Schema, event_order},
-        types::SchemaId,
+        types::{SchemaId, Timestamp},
     };
 
     use super::*;
