@@ -281,9 +281,8 @@ impl Observed {
         let label = &label.name;
         let text = format!(
             "a snapshot has rows whose label `{label}` is true without a time, so no window counts it there. Map that time, as in \
-             `columns.{label}_at = \"FIELD\"`, or set `label_delay` to the label's usual delay. Once the table has been read again, \
-             `embergrid job backfill {} --recompute` counts these labels in the stored rows too",
-            map.name
+             `columns.{label}_at = \"FIELD\"`, or set `label_delay` to the label's usual delay. New rows count these labels once \
+             the table has been read again"
         );
         self.warnings.push(Warning { kind, text });
     }

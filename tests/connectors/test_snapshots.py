@@ -88,3 +88,26 @@ def test_a_later_snapshot_brings_back_no_erased_event_unless_a_reset_is_forced(s
 
     shared.run("connector", "reset", "erased", "--to", "earliest", "--force")
     shared.until_size("erased", 3)
+
+
+def test_a_label_follows_a_table_that_keeps_its_old_time_and_may_have_the_time_of_its_event(shared, postgres, follow):
+    sql(postgres, "create table stale (id int primary key, card text, time timestamptz default now(), amount real, is_fraud bool, at timestamptz)")
+    sql(postgres, "alter table stale replica identity full; insert into stale values (1, 'ann', now(), 1, false, now())")
+    follow("stale", payments("stale"), 'columns.is_fraud_at = "at"\n')
+    shared.until_size("stale", 1)
+    sql(postgres, "insert into stale values (2, 'ann', now(), 1, true, now())")
+    for change in "is_fraud = false", "amount = 2", "is_fraud = true":
+        sql(postgres, f"update stale set {change} where id = 2")
+    sql(postgres, "insert into stale values (3, 'ann', now() + interval '30 s', 1)")
+    until_rows(shared, "stale", "is_fraud frauds", {1: (False, 0), 2: (True, 0), 3: (None, 1)})
+    assert [len((row["is_fraud_changes"] or "").split()) for row in shared.rows("stale") if row["id"] == 2] == [3]
+
+
+def test_a_column_that_becomes_a_label_catches_up_with_its_table(shared, postgres, follow):
+    sql(postgres, TABLE.format(name="declared") + "; alter table declared add tip real default 1")
+    follow("declared", payments("declared", column=TIP))
+    shared.until_size("declared", 2)
+    sql(postgres, "update declared set tip = 2")
+    eventually(lambda: shared.status("declared")["differing"] == 2)
+    shared.apply(payments("declared", column=TIP.replace(" }", ", label = true }")))
+    until_rows(shared, "declared", "tip", {1: (2,), 2: (2,)})

@@ -100,9 +100,39 @@ impl<'a> Rewrite<'a> {
             .hint("to take the label back, set it to false; to correct the times of labels, remove their rows, load them again, and run `embergrid job rebuild`")
     }
 
+    /// Whether the row is the present state of a source's table. Its labels are then right, whatever their times say.
+    fn follows_table(&self) -> bool {
+        self.dating != Dating::Default
+    }
+
+    /// The time that the written row has for a label.
+    fn written_time(&self, label: BoolLabel) -> Option<Timestamp> {
+        let written = Timestamp(self.new.i64(label.time)?);
+
+        // A payment that is declined in the transaction that inserts it has one time for both, but must not count its own label.
+        if self.follows_table() && Some(written) == self.time {
+            return Some(Timestamp(written.0.saturating_add(1)));
+        }
+        Some(written)
+    }
+
+    /// The time that the write states for a change of a label. One that equals the stored time is not stated: an update leaves it
+    /// in the row, and so does a client that writes back what it has read.
+    fn stated_time(&self, label: BoolLabel, stored: &Changes) -> Option<Timestamp> {
+        let written = self.written_time(label)?;
+        let is_left_over = match stored.last() {
+            Some(last) if written == last => true,
+            // A table often keeps `declined_at` after the status has moved on.
+            Some(last) => self.follows_table() && written < last,
+            None => self.follows_table() && !label.is_true(self.new),
+        };
+        if is_left_over { None } else { Some(written) }
+    }
+
     /// Refuses the times of a label that are wrong or missing whatever label is stored.
     pub(super) fn check_times(&self, label: BoolLabel) -> Result<()> {
-        let (stated, listed) = (self.new.i64(label.time).map(Timestamp), label.listed(self.new)?);
+        let stated = self.written_time(label);
+        let listed = label.listed(self.new)?;
         if self.is_put && label.is_true(self.new) && stated.is_none() && listed.is_none() {
             return self.check_live(label);
         }
@@ -118,10 +148,9 @@ impl<'a> Rewrite<'a> {
         if may_be_written_back { Ok(()) } else { label.check_listed(self.new, &listed, stated) }
     }
 
-    /// Compares the written label with its stored changes. A time that equals the stored one is not stated: an update leaves it in
-    /// the row, and so does a client that writes back what it has read.
+    /// Compares the written label with its stored changes.
     pub(super) fn report(&self, label: BoolLabel, stored: &Changes) -> Result<Report> {
-        let stated = self.new.i64(label.time).map(Timestamp).filter(|time| Some(*time) != stored.last());
+        let stated = self.stated_time(label, stored);
         let Some(listed) = label.listed(self.new)?.filter(|listed| listed != stored) else {
             return self.report_at(label, stored.clone(), stated);
         };
@@ -173,7 +202,7 @@ impl<'a> Rewrite<'a> {
 
     /// Refuses a change without a time where the present is not when it became known.
     fn check_live(&self, label: BoolLabel) -> Result<()> {
-        if self.dating != Dating::Default {
+        if self.follows_table() {
             return Ok(());
         }
         if self.is_history {

@@ -35,7 +35,7 @@ pub(super) struct Fingerprint {
     streams_truncates: bool,
     /// The hash of `where`, and of the numbers of the columns that it and the key read.
     filter: u64,
-    /// A hash of each column that is read, one of `columns`, and one of `label_delay`.
+    /// A hash of each column that is read, one of `columns`, one of `label_delay`, and one of each label of an event.
     values: BTreeSet<u64>,
     /// The `link`, `file`, `definition` and `selection` of each [`Member`].
     members: BTreeMap<u32, (i64, u32, i64, i64)>,
@@ -86,8 +86,11 @@ impl Fingerprint {
             format!("{}:{}:{}:{is_stored}", column.number, column.type_id, column.name)
         });
         let selecting = Vec::from_iter(reading.selecting_columns().map(|column| column.number));
-        let expressions =
-            std::iter::once(serde_json::json!(spec.columns).to_string()).chain(spec.label_delay.clone());
+        // A column that becomes a label has kept its first value so far, and now takes the table's.
+        let labels = reading.source.map.map.enrichment.labels.iter().filter(|_| reading.mapping.puts_events);
+        let expressions = std::iter::once(serde_json::json!(spec.columns).to_string())
+            .chain(spec.label_delay.clone())
+            .chain(labels.cloned());
         Fingerprint {
             publication: publication.id,
             publication_version: publication.version,

@@ -122,7 +122,11 @@ impl Snapshot {
     /// An attempt that follows an interruption also reads the rows that were inserted meanwhile, and the stream then leaves those
     /// out. As history, they would never be decided.
     fn is_live(&self, member: u32, time: Option<Timestamp>) -> bool {
-        self.created.contains(&member) || self.began_at.is_some_and(|began_at| time > Some(began_at))
+        match (self.began_at, time) {
+            _ if self.created.contains(&member) => true,
+            (Some(began_at), Some(time)) => time > began_at,
+            _ => false,
+        }
     }
 }
 
