@@ -120,6 +120,53 @@ fn nothing_but_a_correction_changes_a_stored_event() {
 }
 
 #[test]
+fn history_that_lacks_a_column_keeps_its_stored_values() {
+    let grid = Grid::new();
+    grid.node.run(&["map", "correct", "payments", "SET note = 'checked'", "--all"]).json();
+
+    grid.node.run(&["map", "load", "payments", &grid.file("again.csv", ROWS), "--history"]).json();
+    assert_eq!(grid.select("note"), vec![json!({ "note": "checked" }); 3]);
+}
+
+#[test]
+fn an_export_that_is_loaded_as_history_has_the_features_that_were_served() {
+    let grid = Grid::new();
+    let late = r#"{"card": "ann", "time": "2024-01-01T11:30:00Z", "amount": 5}"#;
+    grid.node.run(&["map", "put", "payments", "4", late]).json();
+    let export = grid.file("export.csv", "");
+    grid.node.run(&["map", "export", "payments", &export]).json();
+    let served = grid.select("spent");
+
+    grid.node.run(&["delete", "binding", "limit", "--yes"]).json();
+    grid.node.run(&["delete", "map", "payments", "--yes"]).json();
+    grid.node.run(&["apply", "-f", &grid.file("payments.toml", PAYMENTS)]).json();
+    grid.node.run(&["map", "load", "payments", &export, "--history"]).json();
+    assert_eq!(grid.select("spent"), served);
+    assert_eq!(served[2], json!({ "spent": 2010.0 }), "the payment at 12:00 has not seen the late one");
+}
+
+#[test]
+fn a_timestamp_that_a_decision_reads_is_not_taken_for_the_clock_of_a_retry() {
+    let grid = Grid::new();
+    let orders = r#"
+[map.orders]
+events = true
+key = { name = "id", type = "i64" }
+columns = [{ name = "due", type = "timestamp" }]
+scores = [{ name = "decision", type = "str" }]
+
+[binding.due]
+map = "orders"
+decision = { column = "decision", otherwise = "approve", fallback = "review", rules = [{ name = "far", when = "due > TIMESTAMP '2028-01-01T00:00:00Z'", then = "decline" }] }
+"#;
+    grid.node.run(&["apply", "-f", &grid.file("orders.toml", orders)]).json();
+
+    let put = |due: &str| grid.node.run(&["map", "put", "orders", "1", &json!({ "due": due }).to_string()]);
+    put("2027-01-01T00:00:00Z").json();
+    assert_eq!(put("2030-01-01T00:00:00Z").refusal(1)["class"], "conflict");
+}
+
+#[test]
 fn a_correction_needs_admin_and_is_audited() {
     let grid = Grid::new();
     let token = |ended: Ended| ended.json()["token"].as_str().unwrap().to_owned();

@@ -70,7 +70,7 @@ pub struct Mapping {
     computed_times: Vec<usize>,
     /// The glob pattern of a source of files, if they can be in directories, and so in hive partitions.
     nested_files: Option<String>,
-    /// Whether the windows may count rows that have expired.
+    /// Whether an event may have expired, so that a later record of its key would be a new one.
     pub events_outlive_rows: bool,
     /// Whether the source puts the rows of an event map.
     pub puts_events: bool,

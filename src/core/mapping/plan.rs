@@ -73,7 +73,7 @@ impl Mapping {
             labels: (0..written.len()).filter(|at| is_label(map, &written[*at].name)).collect(),
             delete_label: spec.delete_label.as_ref().and_then(|label| map.schema()?.column(label)),
             nested_files: spec.path.clone().filter(|pattern| pattern.contains('/') || pattern.contains("**")),
-            events_outlive_rows: map.rolling.is_some() && map.may_have_lost_rows(),
+            events_outlive_rows: map.is_event_map() && map.may_have_lost_rows(),
             puts_events: map.is_event_map() && spec.write == WriteMode::Put,
             deletes: DeleteEffect::of(spec, map),
             watch: watch.clone(),

@@ -145,7 +145,7 @@ impl<'a> Overwrite<'a> {
 
     /// Whether the rules read one of some columns, or the models of their binding and of the scores that they read do. It does not
     /// matter whether these scores have come since.
-    pub(super) fn decision_reads(&self, decider: &Decider, is_among: impl Fn(usize) -> bool) -> bool {
+    pub(crate) fn decision_reads(&self, decider: &Decider, is_among: impl Fn(usize) -> bool) -> bool {
         let mut models = self
             .map
             .bindings

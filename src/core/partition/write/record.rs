@@ -114,10 +114,11 @@ impl WritePath<'_> {
         match replacement.kind {
             ReplacementKind::Update => !view.map.is_event_map() || Mutant::UpdateInsertsEvent.is_on(),
             ReplacementKind::Refresh => false,
-            ReplacementKind::Upsert => match &view.rolling {
-                Some(plan) => newest_expired(&self.log, view, view.map.id) < plan.time_in(&replacement.row),
-                None => true,
-            },
+            ReplacementKind::Upsert => {
+                let Some(plan) = &view.rolling else { return true };
+                let Some(horizon) = newest_expired(&self.log, view, view.map.id) else { return true };
+                plan.time_in(&replacement.row).is_some_and(|time| time > horizon)
+            }
         }
     }
 

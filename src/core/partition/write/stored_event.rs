@@ -8,7 +8,8 @@
 //! | a label | taken |
 //! | a label such as `loss`, once a window with `on` has aggregated it | treated like that of a fixed column |
 //! | a column that was added to the map after the row was stored | taken, once |
-//! | the event time, in a client's put | ignored, because a retry may read its clock again |
+//! | the event time, in a client's put | ignored, because a retry may read its clock again; without `[rolling]`, only if no decision reads it |
+//! | null, in a row of history | ignored, because an older file may lack the column |
 //! | any other | taken by a correction, counted for a source, and otherwise a `conflict` |
 //!
 //! Features, lookups, scores and decisions stay in every case.
@@ -64,7 +65,10 @@ impl Differences {
                     differences.unstated.push(column);
                 }
             } else if stored.differs(&written, column) {
-                if is_client_put && !op.policy.corrects && map.time_column == Some(column) {
+                let is_event_time = map.time_column == Some(column);
+                let is_unstated =
+                    if op.policy.corrects { is_omitted } else { is_client_put && is_event_time };
+                if is_unstated {
                     differences.unstated.push(column);
                 } else {
                     differences.fixed.push(column);
@@ -117,6 +121,17 @@ pub(super) fn keep_fixed_columns(op: &Operation, write: &mut Write, log: &LogWri
     } else if let Some(column) = fixed.first() {
         return Err(fixed_column_error(name(*column)));
     } else {
+        // Without `[rolling]`, the only timestamp is taken for the event time. It may be a due date that an amendment has moved.
+        if map.rolling.is_none()
+            && let Some(time) = map.time_column.filter(|time| stored.differs(&written, *time))
+        {
+            let overwrite = op.overwrite(map, old, &write.value)?;
+            let changes = |column| overwrite.changes(column);
+            if map.deciders.iter().any(|decider| overwrite.decision_reads(decider, changes)) {
+                return Err(fixed_column_error(name(time)));
+            }
+        }
+
         for (column, on) in counted_labels {
             // A put needs no grant `read`, and an error would tell its writer that the label `on` is true.
             if !matches!(op.request.op, Op::Put { .. }) {

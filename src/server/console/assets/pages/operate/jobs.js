@@ -61,7 +61,7 @@ function task(job) {
 
 function progress({ map, state, done, total, refused, kept_for_decisions: kept, uncounted_rows: uncounted }) {
   if (done == null) return html`<span class="null">needs read:${map}</span>`;
-  return html`<${Meter} share=${state === "done" ? 1 : done / (total || 1)} />${count(done)} of ${count(total)}${refused > 0 && `, ${count(refused)} refused`}${kept > 0 && `, ${count(kept)} not rescored because they have a decision`}${uncounted > 0 && `, ${count(uncounted)} with a change that rolling features ignore`}`;
+  return html`<${Meter} share=${state === "done" ? 1 : done / (total || 1)} />${count(done)} of ${count(total)}${refused > 0 && `, ${count(refused)} refused`}${kept > 0 && `, ${count(kept)} not rescored because they have a decision`}${uncounted > 0 && `, ${count(uncounted)} with a correction that needs a rebuild`}`;
 }
 
 function actions({ job, map, state, backtest }) {
