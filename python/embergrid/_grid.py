@@ -304,7 +304,8 @@ class Grid:
                 A `bool` label gets the columns `LABEL_at`, the time of its latest change, and `LABEL_changes`, the
                 times of all changes once it has been taken back.
             timezone: The zone of times that have none, in all writes through the returned map.
-            force: Accepts a change after which a binding cannot be rolled back, which is otherwise a `ConflictError`.
+            force: Accepts a change after which a binding cannot be rolled back, and the conversion of a map with rows
+                between state and events. Either is otherwise a `ConflictError`.
             schema: Among others `computed`, a list of `{"name": .., "expr": ..}`; and `context`, with `windows` of
                 other entities, `lookups` in other maps, and the `deadline_ms` of their reads.
 
@@ -412,8 +413,8 @@ class Grid:
                 the path of a file, or of a directory of `*.toml` and `*.json` files, of which hidden ones are skipped.
             dry_run: Checks everything and reports the outcomes, but changes nothing.
             force: Accepts a change after which a binding cannot be rolled back, or another version fills a
-                vector column; and a source that reads records again although they may then count twice in rolling
-                features.
+                vector column; the conversion of a map with rows between state and events; and a source that reads
+                records again although they may then count twice in rolling features.
 
         Returns:
             The result for each resource, in the order of their dependencies.

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import json
-import warnings
 from dataclasses import fields
 from typing import Any
 
@@ -37,9 +36,6 @@ async def follow(session: Session, started: dict[str, Any], wait: bool) -> Job:
     except Error as error:
         # A caller who retries after an ordinary error would start the job again.
         raise JobError(job) from error
-    if job.uncounted_rows:
-        changed = f"job {job.id} has changed columns that windows have read, in {job.uncounted_rows:,} of its rows"
-        warnings.warn(f"{changed}: live windows do not count that, but a backfill or a rebuild does", stacklevel=2)
     if job.state != "done" or job.refused or (job.erasure and job.erasure.counts["later_rows"]):
         raise JobError(job)
     return job

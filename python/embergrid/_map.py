@@ -78,7 +78,7 @@ class Map:
 
         Raises:
             InvalidError: The map or the model does not take the row. Nothing is stored.
-            ConflictError: The condition is not met.
+            ConflictError: The condition is not met, or the row changes a fixed column of a stored event.
             DeadlineError: The score or the response did not arrive in time.
 
         Example::
@@ -114,7 +114,7 @@ class Map:
         skip_errors: bool | None = None,
         on_report: OnReport = None,
     ) -> Any:
-        """Stores and scores the rows of a frame. For duplicate keys the last row wins.
+        """Stores and scores the rows of a frame. For duplicate keys the last row wins, or in an event map the first.
 
         A map with rolling features gets them by event time, then key; each entity keeps that order through retries.
         Rows that it has already keep the features of their first write, and a warning counts them. Another counts
@@ -134,7 +134,8 @@ class Map:
             history: For a map with context. True stores the rows as `pending`, then waits for a `backfill`, which
                 replays them in order of time and scores them; it needs the grant `admin`, and `read` to return the
                 scores. False writes them live, where each row counts those before it. None writes live, but
-                refuses a frame that begins more than `lateness` ago.
+                refuses a frame that begins more than `lateness` ago. In any event map, True also corrects the
+                stored events that differ from their rows.
             label_delay: For true labels without a time: how long after the event they became known, such as `"7d"`.
                 A time that would be in the future becomes the start of the load, since the label is known by then.
             replay: With `history`, False leaves the rows `pending`: load all parts, oldest first, before the replay.
@@ -191,7 +192,7 @@ class Map:
 
         A label that turns true counts from now on, or from its time in the column `LABEL_at`. False or `None`
         takes it back in the same way. A repeat, or a time before the label's latest change, leaves the label as it
-        is. Changing a column that windows read gives a warning: they do not count the new value.
+        is. In an event map, a row that changes any other column fails with a conflict.
 
         Returns:
             The number of applied updates, and the keys that no row or several rows have. These also give a warning.

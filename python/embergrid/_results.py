@@ -132,7 +132,7 @@ class Job:
         kind: `score`, `backfill`, `update`, `backtest`, `rebuild`, `erasure` or `verification`.
         state: `running`, `paused`, `done`, `cancelled` or `failed`.
         total: The number of rows to process; an estimate until the job is done.
-        uncounted_rows: The number of rows in which an update has changed a column after a window read it.
+        uncounted_rows: The number of rows in which `map correct` has changed a column that windows have counted.
         reason: Why it has failed, has paused by itself, or makes no progress.
         refusal: The error of one of the `refused` rows.
         started_by: The user who has started it; None if the cluster had no users.

@@ -34,7 +34,7 @@ pub(super) struct Apply {
     #[arg(long)]
     dry_run: bool,
     /// Accept a change after which a binding cannot be rolled back or another model version fills a vector column,
-    /// and a source that reads records again although they may then count twice in rolling features.
+    /// the conversion of a map with rows between state and events, and a source that reads records again although they may then count twice in rolling features.
     #[arg(long)]
     force: bool,
 }

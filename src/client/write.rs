@@ -148,7 +148,7 @@ impl Map {
     /// [`put_if_absent`](Self::put_if_absent), [`replace`](Self::replace) or [`replace_if`](Self::replace_if).
     ///
     /// # Errors
-    /// `conflict` if the condition is not met.
+    /// `conflict` if the condition is not met, or the row changes a fixed column of a stored event.
     ///
     /// # Examples
     /// ```no_run

@@ -215,7 +215,7 @@ fn decision_changes(before: Option<&Binding>, after: &Binding) -> impl Iterator<
     let dropped = written.flat_map(DecisionSpec::columns);
     let dropped = dropped.filter(|column| after.spec.columns().all(|kept| kept != *column));
     rules.chain(dropped.map(|column| {
-        format!("it no longer decides into `{column}`: a stored row loses that value when it is amended")
+        format!("it no longer decides into `{column}`: a row of a state map loses that value when it is overwritten")
     }))
 }
 
@@ -223,7 +223,7 @@ fn decision_changes(before: Option<&Binding>, after: &Binding) -> impl Iterator<
 fn dropped_reasons(before: &Binding, after: &Binding) -> Option<String> {
     let column = &before.spec.reasons.as_ref()?.column;
     after.spec.columns().all(|kept| kept != column).then(|| {
-        format!("it no longer stores reasons in `{column}`: a stored row loses them when it is amended")
+        format!("it no longer stores reasons in `{column}`: a row of a state map loses them when it is overwritten")
     })
 }
 

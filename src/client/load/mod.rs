@@ -28,7 +28,7 @@ pub type Updated = RowOutcome<RowVersion>;
 type Packed = Result<(Key, LoadValue)>;
 
 impl Map {
-    /// Stores rows together; each has its own result, also one that does not fit the schema. Of equal keys the last wins. If rows
+    /// Stores rows together; each has its own result, also one that does not fit the schema. Of equal keys the last wins, or in an event map the first. If rows
     /// leave out a column, one more request asks which columns the models read now.
     ///
     /// In a map with rolling features or context windows they count by event time, then key, and each entity keeps that order through

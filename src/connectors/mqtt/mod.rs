@@ -1,7 +1,7 @@
 //! The MQTT source: version 5, at least once, in order for each topic.
 //!
 //! A source is one client with a fixed id and a persistent session. It subscribes with QoS 1, and acknowledges messages in order
-//! once their rows or dead letters are committed. After a failure the broker repeats the others; a repeat overwrites its row and
+//! once their rows or dead letters are committed. After a failure the broker repeats the others; a repeat finds its row and
 //! is no new event. So the key should come from the message, and the rows of a map with rolling features must outlive
 //! `session_expiry`. `@topic` is the topic of a message, `@headers` are its user properties, and `@time` is the time of its arrival.
 //! `@id` is new for each delivery, so with it a repeat counts twice.

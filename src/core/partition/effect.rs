@@ -246,7 +246,7 @@ pub struct Outcome {
 }
 
 impl Outcome {
-    /// The columns that the write has changed after a window read them, which has not counted their new values.
+    /// The columns that a correction has changed after a window counted them.
     pub fn uncounted(&self) -> &[String] {
         self.uncounted.as_deref().map_or(&[], Vec::as_slice)
     }

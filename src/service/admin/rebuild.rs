@@ -63,5 +63,5 @@ fn check_expiry(view: &MapView, reach_ms: u64) -> Result<()> {
     Err(Error::conflict(format!(
         "rows of `{}` may have expired that its windows count: its `{setting}` does not exceed the longest window plus the lateness",
         view.map.name
-    )).hint("`--force` rebuilds the windows without them"))
+    )).hint(format!("`embergrid job rebuild {} --force` rebuilds the windows without them", view.map.name)))
 }

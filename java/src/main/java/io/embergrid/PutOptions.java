@@ -66,7 +66,8 @@ public final class PutOptions {
      * Says what old rows are. In a map with context, {@link GridMap#putAll} refuses rows that are more than the map's lateness old
      * without this option, while {@link GridMap#put} writes them live.
      *
-     * @param history true stores the rows for the map's backfill job, which replays and scores them; false writes them live
+     * @param history true stores the rows for the map's backfill job, which replays and scores them, and corrects the stored
+     *     events that differ; false writes them live
      * @return the new options
      */
     public PutOptions history(boolean history) {
