@@ -31,6 +31,7 @@
 //! | | `partition` | PURE: one replica of one partition | base, api, expr, store, rolling, enrich, erasure, catalog, binding, drift, filter, query |
 //! | | `ingest` | PURE: a source's reader: the merge, batches, retries and dead letters | base, api, store, catalog, partition |
 //! | | `mapping` | PURE: from the fields of a source's record, or a change of a table's row, to a write | base, api, expr, catalog, partition |
+//! | | `reconciler` | PURE: relates the changes of a key within one transaction of a source's table | base, expr, catalog, partition, mapping |
 //! | | `comparison` | PURE: two revisions of a binding on the same rows: summaries, quality against labels | base, api, expr, store, catalog, binding, partition, filter |
 //! | | `job` | PURE: the stages of jobs, over a host that is given | base, api, expr, store, rolling, enrich, erasure, catalog, binding, filter, query, partition |
 //! | | `feed` | PURE: subscriptions over committed entries | base, api, expr, store, catalog, partition, filter |

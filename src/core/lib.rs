@@ -14,6 +14,7 @@ pub mod job;
 pub mod mapping;
 pub mod partition;
 pub mod query;
+pub mod reconciler;
 pub mod storage;
 pub mod store;
 pub mod worker;

@@ -6,7 +6,10 @@
 use std::sync::atomic::Ordering::Relaxed;
 
 use super::{Decoded, Field, Fields, Input, Mapping, Metadata, NoFields, Part, check_size, origin::Record};
-use crate::catalog::DeleteEffect;
+use crate::{
+    catalog::DeleteEffect,
+    partition::{ReplacementKind, SnapshotKind},
+};
 use embergrid_base::{
     mutant::Mutant,
     types::{Error, KeyKind, Result},
@@ -94,6 +97,22 @@ impl Mapping {
         match self.write(metadata, new)? {
             Some(written) => Ok(Some(written)),
             None => self.labels_of_dropped(metadata, new),
+        }
+    }
+
+    /// The writes for a row of a snapshot within a stream of changes, as Debezium sends it. The snapshot need not be the first, so
+    /// the map may have had the row before.
+    pub fn snapshot_row(&self, metadata: &Metadata<'_>, row: &dyn Fields) -> Writes {
+        match self.insert(metadata, row) {
+            Ok(None) => Writes::of_removal(Ok(self.superseded(metadata, row))),
+            Ok(Some(mut written)) => {
+                if self.puts_events && !written.is_filtered {
+                    written.op.mark_as(ReplacementKind::Upsert);
+                }
+                written.snapshot = Some(SnapshotKind::Live);
+                Writes::of_write(Ok(Some(written)))
+            }
+            write => Writes::of_write(write),
         }
     }
 

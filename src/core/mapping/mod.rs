@@ -174,7 +174,8 @@ impl Mapping {
         origin.into_iter().flat_map(|origin| self.inputs_of(origin))
     }
 
-    fn is_put(&self) -> bool {
+    /// Whether its source puts rows, and does not only set columns.
+    pub(crate) fn is_put(&self) -> bool {
         !matches!(self.target, Target::Update(..))
     }
 

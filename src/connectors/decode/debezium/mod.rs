@@ -24,10 +24,7 @@ use embergrid_base::{
     row::Scalar,
     types::{Error, Result},
 };
-use embergrid_core::{
-    catalog::DeleteEffect,
-    partition::{RecordOp, ReplacementKind, SnapshotKind},
-};
+use embergrid_core::{catalog::DeleteEffect, partition::RecordOp};
 
 /// The field by which a flattened record says that its row was deleted.
 pub(super) const DELETED: &str = "__deleted";
@@ -75,7 +72,7 @@ impl Debezium {
                     .hint("for MongoDB, add Debezium's transformation `ExtractNewDocumentState`"));
             }
             (Op::Insert, _, Some(new)) => change(Change::Insert(new)),
-            (Op::Read, _, Some(new)) => snapshot_row(mapping, metadata, new),
+            (Op::Read, _, Some(new)) => mapping.snapshot_row(metadata, new),
             (Op::Update, Some(old), Some(new)) if old.width() >= new.width() => {
                 change(Change::Update { old: Old::Row(old), new })
             }
@@ -101,21 +98,6 @@ impl Debezium {
             written.position = position;
         }
         Ok(writes)
-    }
-}
-
-/// The writes for a row of a snapshot. The snapshot need not be the first, so the map may have had the row before.
-fn snapshot_row(mapping: &Mapping, metadata: &Metadata<'_>, row: &Image<'_>) -> Writes {
-    match mapping.insert(metadata, row) {
-        Ok(None) => Writes::of_removal(Ok(mapping.superseded(metadata, row))),
-        Ok(Some(mut written)) => {
-            if mapping.puts_events && !written.is_filtered {
-                written.op.mark_as(ReplacementKind::Upsert);
-            }
-            written.snapshot = Some(SnapshotKind::Live);
-            Writes::of_write(Ok(Some(written)))
-        }
-        write => Writes::of_write(write),
     }
 }
 

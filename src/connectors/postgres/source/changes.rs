@@ -5,12 +5,11 @@ use pg_walstream::protocol::{LogicalReplicationMessage as Message, LogicalReplic
 
 use super::{
     overlap::Overlap,
-    position::{self, Step},
     reading::Reading,
-    reconciler::Reconciler,
     relations::{Relations, Role, Scope},
     replication::Event,
     row_change::RowChange,
+    spill::SpillBuffer,
 };
 use crate::{
     decode::too_long,
@@ -19,7 +18,10 @@ use crate::{
     source::{Context, Item},
 };
 use embergrid_base::types::{Offset, Result, Timestamp};
-use embergrid_core::catalog::DeleteEffect;
+use embergrid_core::{
+    catalog::DeleteEffect,
+    reconciler::{Reconciler, Step, position},
+};
 
 /// PostgreSQL counts microseconds from the year 2000.
 const EPOCH_MS: i64 = 946_684_800_000;
@@ -32,7 +34,7 @@ pub(super) struct Changes<'a> {
     transaction: Option<Transaction>,
     /// See [`Scope::limit`].
     limit: Option<Overlap>,
-    pub(super) reconciler: Reconciler,
+    pub(super) reconciler: Reconciler<Item, SpillBuffer>,
     /// The ids of the transactions that have begun and were not yet taken.
     pub(super) begun: Vec<u32>,
     /// The commit time of the latest transaction.
@@ -89,10 +91,11 @@ enum Tuples<'a> {
 impl<'a> Changes<'a> {
     /// Decodes the records after `start`.
     pub(super) fn new(reading: &'a Reading<'a>, start: Offset, scope: Scope) -> Self {
+        let buffer = SpillBuffer::new(Scratch::new(&reading.source.options));
         Changes {
             reading,
             parser: LogicalReplicationParser::with_protocol_version(1),
-            reconciler: Reconciler::new(reading, start, scope.shares_keys),
+            reconciler: Reconciler::new(&reading.mapping, start, scope.shares_keys, buffer),
             limit: scope.limit.clone(),
             relations: Relations::new(reading, scope),
             transaction: None,
@@ -143,7 +146,7 @@ impl<'a> Changes<'a> {
             Event::Data(data) => {
                 // Only changes count, since descriptions of tables differ from one connection to the next.
                 if matches!(data.first(), Some(b'I' | b'U' | b'D'))
-                    && self.reconciler.queue.versions.count(data.len())
+                    && self.reconciler.queue.count_change(data.len())
                 {
                     self.release_versions();
                 }

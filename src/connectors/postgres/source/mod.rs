@@ -3,17 +3,13 @@
 mod baseline;
 mod changes;
 mod check;
-mod deletes;
 mod faults;
 mod follow;
 mod members;
 mod overlap;
-mod position;
 mod probe;
 mod publication;
-mod queue;
 mod reading;
-mod reconciler;
 mod relations;
 mod replication;
 pub(super) mod retry;
@@ -26,7 +22,6 @@ mod snapshot;
 mod spill;
 mod splits;
 mod stream;
-mod versions;
 mod waits;
 
 use std::time::Duration;

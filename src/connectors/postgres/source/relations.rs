@@ -8,7 +8,6 @@ use super::{
     baseline::{Baseline, Policy},
     changes::Obstacle,
     check,
-    deletes::RowId,
     overlap::Overlap,
     reading::Reading,
     rows::{Layout, Row},
@@ -16,6 +15,7 @@ use super::{
 };
 use crate::{decode::Old, postgres::error::unexpected};
 use embergrid_base::types::Result;
+use embergrid_core::reconciler::RowId;
 
 /// The meaning of a table's changes.
 #[derive(Clone, Copy, PartialEq, Eq)]

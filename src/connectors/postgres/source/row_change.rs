@@ -1,19 +1,19 @@
 //! Maps the tuples of one change to records, without regard to the other changes of its transaction.
 
+use bytes::Bytes;
 use pg_walstream::protocol::TupleData;
 
 use super::{
-    deletes::RowId,
-    position::{self, Step},
     reading::Reading,
     relations::{Relation, Role},
     rows::Row,
 };
 use crate::{
     decode::{Change, Metadata, Old, Writes},
-    source::{Decoded, Item, context::Operation},
+    source::{Context, Decoded, Item, context::Operation},
 };
 use embergrid_base::types::{Error, Key, Offset, Result, Timestamp};
+use embergrid_core::reconciler::{Mapped, RowId, Step, TupleChange, position};
 
 /// An insert, an update or a delete in the stream.
 pub(super) struct RowChange<'a> {
@@ -28,13 +28,23 @@ pub(super) struct RowChange<'a> {
     pub(super) time: Option<Timestamp>,
 }
 
-impl RowChange<'_> {
-    pub(super) fn offset(&self, step: Step) -> Offset {
+impl TupleChange for RowChange<'_> {
+    type Tuple = TupleData;
+    type Item = Item;
+
+    fn number(&self) -> u64 {
+        self.number
+    }
+
+    fn is_applied(&self) -> bool {
+        self.role.is_applied()
+    }
+
+    fn offset(&self, step: Step) -> Offset {
         position::offset(self.commit_lsn, self.number, step)
     }
 
-    /// The write of an insert.
-    pub(super) fn insert(&self, new: &TupleData) -> Item {
+    fn insert(&self, new: &TupleData) -> Item {
         let row = self.relation.layout.tuple(new, None);
         let decoded = match &self.relation.renamed {
             Some(field) => Err(predates(field)),
@@ -43,8 +53,7 @@ impl RowChange<'_> {
         row.item(Operation::Insert, self.time, self.offset(Step::Write), decoded)
     }
 
-    /// The removal and the write of an update.
-    pub(super) fn update(&self, old: Option<&TupleData>, new: &TupleData) -> [Option<Item>; 2] {
+    fn update(&self, old: Option<&TupleData>, new: &TupleData) -> [Option<Item>; 2] {
         let (layout, id) = (&self.relation.layout, self.id());
         let (before, after) = (old.map(|old| layout.tuple(old, None)), layout.tuple(new, old));
         let old = before.as_ref().map_or(Old::Unknown, |old| self.relation.old(old));
@@ -56,38 +65,29 @@ impl RowChange<'_> {
         self.records(writes, before.as_ref().unwrap_or(&after), &after)
     }
 
-    /// The removal of a delete, or else the record that `where` has dropped.
-    pub(super) fn delete(&self, old: &TupleData) -> [Option<Item>; 2] {
+    fn delete(&self, old: &TupleData) -> [Option<Item>; 2] {
         let (row, id) = (self.relation.layout.tuple(old, None), self.id());
         let writes =
             self.reading.mapping.change(&self.metadata(&id), Change::Delete(self.relation.old(&row)));
         self.records(writes, &row, &row)
     }
 
-    /// The dead letter of an update.
-    pub(super) fn refusal(&self, old: Option<&TupleData>, new: &TupleData, error: Error) -> Item {
+    fn refusal(&self, old: Option<&TupleData>, new: &TupleData, error: Error) -> Item {
         let row = self.relation.layout.tuple(new, old);
         row.item(Operation::Update, self.time, self.offset(Step::Write), Err(error))
     }
 
-    /// The key that a record writes; for a dead letter, if that much of its row is valid.
-    pub(super) fn written_key(&self, item: &Item, new: &TupleData, old: Option<&TupleData>) -> Option<Key> {
-        match &item.decoded {
-            Ok(decoded) => decoded.as_ref().map(|decoded| decoded.key.clone()),
-            Err(_) => self.key(new, old),
-        }
-    }
-
-    /// The key of a tuple, whatever `where` says. `old` has the values that it leaves out.
-    pub(super) fn key(&self, tuple: &TupleData, old: Option<&TupleData>) -> Option<Key> {
+    fn key(&self, tuple: &TupleData, old: Option<&TupleData>) -> Option<Key> {
         let (row, id) = (self.relation.layout.tuple(tuple, old), self.id());
         self.reading.mapping.remove(&self.metadata(&id), &row).ok().map(|removal| removal.key)
     }
 
-    pub(super) fn row_id(&self, tuple: &TupleData, old: Option<&TupleData>) -> RowId {
+    fn row_id(&self, tuple: &TupleData, old: Option<&TupleData>) -> RowId {
         self.relation.row_id(self.table, tuple, old)
     }
+}
 
+impl RowChange<'_> {
     fn records(&self, writes: Writes, old: &Row<'_>, new: &Row<'_>) -> [Option<Item>; 2] {
         let item = |row: &Row<'_>, operation, step, decoded: Result<Option<Decoded>>| {
             row.item(operation, self.time, self.offset(step), decoded)
@@ -104,6 +104,24 @@ impl RowChange<'_> {
 
     fn metadata<'m>(&self, id: &'m Id<'m>) -> Metadata<'m> {
         Metadata { time: self.time, id: Some(id), ..Metadata::of(id.table) }
+    }
+}
+
+impl Mapped for Item {
+    fn without_original(offset: Offset, decoded: Decoded) -> Self {
+        Item { offset, decoded: Ok(Some(decoded)), payload: Bytes::new(), context: Context::None }
+    }
+
+    fn offset(&self) -> Offset {
+        self.offset
+    }
+
+    fn decoded(&self) -> &Result<Option<Decoded>> {
+        &self.decoded
+    }
+
+    fn set_decoded(&mut self, decoded: Option<Decoded>) {
+        self.decoded = Ok(decoded);
     }
 }
 

@@ -3,12 +3,12 @@
 use std::{fs::File, io, os::unix::fs::FileExt};
 
 use crate::files::Scratch;
+use embergrid_core::reconciler::Buffer;
 
 /// The bytes from which on records go to the file.
 const MEMORY_BYTES: usize = 2 << 20;
 
-/// An append-only buffer of records that can be overwritten in place. The first records stay in memory, and later ones go to a
-/// temporary file. An access must lie within one record.
+/// A buffer whose first records stay in memory, and whose later ones go to a temporary file.
 pub(super) struct SpillBuffer {
     scratch: Scratch,
     memory: Vec<u8>,
@@ -24,17 +24,21 @@ impl SpillBuffer {
         SpillBuffer { scratch, memory: Vec::new(), file: None, capacity: 0, end: 0 }
     }
 
-    /// Drops all records, and frees their memory and their file.
-    pub(super) fn clear(&mut self) {
+    fn file_of(&self, at: u64) -> Option<&File> {
+        self.file.as_ref().filter(|_| at >= self.memory.len() as u64)
+    }
+}
+
+impl Buffer for SpillBuffer {
+    fn reset(&mut self) {
         (self.memory, self.file, self.end) = (Vec::new(), None, 0);
     }
 
-    /// The position of the next record.
-    pub(super) fn end(&self) -> u64 {
+    fn end(&self) -> u64 {
         self.end
     }
 
-    pub(super) fn append(&mut self, record: &[u8]) -> io::Result<()> {
+    fn add(&mut self, record: &[u8]) -> io::Result<()> {
         if self.file.is_none() && self.memory.len() + record.len() > MEMORY_BYTES {
             (self.file, self.capacity) =
                 (Some(tempfile::tempfile_in(&self.scratch.0)?), self.scratch.capacity()?);
@@ -48,7 +52,7 @@ impl SpillBuffer {
         Ok(())
     }
 
-    pub(super) fn read(&self, at: u64, out: &mut [u8]) -> io::Result<()> {
+    fn read(&self, at: u64, out: &mut [u8]) -> io::Result<()> {
         match self.file_of(at) {
             Some(file) => file.read_exact_at(out, at)?,
             None => out.copy_from_slice(&self.memory[at as usize..][..out.len()]),
@@ -56,16 +60,12 @@ impl SpillBuffer {
         Ok(())
     }
 
-    pub(super) fn overwrite(&mut self, at: u64, bytes: &[u8]) -> io::Result<()> {
+    fn overwrite(&mut self, at: u64, bytes: &[u8]) -> io::Result<()> {
         match self.file_of(at) {
             Some(file) => file.write_all_at(bytes, at)?,
             None => self.memory[at as usize..][..bytes.len()].copy_from_slice(bytes),
         }
         Ok(())
-    }
-
-    fn file_of(&self, at: u64) -> Option<&File> {
-        self.file.as_ref().filter(|_| at >= self.memory.len() as u64)
     }
 }
 
@@ -79,15 +79,29 @@ mod tests {
     }
 
     #[test]
+    fn records_are_read_and_overwritten_in_memory_and_on_disk() {
+        let mut buffer = SpillBuffer::new(Scratch(std::env::temp_dir()));
+        buffer.add(&vec![1; MEMORY_BYTES]).unwrap();
+        buffer.add(&[1; 3]).unwrap();
+
+        for at in [0, MEMORY_BYTES as u64] {
+            let mut read = [0; 3];
+            buffer.overwrite(at + 1, &[2]).unwrap();
+            buffer.read(at, &mut read).unwrap();
+            assert_eq!(read, [1, 2, 1]);
+        }
+    }
+
+    #[test]
     fn a_failed_spill_is_transient() {
         let top = tempfile::tempdir().unwrap();
         let directory = top.path().join("scratch");
         let mut buffer = SpillBuffer::new(Scratch(directory.clone()));
-        buffer.append(&vec![0; MEMORY_BYTES]).unwrap();
-        assert!(is_retried(buffer.append(b"a").unwrap_err()), "the directory is missing");
+        buffer.add(&vec![0; MEMORY_BYTES]).unwrap();
+        assert!(is_retried(buffer.add(b"a").unwrap_err()), "the directory is missing");
         std::fs::create_dir(directory).unwrap();
-        buffer.append(b"a").unwrap();
+        buffer.add(b"a").unwrap();
         buffer.capacity = MEMORY_BYTES as u64;
-        assert!(is_retried(buffer.append(b"b").unwrap_err()), "the disk is full");
+        assert!(is_retried(buffer.add(b"b").unwrap_err()), "the disk is full");
     }
 }

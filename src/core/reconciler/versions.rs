@@ -2,9 +2,9 @@
 //!
 //! Each version takes the values of its row's last one, and stays a record. So no offset depends on what was held.
 
-use crate::source::{Decoded, Item};
+use super::Mapped;
+use crate::{mapping::Decoded, partition::RecordOp};
 use embergrid_base::types::{Key, Offset};
-use embergrid_core::partition::RecordOp;
 
 /// The most changes, and their bytes, for which a record waits.
 const MAX_CHANGES: usize = 1024;
@@ -59,7 +59,7 @@ impl Versions {
     }
 
     /// Makes the held records among `items` final.
-    pub(super) fn release(&mut self, items: &mut [Item]) {
+    pub(super) fn release(&mut self, items: &mut [impl Mapped]) {
         if self.held.iter().any(|version| version.transition != Transition::Enter) {
             self.held.sort_by(|one, other| one.key.cmp(&other.key));
             for row in self.held.chunk_by(is_same_row).filter(|row| row.len() > 1) {
@@ -78,7 +78,7 @@ fn is_same_row(earlier: &Version, later: &Version) -> bool {
 }
 
 /// Gives the versions of one row the values of the last whole one, or drops them if no commit shows the row within `where`.
-fn settle(row: &[Version], items: &mut [Item]) {
+fn settle(row: &[Version], items: &mut [impl Mapped]) {
     let is_hidden = matches!(
         row,
         [Version { transition: Transition::Enter, .. }, .., Version { transition: Transition::Filter, .. }]
@@ -86,14 +86,14 @@ fn settle(row: &[Version], items: &mut [Item]) {
     let mut last = None;
     // A record at the offset of a `Filter` is the removal from a former key.
     for version in row.iter().rev().filter(|version| version.transition != Transition::Filter) {
-        let Ok(at) = items.binary_search_by_key(&version.offset, |item| item.offset) else { continue };
-        let decoded = &mut items[at].decoded;
-        let own = decoded.as_ref().ok().and_then(Option::as_ref);
+        let Ok(at) = items.binary_search_by_key(&version.offset, Mapped::offset) else { continue };
+        let item = &mut items[at];
+        let own = item.effect();
         if is_hidden {
-            *decoded = Ok(None);
+            item.set_decoded(None);
         } else if let Some(last) = &last {
             if let Some(amended) = amended(own, version.transition, last) {
-                *decoded = Ok(Some(amended));
+                item.set_decoded(Some(amended));
             }
         } else {
             last = own
@@ -121,9 +121,31 @@ fn amended(own: Option<&Decoded>, transition: Transition, last: &Decoded) -> Opt
 #[cfg(test)]
 mod tests {
     use super::{Transition::*, *};
-    use crate::source::Context;
-    use embergrid_base::types::Error;
-    use embergrid_core::partition::ReplacementKind;
+    use crate::partition::ReplacementKind;
+    use embergrid_base::types::{Error, Result};
+
+    struct Item {
+        offset: Offset,
+        decoded: Result<Option<Decoded>>,
+    }
+
+    impl Mapped for Item {
+        fn without_original(offset: Offset, decoded: Decoded) -> Self {
+            Item { offset, decoded: Ok(Some(decoded)) }
+        }
+
+        fn offset(&self) -> Offset {
+            self.offset
+        }
+
+        fn decoded(&self) -> &Result<Option<Decoded>> {
+            &self.decoded
+        }
+
+        fn set_decoded(&mut self, decoded: Option<Decoded>) {
+            self.decoded = Ok(decoded);
+        }
+    }
 
     /// The records for changes of keys to rows: `+` marks a put, `-` a dropped record, and the row `!` is invalid.
     fn released(changes: &[(i64, Transition, &'static str)]) -> String {
@@ -138,7 +160,7 @@ mod tests {
             }
             let decoded = Decoded::new(key, op);
             let decoded = if row == "!" { Err(Error::invalid("bad")) } else { Ok(Some(decoded)) };
-            items.push(Item { offset, decoded, payload: row.into(), context: Context::None });
+            items.push(Item { offset, decoded });
         }
         versions.release(&mut items);
         let shown = items.into_iter().map(|item| match item.decoded {
@@ -168,7 +190,7 @@ mod tests {
         for (changes, bytes) in [(MAX_CHANGES, 1), (1, MAX_BYTES)] {
             versions.hold(Key::from(1_i64), Offset::new(7), Enter);
             assert!((0..changes).all(|_| !versions.count(bytes)) && versions.count(1));
-            versions.release(&mut []);
+            versions.release(&mut Vec::<Item>::new());
             assert_eq!(versions.first(), None);
         }
     }

@@ -1,6 +1,6 @@
 //! The deletes of a transaction, held back until its commit: an insert of the same key turns one into an update.
 //!
-//! The keys form a hash trie in a [`SpillBuffer`]. It is never rehashed, its upper levels are the part in memory, and its entries
+//! The keys form a hash trie in a [`Buffer`]. It is never rehashed, its upper levels are the part in memory, and its entries
 //! lie in the order of their changes.
 
 use std::{io, num::NonZeroU64};
@@ -8,8 +8,7 @@ use std::{io, num::NonZeroU64};
 use bytes::{Buf, BufMut};
 use xxhash_rust::xxh3::xxh3_64;
 
-use super::spill::SpillBuffer;
-use crate::files::Scratch;
+use super::Buffer;
 use embergrid_base::types::Key;
 
 const FANOUT: usize = 4;
@@ -20,7 +19,7 @@ const REMOVAL_AT: usize = ROW_AT + 16;
 const HEADER_BYTES: usize = ROW_AT + 29;
 
 /// A hash that tells apart the table's rows that have one key of the map, as while a row is copied and then deleted.
-pub(super) type RowId = NonZeroU64;
+pub type RowId = NonZeroU64;
 
 /// The changes behind the delete of a key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -44,8 +43,8 @@ impl Removal {
 }
 
 /// The keys that one transaction has deleted.
-pub(super) struct Deletes {
-    entries: SpillBuffer,
+pub(super) struct Deletes<B> {
+    entries: B,
     /// The position of the first entry that [`Deletes::pop`] has not passed.
     popped: u64,
 }
@@ -73,13 +72,13 @@ enum Lookup {
     },
 }
 
-impl Deletes {
-    pub(super) fn new(scratch: Scratch) -> Self {
-        Deletes { entries: SpillBuffer::new(scratch), popped: 0 }
+impl<B: Buffer> Deletes<B> {
+    pub(super) fn new(entries: B) -> Self {
+        Deletes { entries, popped: 0 }
     }
 
     pub(super) fn clear(&mut self) {
-        self.entries.clear();
+        self.entries.reset();
         self.popped = 0;
     }
 
@@ -156,7 +155,7 @@ impl Deletes {
         entry.put_u64(xxh3_64(key));
         entry.put_u32(key.len() as u32);
         entry.put_slice(key);
-        self.entries.append(&entry)?;
+        self.entries.add(&entry)?;
         link.map_or(Ok(()), |link| self.entries.overwrite(link, &at.to_be_bytes()))
     }
 
@@ -195,20 +194,20 @@ impl Deletes {
 mod tests {
     use super::*;
 
-    fn empty() -> Deletes {
-        Deletes::new(Scratch(std::env::temp_dir()))
+    fn empty() -> Deletes<Vec<u8>> {
+        Deletes::new(Vec::new())
     }
 
     fn cause(change: u64) -> Cause {
         Cause { change, removal: Removal::ALL[change as usize % 2] }
     }
 
-    fn drain(mut deletes: Deletes) -> Vec<(Cause, Key)> {
+    fn drain(mut deletes: Deletes<Vec<u8>>) -> Vec<(Cause, Key)> {
         std::iter::from_fn(|| (!deletes.is_drained()).then(|| deletes.pop().unwrap())).flatten().collect()
     }
 
     #[test]
-    fn deletes_that_are_not_cancelled_come_in_order_from_memory_and_disk() {
+    fn deletes_that_are_not_cancelled_come_in_order() {
         let (mut deletes, numbers) = (empty(), 0..50_000_i64);
         for number in numbers.clone() {
             deletes.vacate(&Key::from(number), RowId::MIN, Some(cause(number as u64))).unwrap();

@@ -1,38 +1,54 @@
-//! Turns the row changes of one transaction into records, by relating the changes of each key to each other.
+//! PURE: turns the row changes of one transaction into records, by relating the changes of each key to each other.
 //!
 //! Deletes wait for the commit, and a later write of the same key cancels one. So a block list that a transaction empties and fills
 //! again is never empty in the map. The versions of a row wait too, so that models see only committed values.
 //!
-//! The reconciler's only I/O is the spilling of [`Deletes`].
+//! The source of PostgreSQL and the simulator both run it. Its only I/O goes through the [`Buffer`] that they give it.
+//!
+//! | module | subject |
+//! |---|---|
+//! | `change` | a change and its records, as the caller shows them |
+//! | `position` | the offsets of those records |
+//! | `versions` | the versions of a row that wait for the commit |
+//! | `deletes`, `buffer` | the deletes that wait for it |
+//! | `queue` | the records that result |
+
+mod buffer;
+mod change;
+mod deletes;
+pub mod position;
+mod queue;
+mod versions;
 
 use std::io;
 
-use bytes::Bytes;
-use pg_walstream::protocol::TupleData;
-
-use super::{
-    deletes::{Cause, Deletes, Removal, RowId},
-    position::{self, Step},
+pub use self::{
+    buffer::Buffer,
+    change::{Mapped, TupleChange},
+    deletes::RowId,
+    position::Step,
     queue::Queue,
-    reading::Reading,
-    row_change::RowChange,
+};
+use self::{
+    deletes::{Cause, Deletes, Removal},
     versions::Transition,
 };
 use crate::{
-    decode::Part,
-    files::Scratch,
-    source::{Context, Decoded, Item},
+    catalog::DeleteEffect,
+    expr::Part,
+    mapping::{Decoded, Mapping},
+    partition::RecordOp,
 };
 use embergrid_base::types::{Error, Offset};
-use embergrid_core::{catalog::DeleteEffect, partition::RecordOp};
 
 /// The most deletes that are released at once.
 const RELEASED_DELETES: usize = 1024;
 
 /// The state of the keys that the present transaction has changed.
-pub(super) struct Reconciler {
-    pub(super) queue: Queue,
-    deletes: Deletes,
+pub struct Reconciler<I, B> {
+    /// The records of the changes so far.
+    pub queue: Queue<I>,
+    deletes: Deletes<B>,
     /// Whether an update supersedes the earlier versions of its row. With `@id`, each change stands for itself.
     holds_updates: bool,
     /// Whether inserts wait for such updates too, because the first write of an event fixes its values.
@@ -41,50 +57,53 @@ pub(super) struct Reconciler {
     shares_keys: bool,
 }
 
-impl Reconciler {
-    /// Queues the records after `start`.
-    pub(super) fn new(reading: &Reading<'_>, start: Offset, shares_keys: bool) -> Self {
-        let holds_updates = reading.owns_rows() && reading.mapping.reader_of(Part::Id).is_none();
+impl<I: Mapped, B: Buffer> Reconciler<I, B> {
+    /// Queues the records after `start`. `shares_keys` says whether several rows of the table may have one key in the map.
+    pub fn new(mapping: &Mapping, start: Offset, shares_keys: bool, buffer: B) -> Self {
+        let holds_updates = mapping.is_put() && mapping.reader_of(Part::Id).is_none();
         Reconciler {
             queue: Queue::new(start),
-            deletes: Deletes::new(Scratch::new(&reading.source.options)),
+            deletes: Deletes::new(buffer),
             holds_updates,
-            holds_inserts: holds_updates && reading.mapping.puts_events,
-            shares_keys: shares_keys && reading.mapping.deletes != DeleteEffect::Ignored,
+            holds_inserts: holds_updates && mapping.puts_events,
+            shares_keys: shares_keys && mapping.deletes != DeleteEffect::Ignored,
         }
     }
 
-    pub(super) fn insert(&mut self, change: &RowChange<'_>, new: &TupleData) -> io::Result<()> {
+    /// Takes an insert. Like all methods, it fails only if the buffer does.
+    pub fn insert<C: TupleChange<Item = I>>(&mut self, change: &C, new: &C::Tuple) -> io::Result<()> {
         let item = change.insert(new);
         let needs_key = !self.deletes.is_drained() || self.holds_inserts || self.shares_keys;
         if needs_key && let Some(key) = change.written_key(&item, new, None) {
             // An insert that a snapshot applies cancels a delete too, which would remove the snapshot's row.
-            let number = self.shares_keys.then_some(change.number);
+            let number = self.shares_keys.then_some(change.number());
             self.deletes.cancel(&key, change.row_id(new, None), number)?;
             if self.holds_inserts && !is_dropped(&item) {
-                self.queue.versions.hold(key, item.offset, Transition::Enter);
+                self.queue.versions.hold(key, item.offset(), Transition::Enter);
             }
         }
         self.emit(change, [None, Some(item)]);
         Ok(())
     }
 
-    pub(super) fn update(
+    /// Takes an update. `old` is absent if the table discloses only changed keys, and the key is the same.
+    pub fn update<C: TupleChange<Item = I>>(
         &mut self,
-        change: &RowChange<'_>,
-        old: Option<&TupleData>,
-        new: &TupleData,
+        change: &C,
+        old: Option<&C::Tuple>,
+        new: &C::Tuple,
     ) -> io::Result<()> {
         let [removal, mut write] = change.update(old, new);
-        if self.returns_incomplete(
-            removal.as_ref().and_then(Item::write),
-            write.as_ref().and_then(Item::write),
-        )? {
+        if self
+            .returns_incomplete(removal.as_ref().and_then(I::effect), write.as_ref().and_then(I::effect))?
+        {
             write = Some(change.refusal(old, new, incomplete_return()));
         }
         let transition = match &write {
             Some(item) if is_dropped(item) => Transition::Filter,
-            Some(Item { decoded: Ok(Some(Decoded { op: RecordOp::Put(_), .. })), .. }) => Transition::Enter,
+            Some(item) if matches!(item.effect(), Some(Decoded { op: RecordOp::Put(_), .. })) => {
+                Transition::Enter
+            }
             _ if removal.is_some() => Transition::Arrive,
             _ => Transition::Update,
         };
@@ -93,28 +112,30 @@ impl Reconciler {
         let waits_for_commit = write.is_none();
         let old_row = change.row_id(old.unwrap_or(new), None);
         let removal =
-            self.vacate(change, old_row, removal.filter(|_| change.role.is_applied()), waits_for_commit)?;
+            self.vacate(change, old_row, removal.filter(|_| change.is_applied()), waits_for_commit)?;
 
         if let Some(item) = &write {
             if let Some(key) = change.written_key(item, new, old) {
-                let number = (self.shares_keys && transition == Transition::Arrive).then_some(change.number);
+                let number =
+                    (self.shares_keys && transition == Transition::Arrive).then_some(change.number());
                 self.deletes.cancel(&key, change.row_id(new, old), number)?;
                 if self.holds_updates {
-                    self.queue.versions.hold(key, item.offset, transition);
+                    self.queue.versions.hold(key, item.offset(), transition);
                 }
             } else if self.holds_inserts
                 && transition == Transition::Filter
                 && let Some(key) = change.key(new, old)
             {
                 // The update has no record. Still, a row that its own transaction takes out of `where` again is no event.
-                self.queue.versions.hold(key, item.offset, transition);
+                self.queue.versions.hold(key, item.offset(), transition);
             }
         }
         self.emit(change, [removal, write]);
         Ok(())
     }
 
-    pub(super) fn delete(&mut self, change: &RowChange<'_>, old: &TupleData) -> io::Result<()> {
+    /// Takes a delete.
+    pub fn delete<C: TupleChange<Item = I>>(&mut self, change: &C, old: &C::Tuple) -> io::Result<()> {
         let [removal, dropped] = change.delete(old);
         let removal = self.vacate(change, change.row_id(old, None), removal, true)?;
         self.emit(change, [removal, dropped]);
@@ -122,7 +143,7 @@ impl Reconciler {
     }
 
     /// Turns the next deletes of a committed transaction into records. Returns whether none is left.
-    pub(super) fn release_deletes(&mut self, commit_lsn: u64) -> io::Result<bool> {
+    pub fn release_deletes(&mut self, commit_lsn: u64) -> io::Result<bool> {
         for _ in 0..RELEASED_DELETES {
             if self.deletes.is_drained() {
                 self.deletes.clear();
@@ -131,12 +152,7 @@ impl Reconciler {
             let Some((Cause { change, removal }, key)) = self.deletes.pop()? else { continue };
             let removal =
                 Decoded { is_filtered: removal == Removal::Filter, ..Decoded::new(key, RecordOp::Remove) };
-            self.queue.push(Item {
-                offset: position::held_offset(commit_lsn, change),
-                decoded: Ok(Some(removal)),
-                payload: Bytes::new(),
-                context: Context::None,
-            });
+            self.queue.push(I::without_original(position::held_offset(commit_lsn, change), removal));
         }
         Ok(false)
     }
@@ -151,16 +167,16 @@ impl Reconciler {
     /// Takes a row from its key. Returns the removal, unless that waits for the commit, or another row has the key by now.
     fn vacate(
         &mut self,
-        change: &RowChange<'_>,
+        change: &impl TupleChange,
         row: RowId,
-        removal: Option<Item>,
+        removal: Option<I>,
         waits_for_commit: bool,
-    ) -> io::Result<Option<Item>> {
-        let Some(Decoded { key, is_filtered, .. }) = removal.as_ref().and_then(Item::write) else {
+    ) -> io::Result<Option<I>> {
+        let Some(Decoded { key, is_filtered, .. }) = removal.as_ref().and_then(I::effect) else {
             return Ok(removal);
         };
         let cause = Cause {
-            change: change.number,
+            change: change.number(),
             removal: if *is_filtered { Removal::Filter } else { Removal::Delete },
         };
         let had_key = self.deletes.vacate(key, row, waits_for_commit.then_some(cause))?;
@@ -171,16 +187,16 @@ impl Reconciler {
     }
 
     /// Queues the records of a change, unless it is left to a snapshot.
-    fn emit(&mut self, change: &RowChange<'_>, items: [Option<Item>; 2]) {
-        if change.role.is_applied() {
+    fn emit(&mut self, change: &impl TupleChange, items: [Option<I>; 2]) {
+        if change.is_applied() {
             items.into_iter().flatten().for_each(|item| self.queue.push(item));
         }
     }
 }
 
 /// Whether `where` has dropped the new row of a change. Its record may still bring the labels of an event.
-fn is_dropped(item: &Item) -> bool {
-    matches!(item.decoded, Ok(None | Some(Decoded { is_filtered: true, .. })))
+fn is_dropped(item: &impl Mapped) -> bool {
+    matches!(item.decoded(), Ok(None | Some(Decoded { is_filtered: true, .. })))
 }
 
 fn incomplete_return() -> Error {

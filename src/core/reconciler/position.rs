@@ -7,7 +7,7 @@ use embergrid_base::types::Offset;
 
 /// The steps of one change, each with an index of its own.
 #[derive(Clone, Copy)]
-pub(super) enum Step {
+pub enum Step {
     /// The removal of the old row.
     Remove = 1,
     /// The write of the new row.
@@ -19,7 +19,7 @@ const STEPS: u64 = Step::Write as u64;
 const CHANGES: u64 = 1 << 48;
 
 /// The offset of a step of the change with this number, counted from 0.
-pub(super) fn offset(commit_lsn: u64, change: u64, step: Step) -> Offset {
+pub fn offset(commit_lsn: u64, change: u64, step: Step) -> Offset {
     Offset { major: commit_lsn, minor: change * STEPS + step as u64 }
 }
 
