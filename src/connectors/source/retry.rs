@@ -22,7 +22,7 @@ use embergrid_base::types::{Class, Error, Key, Result, RowVersion, SplitId, code
 use embergrid_core::{
     catalog::{Command, DeleteEffect, NewJob, RunState},
     ingest::{DeadLetter, Place, Retry, Ruling, holds},
-    partition::{BatchReply, RecordOp, SnapshotKind, SourceBatch, SourceRecord, is_refusal, redact_error},
+    partition::{BatchReply, RecordOp, SnapshotKind, SourceBatch, is_refusal, redact_error},
     store::Record,
 };
 use embergrid_node::runtime::{Grid, RetryBudget};
@@ -240,20 +240,9 @@ impl<'a> SourceRetry<'a> {
             .unwrap_or_default())
     }
 
-    async fn write(
-        &self,
-        place: Place,
-        Decoded { key, op, absent, is_filtered, position, snapshot, .. }: Decoded,
-        expected: Option<RowVersion>,
-    ) -> Result<Outcome> {
-        let partition = self.grid.partition_of(&key);
-        let record = SourceRecord {
-            absent,
-            is_filtered,
-            position,
-            snapshot,
-            ..SourceRecord::new(SplitId(place.split), place.offset, key, op)
-        };
+    async fn write(&self, place: Place, decoded: Decoded, expected: Option<RowVersion>) -> Result<Outcome> {
+        let partition = self.grid.partition_of(&decoded.key);
+        let record = decoded.into_record(SplitId(place.split), place.offset);
         // The source may have failed or opened splits since the call began.
         let (known, catalog) = (&self.source.entry, self.grid.catalog());
         let latest = catalog

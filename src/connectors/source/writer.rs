@@ -14,7 +14,7 @@ use embergrid_base::types::{Offset, Result, SplitId};
 use embergrid_core::{
     ingest::{DeadLetter, RecordEvent},
     mapping::{Decoded, Writes},
-    partition::{RecordOp, SourceRecord},
+    partition::RecordOp,
 };
 
 /// The most records that are queued under one lock.
@@ -145,19 +145,14 @@ impl Driver {
         let Item { offset, decoded, payload, context } = item;
         let original = Original { record: payload, context };
         match decoded {
-            Ok(Some(Decoded { key, op, absent, has_time_in_1970, is_filtered, position, snapshot })) => {
-                observed.has_time_in_1970 |= has_time_in_1970;
-                observed.has_row |= !is_filtered && !matches!(op, RecordOp::Remove | RecordOp::Keep);
-                if let Some(entity) = key.affinity().filter(|_| self.samples_entities) {
+            Ok(Some(decoded)) => {
+                let is_filtered = decoded.is_filtered;
+                observed.has_time_in_1970 |= decoded.has_time_in_1970;
+                observed.has_row |= !is_filtered && !matches!(decoded.op, RecordOp::Remove | RecordOp::Keep);
+                if let Some(entity) = decoded.key.affinity().filter(|_| self.samples_entities) {
                     observed.sample_entity(xxh3_64(entity), split);
                 }
-                let record = SourceRecord {
-                    absent,
-                    is_filtered,
-                    position,
-                    snapshot,
-                    ..SourceRecord::new(split, offset, key, op)
-                };
+                let record = decoded.into_record(split, offset);
                 let (partition, event) =
                     (self.grid.partition_of(&record.key), RecordEvent::of(&self.map, &record));
                 let is_new = state.reader.push(partition, record, event, original);

@@ -2,10 +2,10 @@
 
 use embergrid_base::{
     row::SortKey,
-    types::{Error, Key, Result},
+    types::{Error, Key, Offset, Result, SplitId},
 };
 
-use crate::partition::{MapView, RecordOp, SnapshotKind};
+use crate::partition::{MapView, RecordOp, SnapshotKind, SourceRecord};
 
 /// The row that a record is about, and its effect on it.
 #[derive(Clone, Debug)]
@@ -14,15 +14,15 @@ pub struct Decoded {
     pub key: Key,
     /// What happens to the row.
     pub op: RecordOp,
-    /// See [`SourceRecord::absent`](crate::partition::SourceRecord::absent).
+    /// See [`SourceRecord::absent`].
     pub absent: Vec<u16>,
     /// Whether one of its times suggests that its expression has the wrong unit.
     pub has_time_in_1970: bool,
-    /// See [`SourceRecord::is_filtered`](crate::partition::SourceRecord::is_filtered).
+    /// See [`SourceRecord::is_filtered`].
     pub is_filtered: bool,
-    /// See [`SourceRecord::position`](crate::partition::SourceRecord::position).
+    /// See [`SourceRecord::position`].
     pub position: Option<u64>,
-    /// See [`SourceRecord::snapshot`](crate::partition::SourceRecord::snapshot).
+    /// See [`SourceRecord::snapshot`].
     pub snapshot: Option<SnapshotKind>,
 }
 
@@ -39,6 +39,13 @@ impl Decoded {
             position: None,
             snapshot: None,
         }
+    }
+
+    /// The record for its partition, at this place in its source.
+    #[inline]
+    pub fn into_record(self, split: SplitId, offset: Offset) -> SourceRecord {
+        let Decoded { key, op, absent, is_filtered, position, snapshot, has_time_in_1970: _ } = self;
+        SourceRecord { absent, is_filtered, position, snapshot, ..SourceRecord::new(split, offset, key, op) }
     }
 
     /// The place of the written row in the order of `map load`; none unless the map has rolling features.
