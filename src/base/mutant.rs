@@ -420,6 +420,8 @@ mutants! {
     UpdateInsertsEvent,
     /// Rule 97: a change that is delivered again sets the labels back.
     IgnoresLabelPosition,
+    /// Rule 97: an event gets values that its own transaction has overwritten.
+    SendsUncommittedVersions,
     /// Rule 98: a sweep removes rows without a mark too.
     SweepsUnmarkedRows,
     /// Rule 98: the row of a refused record keeps its old mark.

@@ -26,6 +26,8 @@ pub(crate) struct Arguments {
     processors: bool,
     /// A source writes a scored map, and two sinks follow it.
     connectors: bool,
+    /// The source reads a table whose rows keep changing.
+    origin: bool,
     /// Writes have idempotency keys.
     keyed: bool,
     /// Nodes keep their rows on disks.
@@ -102,6 +104,7 @@ impl Arguments {
                 "--rollouts" => read.rollouts = true,
                 "--processors" => read.processors = true,
                 "--connectors" => read.connectors = true,
+                "--origin" => read.origin = true,
                 "--keyed" => read.keyed = true,
                 "--durable" => read.durable = true,
                 "--all-modes" => read.all_modes = true,
@@ -127,15 +130,21 @@ impl Arguments {
 
     /// What a seed of the cluster is to show.
     pub(crate) fn plan(&self) -> Plan {
-        let workloads = [self.rolling, self.context, self.erasures, self.connectors]
+        let workloads = [self.rolling, self.context, self.erasures, self.connectors, self.origin]
             .into_iter()
             .filter(|is_on| *is_on)
             .count();
         assert!(
             workloads <= 1,
-            "--rolling, --context, --erasures and --connectors are four workloads: choose one"
+            "--rolling, --context, --erasures, --connectors and --origin are workloads: choose one"
         );
-        let plan = if self.short { Plan::short() } else { Plan::full() };
+        let plan = if self.short {
+            Plan::short()
+        } else if self.origin {
+            Plan::of_origin()
+        } else {
+            Plan::full()
+        };
         let storm_us = self.storm_ms.map_or(plan.storm_us, |ms| ms * 1_000);
         Plan {
             storm_us,
@@ -145,7 +154,8 @@ impl Arguments {
             erasures: self.erasures,
             rollouts: self.rollouts,
             processors: self.processors,
-            connectors: self.connectors,
+            connectors: self.connectors || self.origin,
+            origin: self.origin,
             keyed: self.keyed,
             durable: self.durable,
             only: self.only.clone(),

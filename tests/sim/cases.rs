@@ -44,7 +44,7 @@ type Verdict = Result<(), String>;
 type Case = fn(Extent) -> Verdict;
 
 /// The cases of every run, by name.
-const ALWAYS: [(&str, Case); 21] = [
+const ALWAYS: [(&str, Case); 22] = [
     ("the_search_for_an_order_refuses_what_cannot_be", |_| the_search_for_an_order_refuses_what_cannot_be()),
     ("the_search_for_an_order_finds_one_where_one_is", |_| the_search_for_an_order_finds_one_where_one_is()),
     ("the_promises_hold", the_promises_hold),
@@ -61,6 +61,7 @@ const ALWAYS: [(&str, Case); 21] = [
     ("erased_addresses_are_nowhere", erased_addresses_are_nowhere),
     ("context_counts_each_event_once", context_counts_each_event_once),
     ("connectors_move_each_record_once", connectors_move_each_record_once),
+    ("events_outlast_the_changes_of_their_origin", events_outlast_the_changes_of_their_origin),
     ("rows_survive_on_disks", rows_survive_on_disks),
     ("a_crash_after_a_replacement_is_survived", a_crash_after_a_replacement_is_survived),
     ("moves_refuse_no_write", moves_refuse_no_write),
@@ -224,6 +225,10 @@ fn connectors_move_each_record_once(extent: Extent) -> Verdict {
     let plan = Plan { connectors: true, ..Plan::short() };
     pass_and_reach(extent, SEEDS / 10, &plan, &common)?;
     pass_and_reach(extent, SEEDS / 10, &Plan { durable: true, ..plan }, &["reread_after_recovery"])
+}
+
+fn events_outlast_the_changes_of_their_origin(extent: Extent) -> Verdict {
+    pass_and_reach(extent, SEEDS / 5, &Plan::of_origin(), &floors::ORIGIN.map(|(name, _)| name))
 }
 
 fn rows_survive_on_disks(extent: Extent) -> Verdict {

@@ -133,6 +133,20 @@ const CONNECTORS: [(&str, u64); 21] = [
     ("reread_after_recovery", 400),
 ];
 
+/// The same with an origin that keeps changing.
+pub(crate) const ORIGIN: [(&str, u64); 10] = [
+    ("promotions", 250),
+    ("handed_over", 400),
+    ("orders", 12_000),
+    ("resyncs", 60),
+    ("resynced_orders", 400),
+    ("redeliveries", 300),
+    ("expired", 3_000),
+    ("equal_copies", 80_000),
+    ("equal_context_copies", 15_000),
+    ("missing_copies", 25_000),
+];
+
 /// The same where nodes have disks. The last three need a loss, which is not risked with `--rolling`.
 pub(crate) const DURABLE: [(&str, u64); 13] = [
     ("purged_disks", 100),
@@ -186,6 +200,7 @@ pub(crate) fn reached(plan: &Plan, seen: &Seen, seeds: u64) -> Vec<Floor> {
     let floor = |(name, least)| Floor { name, least, reached: count(name) * 100 / seeds };
     let table = match (plan.durable, plan.rolling) {
         _ if plan.rollouts => &ROLLOUTS[..],
+        _ if plan.origin => &ORIGIN[..],
         _ if plan.erasures => &ERASURES[..],
         _ if plan.processors => &PROCESSORS[..],
         (true, _) if plan.connectors => &CONNECTORS[1..],

@@ -19,6 +19,7 @@
 //! - `--erasures` has an operator who erases the cards and devices of the clients, and recomputes windows meanwhile;
 //! - `--context` has clients that write events and labels to a map with windows of other entities and a lookup;
 //! - `--connectors` has a source that writes a scored map, and two sinks that follow it;
+//! - `--origin` has that source read a table whose rows keep changing, into a map of events whose features get copies;
 //! - `--durable` gives the nodes disks that lose, tear, flip, fill up and fail, and has all of them down at once;
 //! - `--short` is for seeds as the cases run them, `--tell` tells on stderr what happens.
 //!
@@ -48,6 +49,7 @@ mod linear;
 mod modes;
 #[cfg(feature = "mutants")]
 mod mutants;
+mod orders;
 mod payments;
 mod processors;
 mod purchases;

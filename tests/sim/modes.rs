@@ -5,7 +5,7 @@ use super::cluster::Plan;
 use super::seeds::{self, storms};
 
 /// The flags of each mode, and its weight in a run over all modes.
-const MODES: [(&str, u64); 20] = [
+const MODES: [(&str, u64); 22] = [
     ("", 10),
     ("--rolling", 5),
     ("--durable", 30),
@@ -26,6 +26,8 @@ const MODES: [(&str, u64); 20] = [
     ("--processors --rollouts", 3),
     ("--keyed", 6),
     ("--keyed --durable", 4),
+    ("--origin", 15),
+    ("--origin --durable", 5),
 ];
 
 /// The seeds of each mode whose traces are printed. The seed modulo 8 selects the faults of disks.

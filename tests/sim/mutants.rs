@@ -22,6 +22,20 @@ const A_DAY: usize = 5;
 /// The seed that has last caught each mutant, by name. An outdated one costs time, and nothing else.
 const RECORD: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/sim/mutant_seeds.json");
 
+/// The faults that the three rules of `--origin` must catch.
+const OF_ORIGIN: [Mutant; 7] = [
+    // No served value ever changes.
+    Mutant::RewritesEvents,
+    // Each event counts once.
+    Mutant::SourceRemovesEvents,
+    Mutant::UpdateInsertsEvent,
+    Mutant::IgnoresLabelPosition,
+    Mutant::SendsUncommittedVersions,
+    // A copy of a feature equals the served one, or is missing.
+    Mutant::ReplaysByEventTime,
+    Mutant::ReplayIgnoresHorizon,
+];
+
 /// A seed and its `--chance`. It is written as `SEED`, or as `SEED/CHANCE`.
 #[derive(Clone, Copy, PartialEq)]
 struct Throw {
@@ -164,8 +178,8 @@ fn plans_for(mutant: Mutant) -> fn(u64) -> Plan {
     if mutant == Mutant::JobDecidesAgain {
         return processors;
     }
-    if mutant == Mutant::ReplayIgnoresHorizon {
-        return rolling;
+    if OF_ORIGIN.contains(&mutant) {
+        return |_| Plan::of_origin();
     }
     let breaks = |rule| mutant.rule().starts_with(&format!("Rule {rule}:"));
     if breaks(95) {

@@ -115,7 +115,7 @@ pub(crate) fn support() -> ConnectorSupport {
 
 /// The map, its binding and its connectors. Without rolling features the binding is strict, so that a record may be refused while
 /// later ones are being scored. With windows of another entity, the records take turns. A quarter of the sources read a table, and
-/// mirror it in a state map.
+/// mirror it in a state map. Tables of events have a [workload of their own](crate::orders).
 pub(crate) fn birth(dice: &mut Dice) -> [Command; 3] {
     let percentile = dice.below(100);
     let reads_table = percentile % 4 == 3;
@@ -130,7 +130,7 @@ pub(crate) fn birth(dice: &mut Dice) -> [Command; 3] {
     [
         Command::apply_map(&map(is_rolling, has_context)),
         Command::apply_binding(&binding),
-        Command::Apply(connectors(has_context, origin)),
+        Command::Apply(connectors(MAP, has_context, &format!("{origin}\nstart = 'earliest'"))),
     ]
 }
 
@@ -168,9 +168,10 @@ fn map(is_rolling: bool, has_context: bool) -> MapFile {
     MapSpec::parse_file("readings.toml", &text).unwrap()
 }
 
-fn connectors(is_live: bool, origin: &str) -> ChangeSet {
+/// The source of a map, with these keys for its `origin`, and the map's sinks.
+pub(crate) fn connectors(map: &str, is_live: bool, origin: &str) -> ChangeSet {
     let [table, topic] = SINKS;
-    let sink = format!("map = '{MAP}'\nsnapshot = true\nremovals = 'delete'");
+    let sink = format!("map = '{map}'\nsnapshot = true\nremovals = 'delete'");
     let text = format!(
         "[connection.broker]
         type = 'kafka'
@@ -182,8 +183,7 @@ fn connectors(is_live: bool, origin: &str) -> ChangeSet {
         user = 'grid'
         [source.{SOURCE}]
         {origin}
-        map = '{MAP}'
-        start = 'earliest'
+        map = '{map}'
         live = {is_live}
         [sink.{table}]
         connection = 'database'

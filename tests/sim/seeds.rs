@@ -9,8 +9,10 @@ use super::caught::caught;
 use super::cluster::{Plan, Seen, Trace, Trouble, World};
 use super::{clock, floors};
 
-/// Operations of definite outcome, without which a seed does not count.
-pub(crate) const FEWEST_OPERATIONS: u64 = 2_000;
+/// Operations of definite outcome, without which a seed does not count. An origin that is one writer gets to few of them.
+fn fewest_operations(plan: &Plan) -> u64 {
+    if plan.origin { 500 } else { 2_000 }
+}
 
 /// A way to run a seed.
 type Run = fn(u64, &Plan) -> Result<Seen, String>;
@@ -26,11 +28,11 @@ struct Report {
 }
 
 impl Report {
-    fn add(&mut self, seed: u64, result: Result<Seen, String>) {
+    fn add(&mut self, seed: u64, plan: &Plan, result: Result<Seen, String>) {
         match result {
             Ok(seen) => {
                 self.passed += 1;
-                if seen.operations >= FEWEST_OPERATIONS {
+                if seen.operations >= fewest_operations(plan) {
                     self.counted += 1;
                     self.seen.add(&seen);
                 }
@@ -50,7 +52,7 @@ pub(crate) fn run(arguments: &Arguments, plan: &Plan, from: u64, asked: u64) -> 
     let (mut seeds, mut more) = (0, asked);
     while more > 0 && report.failures.is_empty() {
         for (seed, result) in (from + seeds..).zip(each(from + seeds, more, plan, run_one)) {
-            report.add(seed, result);
+            report.add(seed, plan, result);
         }
         seeds += more;
         more = required.saturating_sub(report.counted).min(4 * asked - seeds);
@@ -67,7 +69,7 @@ pub(crate) fn run(arguments: &Arguments, plan: &Plan, from: u64, asked: u64) -> 
         });
         println!("{found}");
     } else {
-        println!("of the {counted} seeds that count, with {FEWEST_OPERATIONS} operations or more:");
+        println!("of the {counted} seeds that count, with {} operations or more:", fewest_operations(plan));
         for (name, count) in seen.clone().each().into_iter().filter(|(_, count)| **count > 0) {
             println!("{count:>12} {name}");
         }

@@ -4,7 +4,10 @@
 
 use super::Mapped;
 use crate::{mapping::Decoded, partition::RecordOp};
-use embergrid_base::types::{Key, Offset};
+use embergrid_base::{
+    mutant::Mutant,
+    types::{Key, Offset},
+};
 
 /// The most changes, and their bytes, for which a record waits.
 const MAX_CHANGES: usize = 1024;
@@ -60,7 +63,8 @@ impl Versions {
 
     /// Makes the held records among `items` final.
     pub(super) fn release(&mut self, items: &mut [impl Mapped]) {
-        if self.held.iter().any(|version| version.transition != Transition::Enter) {
+        let has_later_versions = self.held.iter().any(|version| version.transition != Transition::Enter);
+        if has_later_versions && !Mutant::SendsUncommittedVersions.is_on() {
             self.held.sort_by(|one, other| one.key.cmp(&other.key));
             for row in self.held.chunk_by(is_same_row).filter(|row| row.len() > 1) {
                 settle(row, items);

@@ -7,7 +7,7 @@
 //! - `network`, `channel`, `control`: what lies between them;
 //! - `clients`, `subscriber`: who uses the cluster;
 //! - `connection`, `stream`, `draft`: how clients do;
-//! - `topic`, `target`: what a source reads, and sinks write;
+//! - `topic`, `origin`, `target`: what a source reads, and sinks write;
 //! - `owed`, `places`: what nodes keep for them, and tell them;
 //! - `faults`: what goes wrong;
 //! - `oracle`: what must hold all the same;
@@ -26,6 +26,7 @@ mod machine;
 mod models;
 mod network;
 mod oracle;
+mod origin;
 mod owed;
 mod places;
 mod process;

@@ -188,6 +188,16 @@ pub(crate) struct Seen {
     pub(crate) retried_letters: u64,
     /// Rows that a resync has removed.
     pub(crate) swept_rows: u64,
+    /// Snapshots of an origin, and the times that it has delivered transactions again.
+    pub(crate) resyncs: u64,
+    pub(crate) redeliveries: u64,
+    /// Its events, and those of them that a snapshot has inserted.
+    pub(crate) orders: u64,
+    pub(crate) resynced_orders: u64,
+    /// Copies that equal a served feature of the map's own entity, those that equal one of another entity, and missing ones.
+    pub(crate) equal_copies: u64,
+    pub(crate) equal_context_copies: u64,
+    pub(crate) missing_copies: u64,
     /// Batches that found a gap.
     pub(crate) gaps: u64,
     /// Applied records that a new generation lacked.
@@ -212,7 +222,7 @@ impl Seen {
     }
 
     /// All counts by name, without the trace.
-    pub(crate) fn each(&mut self) -> [(&'static str, &mut u64); 121] {
+    pub(crate) fn each(&mut self) -> [(&'static str, &mut u64); 128] {
         [
             ("steps", &mut self.steps),
             ("operations", &mut self.operations),
@@ -326,6 +336,13 @@ impl Seen {
             ("refused_records", &mut self.refused_records),
             ("rejected_records", &mut self.rejected_records),
             ("retried_letters", &mut self.retried_letters),
+            ("resyncs", &mut self.resyncs),
+            ("redeliveries", &mut self.redeliveries),
+            ("orders", &mut self.orders),
+            ("resynced_orders", &mut self.resynced_orders),
+            ("equal_copies", &mut self.equal_copies),
+            ("equal_context_copies", &mut self.equal_context_copies),
+            ("missing_copies", &mut self.missing_copies),
             ("gaps", &mut self.gaps),
             ("reread_after_reset", &mut self.reread_after_reset),
             ("reread_after_recovery", &mut self.reread_after_recovery),

@@ -8,6 +8,7 @@ use embergrid_base::row::Schema;
 use embergrid_base::topology::partition_of;
 use embergrid_base::types::{Key, Offset, PartitionId};
 use embergrid_core::catalog::{Map, Split};
+use embergrid_core::mapping::Decoded;
 use embergrid_core::partition::RecordOp;
 
 use super::clock;
@@ -32,7 +33,8 @@ pub(crate) struct Record {
 impl Record {
     /// The time by which a put is merged. It is not in the row: the oracle of features needs rows of equal times.
     pub(crate) fn event_us(&self) -> Option<u64> {
-        matches!(self.content, Content::Valid(Write { op: RecordOp::Put(_), .. })).then_some(self.produced_us)
+        matches!(self.content, Content::Valid(Write { decoded: Decoded { op: RecordOp::Put(_), .. }, .. }))
+            .then_some(self.produced_us)
     }
 }
 
@@ -54,13 +56,16 @@ pub(crate) enum Content {
 /// A decoded record.
 pub(crate) struct Write {
     pub(crate) partition: PartitionId,
-    pub(crate) key: Key,
-    pub(crate) op: RecordOp,
+    pub(crate) decoded: Decoded,
 }
 
 impl Write {
     fn new(key: Key, op: RecordOp) -> Self {
-        Write { partition: partition_of(&key, PARTITIONS), key, op }
+        Write::of(Decoded::new(key, op))
+    }
+
+    fn of(decoded: Decoded) -> Self {
+        Write { partition: partition_of(&decoded.key, PARTITIONS), decoded }
     }
 }
 
@@ -106,6 +111,13 @@ impl Topic {
 
     pub(crate) fn log(&self, split: &Split) -> &Log {
         &self.logs[split.identity.parse::<usize>().unwrap()]
+    }
+
+    /// Appends a record of the [origin](super::origin) to the last split.
+    pub(crate) fn push(&mut self, decoded: Decoded, produced_us: u64) {
+        let content = Content::Valid(Write::of(decoded));
+        let log = self.logs.last_mut().unwrap();
+        log.records.push(Record { offset: log.next_offset(), content, produced_us });
     }
 
     /// Appends a burst of records to one split.
@@ -259,6 +271,6 @@ impl Log {
             RecordOp::Remove => self.rows.remove(&key),
             _ => self.rows.insert(key.clone(), reading),
         };
-        Content::Valid(Write { partition, key, op })
+        Content::Valid(Write::new(key, op))
     }
 }

@@ -130,6 +130,11 @@ pub(crate) fn meters() -> Vec<Client> {
     clients(vec![Box::new(meters::Meter)])
 }
 
+/// The clients of a run with an origin. Only its source writes the orders.
+pub(crate) fn bystanders() -> Vec<Client> {
+    clients(vec![Box::new(counters::Counters::new())])
+}
+
 /// The clients of a run with processors.
 pub(crate) fn invokers() -> Vec<Client> {
     let pair = |_| [Box::new(invokers::Invoker) as Box<dyn Work>, Box::new(scored::Scored::new())];

@@ -42,7 +42,8 @@ impl World {
         if !self.plan.has(number) {
             return Ok(());
         }
-        let what = if self.plan.only_moves {
+        // A single writer stands still while any partition is down, so most of its troubles are ones that take none down.
+        let what = if self.plan.only_moves || (self.has_one_writer() && dice.percent(70)) {
             self.move_something(&mut dice)
         } else if self.plan.durable && dice.percent(22) {
             self.break_disks(&mut dice)
@@ -60,7 +61,7 @@ impl World {
         } else {
             None
         };
-        let step = dice.percent(10).then(|| self.step_clock(&mut dice));
+        let step = (dice.percent(10) && !self.has_one_writer()).then(|| self.step_clock(&mut dice));
         let stall = (!self.plan.only_moves && dice.percent(20)).then(|| self.stall(&mut dice)).flatten();
         if let Some(what) = what
             .into_iter()
@@ -98,7 +99,7 @@ impl World {
             77..81 => self.maim(dice),
             81..87 => self.join(),
             87..93 => self.drain(dice),
-            93..96 => self.set_clock(dice),
+            93..96 if !self.has_one_writer() => self.set_clock(dice),
             _ => self.reconnect(dice),
         })
     }

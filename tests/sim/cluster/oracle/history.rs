@@ -10,10 +10,10 @@ use embergrid_core::store::Record;
 
 use super::recoveries::OfferedLog;
 use super::{
-    Verdict, chain, cutover, decisions, effects, ensure, latest, once, processors, reasons, rolling, scores,
-    sources, stored_events,
+    Verdict, chain, cutover, decisions, effects, ensure, latest, once, origin, processors, reasons, rolling,
+    scores, sources, stored_events,
 };
-use crate::{payments, purchases, readings};
+use crate::{orders, payments, purchases, readings};
 
 pub(crate) type Rows = BTreeMap<(MapId, Vec<u8>), Record>;
 
@@ -51,6 +51,7 @@ pub(crate) struct Timeline {
     pub(crate) ledger: rolling::Ledger,
     pub(crate) latest: latest::Ledger,
     pub(crate) sources: sources::Ledger,
+    pub(crate) orders: origin::Ledger,
     pub(crate) updates: processors::Ledger,
 }
 
@@ -203,6 +204,7 @@ impl Timeline {
         ensure(entry.view == self.view.version, || format!("not at {}: {entry:?}", self.view.version))?;
         self.ledger.append(&self.view, entry, request)?;
         self.sources.append(&self.view, entry)?;
+        self.orders.append(&self.view, entry)?;
         self.updates.append(&self.view, &self.rows, entry)?;
         self.entries.push(whole.clone());
         Ok(())
@@ -263,6 +265,10 @@ impl Timeline {
         self.view.maps.get(&map).is_some_and(|view| view.map.name == purchases::MAP)
     }
 
+    pub(super) fn is_orders(&self, map: MapId) -> bool {
+        self.view.maps.get(&map).is_some_and(|view| view.map.name == orders::MAP)
+    }
+
     fn is_letters(&self, map: MapId) -> bool {
         self.view.maps.get(&map).is_some_and(|view| view.map.name == readings::LETTERS)
     }
@@ -275,7 +281,7 @@ impl Timeline {
     /// Whether a change gives a row features, and no score.
     pub(super) fn is_backfill(&self, change: &Change) -> bool {
         matches!(change, Change::Scored { map, old, new }
-            if (self.is_payments(*map) || self.is_purchases(*map)) && rolling::is_backfill(old, new)
+            if (self.is_payments(*map) || self.is_purchases(*map) || self.is_orders(*map)) && rolling::is_backfill(old, new)
                 || self.is_pending(*map, old))
     }
 

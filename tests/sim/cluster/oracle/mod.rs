@@ -23,6 +23,7 @@ pub(crate) mod lists;
 pub(crate) mod losses;
 pub(crate) mod moves;
 pub(crate) mod once;
+pub(crate) mod origin;
 mod processors;
 pub(crate) mod purges;
 pub(crate) mod reads;

@@ -16,6 +16,8 @@ use crate::cluster::target::Item;
 pub(crate) struct Mirror {
     /// The last change, or the end of the last snapshot; none during a snapshot.
     place: Option<Position>,
+    /// The further changes of the entry at that place. One entry of a backfill changes many rows.
+    left: usize,
     rows: BTreeMap<Vec<u8>, Record>,
 }
 
@@ -28,11 +30,15 @@ impl Mirror {
             (Item::SnapshotEnd(at), None) => self.place = Some(*at),
             (Item::Change(event @ Event { at: Some(at), .. }), Some(place)) => {
                 let timeline = history.of(at.generation).filter(|timeline| timeline.is_here(place));
-                let next = timeline.and_then(|timeline| next_change(timeline, place, map));
-                ensure(next == Some(*at), || {
-                    format!("after {place} it gets the change at {at}, not {next:?}")
-                })?;
-                self.place = next;
+                let next = match self.left {
+                    0 => timeline.and_then(|timeline| next_changes(timeline, place, map)),
+                    left => Some((place, left)),
+                };
+                let (_, count) = next
+                    .filter(|(position, _)| position == at)
+                    .ok_or_else(|| format!("after {place} it gets the change at {at}, not {next:?}"))?;
+                self.place = Some(*at);
+                self.left = count - 1;
                 self.fold(event);
             }
             (_, place) => return Err(format!("at {place:?} it gets {item:?}")),
@@ -49,7 +55,8 @@ impl Mirror {
 
     /// Whether it has the last change.
     pub(crate) fn is_current(&self, timeline: &Timeline, map: MapId) -> bool {
-        self.place.is_some_and(|place| timeline.is_here(place) && next_change(timeline, place, map).is_none())
+        self.place
+            .is_some_and(|place| timeline.is_here(place) && next_changes(timeline, place, map).is_none())
     }
 
     /// In the end it has the rows of the map.
@@ -62,12 +69,13 @@ impl Mirror {
     }
 }
 
-/// No entry changes more than one row of this map. A new source mark is no change for a sink.
-fn next_change(timeline: &Timeline, after: Position, map: MapId) -> Option<Position> {
-    let is_sent = |change: &Change| {
+/// The next entry that changes rows of the map, and their number. A new source mark is no change for a sink.
+fn next_changes(timeline: &Timeline, after: Position, map: MapId) -> Option<(Position, usize)> {
+    let is_sent = |change: &&Change| {
         !matches!(change, Change::Ttl { .. }) && change.row().is_some_and(|(of, ..)| of == map)
     };
-    let mut later = timeline.entries[timeline.upto(after.seq).len()..].iter();
-    let next = later.find(|entry| entry.changes.iter().any(is_sent));
-    next.map(|entry| entry.position)
+    let later = timeline.entries[timeline.upto(after.seq).len()..].iter();
+    later
+        .map(|entry| (entry.position, entry.changes.iter().filter(is_sent).count()))
+        .find(|(_, count)| *count > 0)
 }

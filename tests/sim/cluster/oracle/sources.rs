@@ -16,6 +16,7 @@ use embergrid_core::store::{Parts, Record};
 
 use super::{History, Oracles, Timeline, Verdict, ensure};
 use crate::cluster::topic::{self, Content, Topic, Write};
+use crate::orders;
 use crate::payments::number;
 use crate::readings::{self, EARLIER, LETTERS, RETRIED, SOURCE};
 
@@ -43,6 +44,10 @@ impl Ledger {
     pub(super) fn append(&mut self, view: &View, entry: &Entry) -> Verdict {
         let Some((map, old, new)) = written(view, entry) else { return Ok(()) };
         let of = &view.maps[&map].map;
+        if of.name == orders::MAP {
+            // The oracle of the origin judges these.
+            return Ok(());
+        }
         let row = new.map(|new| RowRef::new(of.schema().unwrap(), new.value()).unwrap());
         if let Some(row) = row.filter(|_| of.name == LETTERS) {
             let letter = (text(row, "split"), text(row, "offset"));
@@ -81,7 +86,7 @@ impl Ledger {
     fn check_sweep(&self, topic: &Topic, source: &Source, snapshot: &BTreeSet<Key>) -> Verdict {
         let is_put = |(split, offset): &(SplitId, Offset)| {
             let record = topic.log(&source.splits[split]).at(*offset).unwrap();
-            matches!(&record.content, Content::Valid(write) if write.op.row().is_some())
+            matches!(&record.content, Content::Valid(write) if write.decoded.op.row().is_some())
         };
         let is_stale =
             |key: &Key, writers: &[(SplitId, Offset)]| writers.iter().any(is_put) && !snapshot.contains(key);
@@ -128,7 +133,7 @@ fn renews_mark(change: &Change) -> bool {
     old != new && *new == renewed
 }
 
-/// Whether an entry writes one reading or dead letter, and does nothing else that a user sees.
+/// Whether an entry writes one row of the source or one dead letter, and does nothing else that a user sees.
 pub(super) fn explains(view: &View, entry: &Entry) -> bool {
     let is_beside = |change: &Change| {
         super::effects::is_hidden(change)
@@ -138,12 +143,13 @@ pub(super) fn explains(view: &View, entry: &Entry) -> bool {
         && entry.changes[1..].iter().all(is_beside)
 }
 
-/// The reading or the dead letter that an entry writes or removes.
+/// The reading, the order or the dead letter that an entry writes or removes.
 fn written<'a>(view: &View, entry: &'a Entry) -> Option<(MapId, Option<&'a Record>, Option<&'a Record>)> {
     let change =
         entry.changes.first().filter(|first| matches!(first, Change::Put { .. } | Change::Remove { .. }))?;
-    let is_of_source =
-        |map| view.maps.get(&map).is_some_and(|of| [readings::MAP, LETTERS].contains(&&*of.map.name));
+    let is_of_source = |map| {
+        view.maps.get(&map).is_some_and(|of| [readings::MAP, orders::MAP, LETTERS].contains(&&*of.map.name))
+    };
     change.row().filter(|(map, ..)| is_of_source(*map))
 }
 
@@ -265,14 +271,17 @@ impl Oracles {
         let Some(timeline) = self.of(partition).of(entry.position.generation) else { return Ok(false) };
         let Some((map, old, Some(new))) = written(&timeline.view, entry) else { return Ok(false) };
         let schema = timeline.view.maps[&map].map.schema().unwrap();
-        if map != source.connector.map || !is_retried(RowRef::new(schema, new.value()).unwrap()) {
+        if timeline.view.maps[&map].map.name != readings::MAP
+            || !is_retried(RowRef::new(schema, new.value()).unwrap())
+        {
             return Ok(false);
         }
 
         // The delete of an event has no effect, and so outdates nothing.
         let is_event = timeline.view.maps[&map].map.is_event_map();
-        let outdates =
-            |write: &Write| write.key.packed() == new.key() && !(is_event && write.op == RecordOp::Remove);
+        let outdates = |write: &Write| {
+            write.decoded.key.packed() == new.key() && !(is_event && write.decoded.op == RecordOp::Remove)
+        };
         let is_overtaken = source.splits.iter().any(|(id, split)| {
             let upto = watermark(timeline, *id, split);
             let mut applied =
@@ -281,6 +290,15 @@ impl Oracles {
         });
         ensure(old.is_none() && !is_overtaken, || format!("an outdated dead letter is written: {entry:?}"))?;
         Ok(true)
+    }
+
+    /// Whether a partition has applied all of its records.
+    pub(crate) fn has_applied(&self, topic: &Topic, source: &Source, partition: PartitionId) -> bool {
+        let timeline = self.of(partition).timeline();
+        let is_applied = |(id, split): (&SplitId, &Split)| {
+            watermark(timeline, *id, split) >= topic.log(split).last_effect(partition)
+        };
+        source.splits.len() == topic.logs.len() && source.splits.iter().all(is_applied)
     }
 
     /// A watermark that has not reached the end of its split.

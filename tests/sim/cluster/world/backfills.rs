@@ -3,13 +3,13 @@
 use std::sync::Arc;
 
 use embergrid_base::types::{NodeId, PartitionId};
-use embergrid_core::catalog::{Command, Job, JobState, JobTask, NewJob};
+use embergrid_core::catalog::{Command, Job, JobState, JobTask, Map, NewJob};
 
 use super::super::clock;
 use super::super::events::Event;
 use super::super::oracle::Verdict;
 use super::World;
-use crate::{payments, purchases};
+use crate::{orders, payments, purchases};
 
 impl World {
     /// The unfinished backfill.
@@ -23,13 +23,20 @@ impl World {
     }
 
     fn has_unready_series(&self) -> bool {
-        if let Ok(map) = self.control.latest().map(payments::MAP) {
-            let task = JobTask::Backfill { features: map.features_added(None), recompute: false };
-            let is_done =
-                self.control.latest().jobs().any(|job| job.task == task && job.state == JobState::Done);
-            return payments::stages(map) > 1 && !is_done;
+        let catalog = self.control.latest();
+        if let Ok(map) = catalog.map(payments::MAP) {
+            return payments::stages(map) > 1 && !self.is_backfilled(map);
         }
-        self.control.latest().map(purchases::MAP).is_ok_and(|map| map.enrichment.ready < map.level())
+        if let Ok(map) = catalog.map(orders::MAP) {
+            return orders::copies(map) > 0 && !self.is_backfilled(map);
+        }
+        catalog.map(purchases::MAP).is_ok_and(|map| map.enrichment.ready < map.level())
+    }
+
+    /// Whether a job has filled in all features that were added to a map.
+    fn is_backfilled(&self, map: &Map) -> bool {
+        let task = JobTask::Backfill { features: map.features_added(None), recompute: false };
+        self.control.latest().jobs().any(|job| job.task == task && job.state == JobState::Done)
     }
 
     /// Starts a backfill now and then, and whenever one is needed. Some seeds also recompute.
@@ -41,7 +48,13 @@ impl World {
                 self.has_unready_series() || self.plan.context && self.dice.percent(1)
             };
         if is_due {
-            let map = if self.plan.context { purchases::MAP } else { payments::MAP };
+            let map = if self.plan.context {
+                purchases::MAP
+            } else if self.plan.origin {
+                orders::MAP
+            } else {
+                payments::MAP
+            };
             let recompute = self.plan.context && self.seed.is_multiple_of(3) && self.dice.percent(50);
             let features = self.control.latest().map(map).unwrap().features_added(None);
             let task = JobTask::Backfill { features, recompute };
@@ -56,6 +69,10 @@ impl World {
     /// The jobs other than updates take their next step in a partition.
     pub(super) fn run_jobs(&mut self, partition: PartitionId) -> Verdict {
         if partition.0 == 0 {
+            // The copies that the storm has not added come after it.
+            if self.is_calm {
+                self.add_copy();
+            }
             self.start_backfill();
             self.start_rebuild_at_times();
         }

@@ -136,7 +136,7 @@ impl World {
         if let Some(job) = self.jobs_on_visits().first() {
             return Some(format!("a job does not end: {job:?}"));
         }
-        if self.lacks_replay() {
+        if self.lacks_replay() || self.lacks_copies() {
             return Some("the seed or the replay does not end".into());
         }
         if let Some(lagging) = self.lagging_connector() {

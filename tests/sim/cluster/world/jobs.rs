@@ -176,7 +176,7 @@ impl World {
     pub(super) fn begin_job_pass(&mut self, job: Arc<Job>, partition: PartitionId) -> Option<()> {
         let node = self.primary_node(partition).filter(|_| job.is_open(partition))?;
         let joins = |other| {
-            self.plan.context
+            (self.plan.context || self.plan.origin)
                 && job.stage.spans_node()
                 && job.is_open(other)
                 && self.primary_node(other) == Some(node)
@@ -194,7 +194,8 @@ impl World {
         self.scheduled += 1;
         let host =
             Arc::new(Mailbox(Mutex::new(Mail { own, last_tag: self.scheduled << 32, ..Mail::default() })));
-        let least_budget = if self.is_calm && self.plan.context { CALM_BUDGET } else { 0 };
+        let least_budget =
+            if self.is_calm && (self.plan.context || self.plan.origin) { CALM_BUDGET } else { 0 };
         let pass = Pass {
             host: host.clone(),
             job: job.clone(),

@@ -52,7 +52,7 @@ use super::stream::{Stream, StreamId};
 use super::subscriber::Subscriber;
 use super::trace::Trace;
 use crate::dice::Dice;
-use crate::{grid, payments, processors, purchases, readings};
+use crate::{grid, orders, payments, processors, purchases, readings};
 use embergrid_core::catalog::Durability;
 
 pub(super) const PARTITIONS: u16 = 4;
@@ -84,6 +84,8 @@ pub(crate) struct Plan {
     pub(crate) erasures: bool,
     /// A source writes a scored map, and two sinks follow it.
     pub(crate) connectors: bool,
+    /// With `connectors`: the source reads a table whose rows keep changing, into a map of events.
+    pub(crate) origin: bool,
     /// The clients call a processor on scored maps, and jobs update them.
     pub(crate) processors: bool,
     /// Beside any workload, models change by rollouts instead of by their alias.
@@ -116,6 +118,7 @@ impl Plan {
             context: false,
             erasures: false,
             connectors: false,
+            origin: false,
             processors: false,
             rollouts: false,
             keyed: false,
@@ -125,6 +128,11 @@ impl Plan {
             is_told: false,
             trace_limit: None,
         }
+    }
+
+    /// A run with an origin. Its storm is shorter, because its backfills take much of the time.
+    pub(crate) fn of_origin() -> Self {
+        Plan { storm_us: 10_000_000, connectors: true, origin: true, ..Plan::full() }
     }
 
     /// Short enough to be tried at every change.
@@ -153,7 +161,9 @@ impl Plan {
         if self.erasures {
             text += " --erasures";
         }
-        if self.connectors {
+        if self.origin {
+            text += " --origin";
+        } else if self.connectors {
             text += " --connectors";
         }
         if self.processors {
@@ -274,7 +284,10 @@ impl World {
         if plan.context {
             birth.extend(purchases::birth(&mut dice));
         }
-        if plan.connectors {
+        let setup = plan.origin.then(|| orders::Setup::any(&mut dice));
+        if let Some(setup) = setup {
+            birth.extend(orders::birth(setup));
+        } else if plan.connectors {
             birth.extend(readings::birth(&mut dice));
         }
         if plan.rollouts {
@@ -283,7 +296,9 @@ impl World {
         birth.extend(plan.erasures.then(crate::visits::birth));
         birth.extend(plan.processors.then(processors::deploy));
         birth.extend(plan.processors.then(crate::chain::birth).into_iter().flatten());
-        let (clients, subscribers) = if plan.connectors {
+        let (clients, subscribers) = if plan.origin {
+            (users::bystanders(), Vec::new())
+        } else if plan.connectors {
             (users::meters(), Vec::new())
         } else if plan.processors {
             (users::invokers(), vec![Subscriber::new(LENIENT, PARTITIONS)])
@@ -346,7 +361,7 @@ impl World {
             max_workers: dice.one_of(&[1, 3]),
             control,
             clients,
-            connectors: Default::default(),
+            connectors: connectors::Connectors::new(setup),
             passes: Vec::new(),
             last_update_step: 0,
             streams: BTreeMap::new(),
@@ -381,7 +396,7 @@ impl World {
             // Nothing is lost, but some of it takes its time.
             self.network.weather.slow_us = 20_000;
         }
-        if self.seed % 5 == 2 {
+        if self.seed % 5 == 2 && !self.has_one_writer() {
             let what = self.step_clock(&mut Dice::fork(self.seed, CHANCES - 1));
             self.say(|| what);
         }
@@ -414,7 +429,7 @@ impl World {
         if self.plan.connectors {
             self.after(300_000, Event::Produce);
         }
-        if self.plan.rolling || self.plan.context {
+        if self.plan.rolling || self.plan.context || self.plan.origin {
             (0..PARTITIONS)
                 .for_each(|partition| self.after(600_000, Event::Backfill(PartitionId(partition))));
         }

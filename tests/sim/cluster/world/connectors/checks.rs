@@ -7,8 +7,7 @@ use embergrid_core::partition::Entry;
 use crate::cluster::oracle::{Timeline, Verdict, sinks::Mirror, sources};
 use crate::cluster::target::{Item, Transaction};
 use crate::cluster::world::{PARTITIONS, World};
-use crate::grid;
-use crate::readings::{self, SINKS, SOURCE};
+use crate::readings::{SINKS, SOURCE};
 
 impl World {
     /// None in runs without connectors.
@@ -16,14 +15,16 @@ impl World {
         self.control.latest().sources().get(SOURCE).map(|source| &**source)
     }
 
-    fn readings(&self) -> MapId {
-        grid::map_id(&self.view, readings::MAP)
+    /// The map that the source writes, and the sinks follow.
+    pub(super) fn sourced_map(&self) -> MapId {
+        self.control.latest().sources()[SOURCE].connector.map
     }
 
     /// Whether the source merges its splits.
     pub(super) fn is_merged(&self) -> bool {
-        self.source()
-            .is_some_and(|source| !self.reads_table() && source.merges(&self.view.maps[&self.readings()].map))
+        self.source().is_some_and(|source| {
+            !self.reads_table() && source.merges(&self.view.maps[&self.sourced_map()].map)
+        })
     }
 
     /// An entry is committed for the first time.
@@ -69,7 +70,7 @@ impl World {
 
     /// A target has committed.
     pub(super) fn check_transaction(&mut self, sink: usize, transaction: &Transaction) -> Verdict {
-        let map = self.readings();
+        let map = self.sourced_map();
         transaction.items.iter().try_for_each(|(partition, item)| {
             self.seen.sink_changes += u64::from(matches!(item, Item::Change(_)));
             self.seen.sink_overruns += u64::from(matches!(item, Item::Overrun));
@@ -92,18 +93,19 @@ impl World {
         self.oracles.unread(&self.connectors.topic, self.source()?).or_else(|| {
             self.mirrors()
                 .find(|(_, mirror, timeline)| {
-                    !mirror.is_some_and(|mirror| mirror.is_current(timeline, self.readings()))
+                    !mirror.is_some_and(|mirror| mirror.is_current(timeline, self.sourced_map()))
                 })
                 .map(|(name, ..)| format!("{name} is behind"))
         })
     }
 
     /// All have caught up.
-    pub(in crate::cluster::world) fn check_connectors(&self) -> Verdict {
+    pub(in crate::cluster::world) fn check_connectors(&mut self) -> Verdict {
+        self.check_origin()?;
         let Some(source) = self.source() else { return Ok(()) };
         self.oracles.check_source(&self.connectors.topic, source)?;
         self.mirrors().try_for_each(|(name, mirror, timeline)| {
-            let said = mirror.ok_or("it has nothing")?.check(timeline, self.readings());
+            let said = mirror.ok_or("it has nothing")?.check(timeline, self.sourced_map());
             said.map_err(|broken| format!("{name}: {broken}"))
         })
     }

@@ -3,11 +3,13 @@
 //!
 //! - [`source`], [`sink`]: the tasks, around the real `SourceReader` and `SinkWriter`;
 //! - [`calls`]: the calls of a source to the primaries;
+//! - [`origin`]: the pace of a table whose rows keep changing, and the copies of its features;
 //! - [`retry`]: retries of dead letters;
 //! - [`checks`]: what the oracles are shown.
 
 mod calls;
 mod checks;
+mod origin;
 mod retry;
 mod sink;
 mod source;
@@ -24,11 +26,12 @@ use super::World;
 use crate::cluster::control::{Asked, Asker};
 use crate::cluster::events::{Event, Inner};
 use crate::cluster::oracle::Verdict;
+use crate::cluster::origin::Origin;
 use crate::cluster::process::Process;
 use crate::cluster::target::{Guard, Target};
 use crate::cluster::topic::Topic;
-use crate::grid;
-use crate::readings::{self, SINKS, SOURCE};
+use crate::orders::Setup;
+use crate::readings::{SINKS, SOURCE};
 
 /// The pause before a task starts again.
 const RETRY_US: u64 = 100_000;
@@ -36,6 +39,12 @@ const RETRY_US: u64 = 100_000;
 /// The tasks of all nodes, and the systems that they read and write.
 pub(in crate::cluster) struct Connectors {
     pub(in crate::cluster) topic: Topic,
+    /// The choices of a run with `--origin`.
+    setup: Option<Setup>,
+    /// The table whose changes the topic has in such a run, from the first change on.
+    origin: Option<Origin>,
+    /// Since when all of its records have been applied.
+    settled_us: Option<u64>,
     /// In the order of [`SINKS`].
     targets: [Target; SINKS.len()],
     hosts: BTreeMap<NodeId, Host>,
@@ -43,18 +52,19 @@ pub(in crate::cluster) struct Connectors {
     callers: BTreeMap<u64, (NodeId, Incarnation)>,
 }
 
-impl Default for Connectors {
-    fn default() -> Self {
+impl Connectors {
+    pub(super) fn new(setup: Option<Setup>) -> Self {
         Connectors {
             topic: Topic::default(),
+            setup,
+            origin: None,
+            settled_us: None,
             targets: [Guard::CompareAndSet, Guard::Fence].map(Target::new),
             hosts: BTreeMap::new(),
             callers: BTreeMap::new(),
         }
     }
-}
 
-impl Connectors {
     /// The running nodes start and stop no task before then.
     pub(in crate::cluster) fn delay_reviews(&mut self, until_us: u64) {
         self.hosts.values_mut().for_each(|host| host.review_us = Some(until_us));
@@ -82,7 +92,10 @@ impl World {
         if self.is_calm {
             return;
         }
-        let map = &self.view.maps[&grid::map_id(&self.view, readings::MAP)].map;
+        if let Some(setup) = self.connectors.setup {
+            return self.change_origin(setup);
+        }
+        let map = &self.view.maps[&self.sourced_map()].map;
         match self.reads_table() {
             true => self.connectors.topic.change_table(&mut self.dice, map, self.now_us),
             false => self.connectors.topic.produce(&mut self.dice, map, self.now_us),

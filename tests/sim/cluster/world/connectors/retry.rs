@@ -9,7 +9,7 @@ use embergrid_core::worker::Input;
 use crate::cluster::clock;
 use crate::cluster::events::Arrival;
 use crate::cluster::world::World;
-use crate::readings::{MAP, SOURCE};
+use crate::readings::SOURCE;
 
 /// A retry takes one of so many latest letters of a split.
 const RECENT_LETTERS: u64 = 3;
@@ -17,7 +17,7 @@ const RECENT_LETTERS: u64 = 3;
 impl World {
     pub(super) fn postmark(&self, at_us: u64) -> Postmark {
         let catalog = self.control.latest();
-        Postmark::new(catalog, catalog.map(MAP).unwrap(), clock::elapsed(at_us))
+        Postmark::new(catalog, &self.view.maps[&self.sourced_map()].map, clock::elapsed(at_us))
     }
 
     /// Sometimes judges a letter, and sends its record.

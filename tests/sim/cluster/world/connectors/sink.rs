@@ -14,14 +14,13 @@ use crate::cluster::oracle::{Verdict, feeds::About};
 use crate::cluster::subscriber::Subscriber;
 use crate::cluster::target::{Guard, Item, Transaction};
 use crate::cluster::world::{PARTITIONS, World};
-use crate::grid;
+use crate::orders;
 use crate::readings::{self, SINKS};
 
 /// Every row counts as one byte.
 const POLICY: CommitPolicy = CommitPolicy { max_bytes: 16, max_age_us: 40_000, commits_empty: true };
 /// The least time between two reports to the catalog.
 const REPORT_US: u64 = 2_000_000;
-const READINGS: About = About { map: readings::MAP, condition: None, above: None };
 
 pub(super) struct SinkTask {
     pub(super) id: TaskId,
@@ -103,8 +102,10 @@ impl World {
         let writer = SinkWriter::resume(&sink, stored, POLICY, now_us, now_us)
             .map_err(|error| format!("the sink {} cannot resume: {error:?}", sink.connector.name))?;
         self.seen.sink_resumes += u64::from(writer.start().is_some());
+        let map = if self.plan.origin { orders::MAP } else { readings::MAP };
+        let all_rows = About { map, condition: None, above: None };
         let subscriber =
-            self.open_subscriber(Subscriber::of_sink(READINGS, PARTITIONS, writer.start()), node);
+            self.open_subscriber(Subscriber::of_sink(all_rows, PARTITIONS, writer.start()), node);
         let attempt =
             Attempt { writer, epoch, subscriber, items: Vec::new(), committing: None, report_us: 0 };
         Ok(Stage::Running(Box::new(attempt)))
@@ -154,8 +155,7 @@ impl World {
     }
 
     fn begin_commit(&mut self, sink: usize, attempt: &mut Attempt, now_us: u64) {
-        let token =
-            self.subscribers[attempt.subscriber].partial_token(grid::map_id(&self.view, readings::MAP));
+        let token = self.subscribers[attempt.subscriber].partial_token(self.sourced_map());
         let commit = attempt.writer.begin_commit(token, now_us);
         let Commit::Target(next) = commit.clone() else { panic!("both targets commit without rows too") };
         // Each event that is scheduled raises it.

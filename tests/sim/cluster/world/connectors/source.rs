@@ -16,10 +16,11 @@ use embergrid_core::worker::Input;
 use super::RETRY_US;
 
 use crate::cluster::events::Arrival;
-use crate::cluster::topic::{Content, Record, Write};
+use crate::cluster::topic::{Content, Record};
 use crate::cluster::world::{PARTITIONS, World};
 use crate::grid;
-use crate::readings::{LETTERS, MAP, SOURCE};
+use crate::orders::TABLE_LABELS;
+use crate::readings::{LETTERS, SOURCE};
 
 /// It stops reading while its uncommitted records have so many bytes.
 const BUFFER_BYTES: usize = 128 << 10;
@@ -160,6 +161,12 @@ impl World {
             }
             task.attempt = Some(Attempt::new(&catalog, id, self.now_us));
         }
+
+        // A source reports the labels that its table has before it sends a record.
+        if self.plan.origin && source.labels.is_empty() {
+            let labels = TABLE_LABELS.map(str::to_owned).into();
+            return self.propose_as_task(node, ConnectorCommand::Labels(id, labels));
+        }
         if task.assignment.is_home && source.splits.len() < self.connectors.topic.logs.len() {
             let change = SplitChange { open: self.connectors.topic.splits(), ..SplitChange::default() };
             self.propose_as_task(node, ConnectorCommand::Splits(id, change));
@@ -217,10 +224,9 @@ impl World {
             if let Some(Record { content, .. }) = self.connectors.topic.log(split).at(offset) {
                 match content {
                     Content::Valid(write) | Content::Refused(write) | Content::Kept(write) => {
-                        let Write { partition, key, op } = write;
-                        let record = SourceRecord::new(id, offset, key.clone(), op.clone());
-                        let event = RecordEvent::of(&self.view.maps[&grid::map_id(&self.view, MAP)], &record);
-                        reader.push(*partition, record, event, Bytes::new());
+                        let record = write.decoded.clone().into_record(id, offset);
+                        let event = RecordEvent::of(&self.view.maps[&self.sourced_map()], &record);
+                        reader.push(write.partition, record, event, Bytes::new());
                     }
                     Content::Garbled if reader.reject(id, offset) => {
                         self.seen.rejected_records += 1;

@@ -1,0 +1,98 @@
+//! Runs whose source reads the simulated [`Origin`]: when its table changes, and when the features of its map get copies.
+
+use embergrid_base::types::PartitionId;
+use embergrid_core::mapping::Mapping;
+
+use crate::cluster::clock;
+use crate::cluster::events::Event;
+use crate::cluster::oracle::Verdict;
+use crate::cluster::origin::Origin;
+use crate::cluster::world::{PARTITIONS, World};
+use crate::orders::{self, COPIES, Protocol, Setup};
+use crate::readings::SOURCE;
+
+/// The pause of a single writer after its transaction has taken effect. Any two wall clocks differ by less than this, so all nodes
+/// agree on the order of its transactions.
+const PAUSE_US: u64 = 110_000;
+/// How often a single writer looks whether its transaction has taken effect.
+const POLL_US: u64 = 10_000;
+
+impl World {
+    /// See [`Setup::has_one_writer`].
+    pub(in crate::cluster) fn has_one_writer(&self) -> bool {
+        self.connectors.setup.is_some_and(|setup| setup.has_one_writer)
+    }
+
+    /// Changes the table, repeats its last transactions, or resyncs it.
+    pub(super) fn change_origin(&mut self, setup: Setup) {
+        if setup.has_one_writer && !self.has_origin_settled() {
+            return self.after(POLL_US, Event::Produce);
+        }
+
+        let mut origin = self.connectors.origin.take().unwrap_or_else(|| self.new_origin(setup));
+        let now = clock::elapsed(self.now_us);
+
+        // A single writer has few turns, so it does more in each.
+        let (resync_percent, merchant_percent) = if setup.has_one_writer { (4, 90) } else { (1, 12) };
+        let records = if self.dice.percent(resync_percent) {
+            self.seen.resyncs += 1;
+            origin.resync(&mut self.dice, now)
+        } else if setup.protocol == Protocol::Debezium && self.dice.percent(10) {
+            self.seen.redeliveries += 1;
+            origin.repeat(if setup.has_one_writer { 1 } else { self.dice.between(1, 8) as usize })
+        } else {
+            origin.commit(&mut self.dice, merchant_percent, now)
+        };
+        for decoded in records {
+            self.connectors.topic.push(decoded, self.now_us);
+        }
+        self.connectors.origin = Some(origin);
+        self.connectors.settled_us = None;
+
+        let pause_us = self.dice.between(self.plan.pause_us / 2, self.plan.pause_us * 3);
+        self.after(pause_us, Event::Produce);
+    }
+
+    fn new_origin(&self, setup: Setup) -> Origin {
+        let source = &self.control.latest().sources()[SOURCE];
+        let map = &self.view.maps[&source.connector.map];
+        Origin::new(setup, Mapping::new(&source.spec, map, &Default::default()).unwrap())
+    }
+
+    /// Whether all records have been applied for [`PAUSE_US`], and their events are delivered.
+    fn has_origin_settled(&mut self) -> bool {
+        if self.connectors.settled_us.is_none() {
+            let source = &self.control.latest().sources()[SOURCE];
+            let is_applied = |partition| self.oracles.has_applied(&self.connectors.topic, source, partition);
+            if (0..PARTITIONS).map(PartitionId).all(is_applied) {
+                self.connectors.settled_us = Some(self.now_us);
+            }
+        }
+        self.connectors.settled_us.is_some_and(|since_us| since_us + PAUSE_US <= self.now_us)
+            && self.oracles.outbox_events() == 0
+    }
+
+    /// Gives each feature another copy, unless it has all. Returns what has happened.
+    pub(in crate::cluster) fn add_copy(&mut self) -> Option<String> {
+        let map = self.control.latest().map(orders::MAP).ok()?;
+        let copies = orders::copies(map) + 1;
+        if copies > COPIES {
+            return None;
+        }
+        self.order(orders::define(self.connectors.setup?, copies));
+        Some(format!("the features of the orders get their copy {copies}"))
+    }
+
+    /// Whether the features of the orders still lack a copy.
+    pub(in crate::cluster::world) fn lacks_copies(&self) -> bool {
+        self.control.latest().map(orders::MAP).is_ok_and(|map| orders::copies(map) < COPIES)
+    }
+
+    /// The source has caught up, and all backfills are done.
+    pub(super) fn check_origin(&mut self) -> Verdict {
+        let (Some(setup), Some(origin)) = (self.connectors.setup, &self.connectors.origin) else {
+            return Ok(());
+        };
+        self.oracles.check_origin(&self.view, setup, &origin.events, &mut self.seen)
+    }
+}
