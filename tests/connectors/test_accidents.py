@@ -6,7 +6,7 @@ import duckdb
 import kafka_helpers
 import test_postgres as pg
 from clients import create_topic, sql
-from harness import eventually, reading, readings
+from harness import eventually, mirror, reading, readings
 from test_operations import SOURCE, append, database, directory, file_sink, put, start  # noqa: F401
 
 MIRROR = 'removals = "delete"\nsnapshot = true\n'
@@ -72,7 +72,7 @@ def test_a_sink_names_the_columns_that_its_table_lacks_until_they_are_added(grid
 
 def test_a_batch_that_the_table_refuses_as_a_whole_is_written_change_by_change(grid, postgres):
     sql(postgres, "create table swapped (id bigint, sensor text, note text unique check (note <> 'bad'), primary key (id, sensor))")
-    grid.apply(readings() + database(postgres) + pg.sink("swapped") + MIRROR)
+    grid.apply(mirror() + database(postgres) + pg.sink("swapped") + MIRROR)
 
     def write(*notes):
         for number, note in notes:
@@ -92,7 +92,7 @@ def test_a_batch_that_the_table_refuses_as_a_whole_is_written_change_by_change(g
 def test_a_renamed_column_fails_its_source_before_it_becomes_null(grid, postgres):
     pg.create(postgres, "renamed")
     sql(postgres, "alter table renamed alter time type date")
-    text = readings() + database(postgres) + pg.source("renamed") + 'start = "latest"\n'
+    text = mirror() + database(postgres) + pg.source("renamed") + 'start = "latest"\n'
     assert "warning" not in grid.apply(text)
     grid.until_state("in", "running")
     sql(postgres, "insert into renamed values (1, 's', '2024-02-29', 1, 'kept')")
@@ -113,7 +113,7 @@ def test_a_rename_stores_no_null_in_a_backlog_or_in_a_column_that_was_added_late
     pg.create(postgres, "drifting")
     sql(postgres, "alter table drifting drop note")
     pg.insert(postgres, "drifting", 0, 2)
-    text = readings() + database(postgres) + pg.source("drifting")
+    text = mirror() + database(postgres) + pg.source("drifting")
 
     def until_notes(*notes):
         eventually(lambda: tuple(row["note"] for row in sorted(grid.rows("readings"), key=lambda row: row["id"])) == notes)
@@ -170,7 +170,7 @@ def test_a_source_says_that_a_misspelled_field_makes_dead_letters_of_its_records
 
 def test_a_log_that_is_rewritten_is_not_read_from_the_middle_of_a_line(grid):
     append(grid, map(reading, range(2)))
-    grid.apply(readings() + directory(grid) + SOURCE)
+    grid.apply(mirror() + directory(grid) + SOURCE)
     grid.until_size("readings", 2)
     with (grid.files / "app.log").open("r+") as log:
         log.writelines(json.dumps(row) + "\n" for row in [reading(0), reading(1) | {"note": "longer"}, reading(2)])
@@ -199,7 +199,7 @@ def test_a_source_warns_of_a_time_unit_that_puts_its_records_into_1970(grid):
 
 
 def test_an_update_leaves_alone_the_columns_that_set_does_not_list(grid):
-    grid.apply(readings() + directory(grid))
+    grid.apply(mirror() + directory(grid))
     put(grid, 4)
     append(grid, [reading(4) | {"value": 99, "note": "broken"}])
     text = SOURCE + 'write = "update"\n'
@@ -212,7 +212,7 @@ def test_an_update_leaves_alone_the_columns_that_set_does_not_list(grid):
 
 
 def test_a_source_follows_the_removals_in_the_files_of_a_sink_and_names_a_foreign_file(grid):
-    grid.apply(readings() + readings("copy") + directory(grid) + file_sink("out", MIRROR) + lake_source("out/*", "copy"))
+    grid.apply(readings() + mirror("copy") + directory(grid) + file_sink("out", MIRROR) + lake_source("out/*", "copy"))
     put(grid, 1)
     grid.until_size("copy", 1)
     grid.run("map", "remove", "readings", "--where", "value > 0", "--yes")

@@ -9,8 +9,8 @@ from test_files import directory
 from test_postgres import connection, create, insert
 
 LABEL = '{ name = "faulty", type = "bool", nullable = true, label = true },'
-CAUSE = '{ name = "cause", type = "str", label = true },'
-SEEN = '{ name = "seen", type = "bool", label = true },'
+CAUSE = '{ name = "cause", type = "str", nullable = true, label = true },'
+SEEN = '{ name = "seen", type = "bool", nullable = true, label = true },'
 REMARK = '{ name = "remark", type = "str", nullable = true },'
 
 

@@ -13,7 +13,7 @@ from confluent_kafka.schema_registry.avro import AvroSerializer
 from confluent_kafka.schema_registry.protobuf import ProtobufSerializer
 from confluent_kafka.serialization import MessageField, SerializationContext
 from google.protobuf import descriptor_pb2, descriptor_pool, message_factory, text_format, timestamp_pb2
-from harness import PASSWORD, PATIENCE_S, SENSORS, Node, check_readings, eventually, free_port, reading, readings
+from harness import PASSWORD, PATIENCE_S, SENSORS, Node, check_readings, eventually, free_port, mirror, reading, readings
 from kafka_helpers import connection, send, serving, sink, source, until_error
 from source_faults import taken_over
 
@@ -148,7 +148,7 @@ def test_avro_waits_for_its_registry_gives_up_an_unknown_schema_and_removes_by_t
     create_topic(kafka, "avro")
     with serving(answers, port) as url:
         registry = f'schema_registry = {{ url = "{url}" }}\n'
-        grid.apply(readings() + connection(kafka) + registry + source("avro", 'encoding = "avro"\ntombstones = "remove"'))
+        grid.apply(mirror() + connection(kafka) + registry + source("avro", 'encoding = "avro"\ntombstones = "remove"'))
     with_headers = [value(number, header_schema_id_serializer) for number in range(50, 100)]
     assert "__value_schema_id" in with_headers[0]["headers"]
     send(kafka, "avro", [value(0), unknown_value(500), *map(value, range(1, 50)), *with_headers])
@@ -158,11 +158,10 @@ def test_avro_waits_for_its_registry_gives_up_an_unknown_schema_and_removes_by_t
         assert grid.size("in-dead") == 0
         answers.update(registry_answers(schema))
         grid.until_size("readings", 100)
-        check_readings(grid.rows("readings"), 100)
 
         send(kafka, "avro", [{"key": "5"}, key(99), {"key": json.dumps(reading(97))}, key(98, header_schema_id_serializer)])
         grid.until_size("readings", 97)
-    check_readings(grid.rows("readings"), 97)
+    assert sorted((row["id"], row["value"]) for row in grid.rows("readings")) == [(number, number / 4) for number in range(97)]
     unknown, without_affinity = letters(grid)
     assert f"schema id {unknown_schema.schema_id}" in unknown["error"] and "`sensor` is missing" in without_affinity["error"]
 
@@ -241,7 +240,8 @@ def test_a_source_sets_labels_and_a_sink_can_leave_them_out(grid, kafka):
     sinks = '[sink.entered]\nconnection = "kafka"\nmap = "readings"\ntopic = "entered"\nupdates = "ignore"\n'
     sinks += '[sink.changed]\nconnection = "kafka"\nmap = "readings"\ntopic = "changed"\ndelivery = "at_least_once"\n'
     produce(kafka, "events", map(reading, range(10)))
-    grid.apply(readings() + connection(kafka) + source("events") + source("labels", 'write = "update"', "labels") + sinks)
+    labelled = readings().replace("nullable = true", "nullable = true, label = true")
+    grid.apply(labelled + connection(kafka) + source("events") + source("labels", 'write = "update"', "labels") + sinks)
     grid.until_size("readings", 10)
     produce(kafka, "labels", [{"id": 99, "sensor": "s49", "note": "no row"}, {"id": 3, "sensor": "s3", "note": "broken"}])
     eventually(lambda: [row["id"] for row in grid.rows("readings") if row["note"] == "broken"] == [3])

@@ -9,7 +9,7 @@ import pytest
 from clients import consume, create_topic, parquet_rows, produce
 from confluent_kafka import ConsumerGroupTopicPartitions, KafkaException, murmur2
 from confluent_kafka.admin import AdminClient, NewPartitions
-from harness import SENSORS, check_readings, eventually, reading, readings
+from harness import SENSORS, check_readings, eventually, mirror, reading, readings
 from kafka_helpers import connection, send, sink, source, until_error
 
 
@@ -132,7 +132,7 @@ def test_a_sink_partitions_by_murmur2_of_the_affinity(grid, kafka):
 @pytest.mark.smoke
 def test_headers_name_the_operation_and_the_position_of_a_change(grid, kafka):
     create_topic(kafka, "marked")
-    grid.apply(readings())
+    grid.apply(mirror())
     put(grid, 0)
     grid.apply(connection(kafka) + sink("marked") + 'snapshot = true\nremovals = "delete"\n')
     until_consumed(kafka, "marked", 1)

@@ -113,5 +113,4 @@ def test_an_update_from_a_sink_is_no_event(grid, kafka):
     changes = enumerate(["snapshot", "update", "insert"])
     records = [{"value": json.dumps(reading(at * SENSORS)), "headers": {"op": op, "position": str(at)}} for at, op in changes]
     read(grid, kafka, "relayed", readings("relayed"), "", records)
-    grid.until_size("relayed", 3)
-    assert max(grid.rows("relayed"), key=lambda row: row["id"])["n"] == 1
+    eventually(lambda: {row["id"]: row["n"] for row in grid.rows("relayed")} == {0: 0, 2 * SENSORS: 1})

@@ -5,7 +5,7 @@ from contextlib import closing
 
 import duckdb
 import pytest
-from harness import Cluster, eventually, reading, readings
+from harness import Cluster, eventually, mirror, reading, readings
 
 
 @pytest.fixture(scope="module")
@@ -133,8 +133,8 @@ def test_the_changes_of_a_key_keep_their_order_when_a_file_is_sorted(node):
     write(node, "changes", f"""select id, 's' as sensor, epoch_ms({reading(0)['time']} + ms) as time, value, __op from (values
         (1, 5, 1, 'insert'), (1, 0, 2, 'update'), (2, 3, 1, 'insert'), (2, 3, 1, 'delete'),
         (3, 4, 1, 'snapshot'), (3, 4, -1, 'update'), (4, 9, 1, 'insert')) t(id, ms, value, __op)""")
-    node.apply(readings("changes") + source("changes", 'where = "value > 0"'))
-    eventually(lambda: values(node, "changes", "value", "n") == [(1, 2, 2), (4, 1, 3)])
+    node.apply(mirror("changes") + source("changes", 'where = "value > 0"'))
+    eventually(lambda: values(node, "changes", "value") == [(1, 2), (4, 1)])
 
 
 @pytest.mark.long

@@ -25,7 +25,8 @@ def node(tmp_path_factory):
 def until_warnings(node, name, kinds, **counts):
     def check():
         status, metrics = node.status(name), urlopen(f"http://{node.nodes[0].address}/metrics").read().decode()
-        assert status["warning_kinds"] == re.findall(rf'connector_warnings{{connector="{name}",kind="(\w+)"}} 1', metrics) == kinds
+        assert status["warning_kinds"] == kinds
+        assert sorted(re.findall(rf'connector_warnings{{connector="{name}",kind="(\w+)"}} 1', metrics)) == sorted(kinds)
         for counter, count in counts.items():
             assert status[counter] == count and f'connector_{counter}_total{{connector="{name}"}} {count}\n' in metrics
         return status["warnings"]
@@ -77,7 +78,7 @@ def test_mqtt_readings_without_an_id_count_with_their_properties(node, mqtt):
         return '[source.heat]\nconnection = "mqtt"\ntopic = "ovens/+"\nmap = "heat"\n' + lines
 
     node.apply(test_mqtt.connection(mqtt) + readings("heat").replace('"i64"', '"str"'))
-    assert "count as one event" in node.apply(source("@topic"))
+    assert "the first is stored and counted" in node.apply(source("@topic"))
     node.run("delete", "source", "heat", "--yes")
     assert "count twice" in node.apply(source("@id"))
     given = properties.Properties(packettypes.PacketTypes.PUBLISH)
