@@ -111,3 +111,16 @@ def test_a_column_that_becomes_a_label_catches_up_with_its_table(shared, postgre
     eventually(lambda: shared.status("declared")["differing"] == 2)
     shared.apply(payments("declared", column=TIP.replace(" }", ", label = true }")))
     until_rows(shared, "declared", "tip", {1: (2,), 2: (2,)})
+
+
+def test_a_source_that_is_behind_counts_each_label_from_its_commit(shared, postgres, follow):
+    sql(postgres, TABLE.format(name="behind") + "; truncate behind")
+    follow("behind", payments("behind"))
+    shared.run("connector", "pause", "behind")
+    for id in range(4):
+        pay(postgres, "behind", id, 1)
+        # Times have milliseconds, and a label must fall between two payments.
+        sql(postgres, f"select pg_sleep(0.002); update behind set is_fraud = true where id = {id}")
+        sql(postgres, "select pg_sleep(0.002)")
+    shared.run("connector", "resume", "behind")
+    until_rows(shared, "behind", "frauds", {id: (id,) for id in range(4)})

@@ -2,7 +2,7 @@
 
 use embergrid_base::{
     row::SortKey,
-    types::{Error, Key, Offset, Result, SplitId},
+    types::{Error, Key, Offset, Result, SplitId, Timestamp},
 };
 
 use crate::partition::{MapView, RecordOp, SnapshotKind, SourceRecord};
@@ -22,6 +22,8 @@ pub struct Decoded {
     pub is_filtered: bool,
     /// See [`SourceRecord::position`].
     pub position: Option<u64>,
+    /// See [`SourceRecord::changed_at`].
+    pub changed_at: Option<Timestamp>,
     /// See [`SourceRecord::snapshot`].
     pub snapshot: Option<SnapshotKind>,
 }
@@ -37,6 +39,7 @@ impl Decoded {
             has_time_in_1970: false,
             is_filtered: false,
             position: None,
+            changed_at: None,
             snapshot: None,
         }
     }
@@ -44,8 +47,16 @@ impl Decoded {
     /// The record for its partition, at this place in its source.
     #[inline]
     pub fn into_record(self, split: SplitId, offset: Offset) -> SourceRecord {
-        let Decoded { key, op, absent, is_filtered, position, snapshot, has_time_in_1970: _ } = self;
-        SourceRecord { absent, is_filtered, position, snapshot, ..SourceRecord::new(split, offset, key, op) }
+        let Decoded { key, op, absent, is_filtered, position, changed_at, snapshot, has_time_in_1970: _ } =
+            self;
+        SourceRecord {
+            absent,
+            is_filtered,
+            position,
+            changed_at,
+            snapshot,
+            ..SourceRecord::new(split, offset, key, op)
+        }
     }
 
     /// The place of the written row in the order of `map load`; none unless the map has rolling features.

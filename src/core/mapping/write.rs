@@ -81,7 +81,11 @@ impl<'a> Record<'a> {
             self.set(&mut builder, at, origin)?;
             key = with_affinity(key, RowRef::trusted(schema, &builder.finish_partial()?)?)?;
         }
-        Ok(Decoded::new(key, RecordOp::Remove))
+        Ok(self.decoded(key, RecordOp::Remove))
+    }
+
+    fn decoded(&self, key: Key, op: RecordOp) -> Decoded {
+        Decoded { changed_at: self.metadata.time, ..Decoded::new(key, op) }
     }
 
     /// A replacement of only the labels of a stored row; none if the record has no label, or no valid key. Its other columns
@@ -156,7 +160,7 @@ impl<'a> Record<'a> {
                 RecordOp::Replace(Box::new(Replacement { row: row.into(), unchanged, ..Default::default() }))
             }
         };
-        Ok(Decoded { absent, has_time_in_1970, ..Decoded::new(key, op) })
+        Ok(Decoded { absent, has_time_in_1970, ..self.decoded(key, op) })
     }
 
     /// Refuses a put that lacks the field of a column that cannot be null, or that a model reads. For a model, only a default
@@ -207,7 +211,7 @@ impl<'a> Record<'a> {
         require_affinity(schema, &key)
             .map_err(|error| error.hint("an update needs the key and the affinity"))?;
         let has_time_in_1970 = self.has_time_in_1970(RowRef::trusted(schema, &patch.values)?);
-        Ok(Decoded { has_time_in_1970, ..Decoded::new(key, RecordOp::Update(Box::new(patch))) })
+        Ok(Decoded { has_time_in_1970, ..self.decoded(key, RecordOp::Update(Box::new(patch))) })
     }
 
     fn origins(&self) -> impl Iterator<Item = (usize, &'a Origin)> {

@@ -36,8 +36,11 @@ pub struct Rewrite<'a> {
 pub enum Dating {
     /// The present. In history, and in a row that awaits its replay, the write is refused instead: it most likely brings an old label.
     Default,
-    /// The present, in any row: the write follows a change that its table has just had.
-    Change,
+    /// The write follows a change of a source's table.
+    Change {
+        /// The time of that change. Without one the label gets the present, in any row.
+        at: Option<Timestamp>,
+    },
     /// A snapshot has found the label true, and cannot tell since when.
     Snapshot {
         /// The label gets its row's event time plus this delay. Without one it gets no time, and no window counts it.
@@ -221,8 +224,12 @@ impl<'a> Rewrite<'a> {
     /// The time of a change that states none.
     fn present(&self, label: BoolLabel, stored: &Changes) -> Result<Timestamp> {
         self.check_live(label)?;
+        let mut now = self.now.known()?;
+        if let Dating::Change { at: Some(changed_at) } = self.dating {
+            now = now.min(changed_at);
+        }
+
         // The row's own time and the last change may be a little ahead of the clock.
-        let now = self.now.known()?;
         Ok(self.time.max(stored.last()).map_or(now, |last| now.max(Timestamp(last.0.saturating_add(1)))))
     }
 }

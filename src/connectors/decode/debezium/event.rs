@@ -4,7 +4,7 @@ use std::sync::LazyLock;
 
 use super::{DELETED, is_true};
 use crate::decode::{Input, Metadata, tree::Datum};
-use embergrid_base::types::{Error, Result, shown_name};
+use embergrid_base::types::{Error, Result, Timestamp, shown_name};
 
 static OP_HEADER: LazyLock<Input> = LazyLock::new(|| Input::named("__op"));
 static OLD_KEY_HEADER: LazyLock<Input> = LazyLock::new(|| Input::named("__debezium.oldkey"));
@@ -62,9 +62,18 @@ impl<'a> Event<'a> {
     /// A number that does not fall from one change of a row to the next: PostgreSQL's LSN, or for other databases the time of the
     /// commit. A flattened record has one only by `add.fields`.
     pub(super) fn position(&self) -> Option<u64> {
-        let field = |name: &str| self.added_field(name).or_else(|| self.before.or(self.after)?.member(name));
-        let position = ["__source_lsn", "__lsn", "__source_ts_ms"].into_iter().find_map(field)?;
-        u64::try_from(position.integer()?).ok()
+        let names = ["__source_lsn", "__lsn", "__source_ts_ms"];
+        u64::try_from(names.into_iter().find_map(|name| self.source_field(name))?.integer()?).ok()
+    }
+
+    /// The time of the change in its database.
+    pub(super) fn time(&self) -> Option<Timestamp> {
+        self.source_field("__source_ts_ms")?.integer().map(Timestamp)
+    }
+
+    /// A field of the envelope, or of a flattened record.
+    fn source_field(&self, name: &str) -> Option<&'a Datum<'a>> {
+        self.added_field(name).or_else(|| self.before.or(self.after)?.member(name))
     }
 
     /// A field of the envelope, by the name that `add.fields` would give it: `__op`, `__table`, `__source_ts_ms`.

@@ -90,12 +90,11 @@ impl Debezium {
             },
         };
 
-        let position = event.position();
-        if let Some(Ok(removal)) = &mut writes.removal {
-            removal.position = position;
-        }
-        if let Some(Ok(Some(written))) = &mut writes.write {
-            written.position = position;
+        let removal = writes.removal.as_mut().and_then(|removal| removal.as_mut().ok());
+        let written = writes.write.as_mut().and_then(|write| write.as_mut().ok()?.as_mut());
+        for decoded in removal.into_iter().chain(written) {
+            decoded.position = event.position();
+            decoded.changed_at = event.time().or(decoded.changed_at);
         }
         Ok(writes)
     }

@@ -234,7 +234,7 @@ impl<P: Payload> SourceReader<P> {
 
     #[inline]
     fn enqueue(&mut self, partition: PartitionId, queued: Box<Queued<P>>) {
-        self.rounds.are_needed |= !queued.event.windows.is_empty();
+        self.rounds.are_needed |= queued.event.needs_rounds();
         (self.pushed, self.bytes) = (self.pushed + 1, self.bytes + queued.size);
         self.lanes[usize::from(partition.0)].queue.push_back(queued);
         self.schedule(partition);

@@ -1,14 +1,14 @@
 //! The order of a source's records in the windows of other entities (protocol rule 93).
 //!
 //! A *round* has the oldest records of all lanes, and takes turns like the batch of a client. The next one begins when all of its
-//! batches are answered.
+//! batches are answered. A label takes no turns, so a record with a true one ends its round: the later records then count it.
 //!
 //! The partitions admit the records in any order, so the reader gives them their admission times, by which a backfill repeats its
 //! order (rule 67). It does so also without rounds, because windows of other entities may be added later.
 
 use std::{cmp::Reverse, collections::BinaryHeap, num::NonZeroI64};
 
-use embergrid_base::{load::assign_turns, types::WindowKey};
+use embergrid_base::{load::assign_turns, row::RowRef, types::WindowKey};
 
 use super::{BATCH_BYTES, BATCH_RECORDS, Lane, LaneState, Payload, SourceReader};
 use crate::partition::{MapView, SnapshotKind, SourceRecord};
@@ -18,10 +18,12 @@ use crate::partition::{MapView, SnapshotKind, SourceRecord};
 pub struct RecordEvent {
     /// The window states of other entities that it reads or counts in.
     pub(super) windows: Vec<WindowKey>,
+    /// Whether its row has a true label that windows count.
+    pub(super) has_label: bool,
 }
 
 impl RecordEvent {
-    pub(super) const NONE: Self = RecordEvent { windows: Vec::new() };
+    pub(super) const NONE: Self = RecordEvent { windows: Vec::new(), has_label: false };
 
     /// The event that a record is if it creates its row.
     #[inline]
@@ -30,15 +32,32 @@ impl RecordEvent {
         if record.snapshot == Some(SnapshotKind::History) {
             return Self::NONE;
         }
-        let (Some(value), Some(_)) = (record.op.event_row(), &map.rolling) else { return Self::NONE };
-        RecordEvent { windows: map.window_keys(&record.key, value) }
+        let (Some(row), Some(_)) = (record.op.row(), &map.rolling) else { return Self::NONE };
+
+        let is_event = record.op.event_row().is_some();
+        let windows = if is_event { map.window_keys(&record.key, row) } else { Vec::new() };
+
+        // The other rows of a snapshot only refresh their labels, and no event waits behind them.
+        let has_label = (is_event || record.snapshot.is_none()) && has_counted_label(map, row);
+        RecordEvent { windows, has_label }
     }
+
+    /// Whether its place among the records of other partitions matters.
+    pub(super) fn needs_rounds(&self) -> bool {
+        self.has_label || !self.windows.is_empty()
+    }
+}
+
+fn has_counted_label(map: &MapView, row: &[u8]) -> bool {
+    let (Some(enricher), Some(schema)) = (&map.enricher, map.map.schema()) else { return false };
+    let mut labels = enricher.windows().filter_map(|(_, windows)| windows.on);
+    labels.any(|label| RowRef::trusted(schema, row).is_ok_and(|row| label.is_true(row)))
 }
 
 /// The rounds of one reader.
 #[derive(Debug)]
 pub(super) struct Rounds {
-    /// False until a record has a window state of another entity. Until then no lane waits for another.
+    /// False until a record has a window state of another entity, or a label. Until then no lane waits for another.
     pub(super) are_needed: bool,
     /// The id of the last round in its turns.
     id: u64,
@@ -114,10 +133,14 @@ impl Rounds {
             && (counts[at] < BATCH_RECORDS && sizes[at] < BATCH_BYTES)
             && (round.len() < SourceReader::ROUND_RECORDS && bytes < SourceReader::ROUND_BYTES)
         {
-            let size = lanes[at].queue[counts[at]].size;
+            let queued = &lanes[at].queue[counts[at]];
+            let size = queued.size;
             round.push((at, counts[at]));
             (counts[at], sizes[at]) = (counts[at] + 1, sizes[at] + size);
             (bytes, self.end) = (bytes + size, self.end.max(number + 1));
+            if queued.event.has_label {
+                break;
+            }
             heads.extend(head(at, counts[at]));
         }
         round

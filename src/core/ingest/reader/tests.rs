@@ -122,7 +122,7 @@ fn the_records_of_a_closed_split_are_not_sent_with_those_of_another() {
 /// Pushes events of one device, each with its partition and offset.
 fn push_burst(reader: &mut SourceReader, split: SplitId, events: &[(u16, u64)]) {
     for &(partition, offset) in events {
-        let event = RecordEvent { windows: vec![WindowKey { section: 0, entity: 7 }] };
+        let event = RecordEvent { windows: vec![WindowKey { section: 0, entity: 7 }], has_label: false };
         reader.push(PartitionId(partition), record(split, offset), event, Bytes::new());
     }
 }
@@ -169,6 +169,19 @@ fn new_records_wait_for_a_failing_partition_until_it_is_stalled() {
     }
     fail(&mut reader);
     assert_eq!(ranks(&mut reader, SECOND), "2 3 5 | 4:0 6:1");
+}
+
+#[test]
+fn a_record_with_a_label_ends_its_round() {
+    let mut reader = reader([0, 0]);
+    push_burst(&mut reader, SPLIT, &[(0, 1)]);
+    let label = RecordEvent { has_label: true, ..RecordEvent::NONE };
+    reader.push(PartitionId(0), record(SPLIT, 2), label, Bytes::new());
+    push_burst(&mut reader, SPLIT, &[(1, 3), (1, 4)]);
+
+    assert_eq!(ranks(&mut reader, 0), "1 2");
+    take(&mut reader, 0, 2);
+    assert_eq!(ranks(&mut reader, 0), "3:0 4:1");
 }
 
 #[test]

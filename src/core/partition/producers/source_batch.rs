@@ -3,12 +3,12 @@
 //! A *watermark* is the offset of the last record of a split that a partition has applied. It is a row of the hidden table
 //! [`MapId::WATERMARKS`], and changes in the entry that writes the record's row.
 
-use std::sync::Arc;
+use std::{num::NonZeroI64, sync::Arc};
 
 use bytes::Bytes;
 use embergrid_base::{
     row::Patch,
-    types::{Class, ConnectorId, Error, Key, MapId, Offset, RowVersion, SplitId, Turn},
+    types::{Class, ConnectorId, Error, Key, MapId, Offset, RowVersion, SplitId, Timestamp, Turn},
 };
 use serde::{Deserialize, Serialize};
 
@@ -62,12 +62,14 @@ pub struct SourceRecord {
     /// The position of the change in the origin's own log, if the record states one. A change that is delivered again has a new
     /// offset, but the same position.
     pub position: Option<u64>,
+    /// The time of the change at the origin, if that is known. It dates a label that states no time, however far behind the source is.
+    pub changed_at: Option<Timestamp>,
     /// Set if the record is a row of a snapshot of its table, and not a change.
     pub snapshot: Option<SnapshotKind>,
     /// The record's turns in its round, which the reader fills in (rule 93).
     pub turns: Vec<Turn>,
     /// The admission time of its event, which the reader fills in too: see [`Precedence`](embergrid_base::types::Precedence).
-    pub batch_time_us: Option<std::num::NonZeroI64>,
+    pub batch_time_us: Option<NonZeroI64>,
     /// Set if it is a dead letter that is sent again.
     pub guard: Option<Box<RetryGuard>>,
 }
@@ -124,6 +126,7 @@ impl SourceRecord {
             absent: Vec::new(),
             is_filtered: false,
             position: None,
+            changed_at: None,
             snapshot: None,
             turns: Vec::new(),
             batch_time_us: None,

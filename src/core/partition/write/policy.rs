@@ -102,7 +102,7 @@ impl Policy {
 
         self.dating = match record.snapshot {
             Some(_) => Dating::Snapshot { delay_ms: rules.label_delay_ms },
-            None if rules.follows_changes => Dating::Change,
+            None if rules.follows_changes => Dating::Change { at: record.changed_at },
             None => Dating::Default,
         };
     }
