@@ -94,7 +94,9 @@ impl Assembly<'_> {
     fn record(&self, row: &mut Draft, scores: &mut ScoreSet, effects: &mut Vec<Effect>) -> Result<Record> {
         let Assembly { log, op, write } = *self;
         let (map, key) = (&*write.map, op.request.key.packed());
-        if let Some(plan) = map.rolling.as_ref().filter(|_| write.event.is_some()) {
+        // A row that no window counts yet needs its place too, for the features that are added later.
+        let is_new = write.event.is_some() || (write.old.is_none() && op.policy.stores);
+        if is_new && let Some(plan) = &map.rolling {
             scores.fill_row_or_refuse(map, row, &[(plan.created, Scalar::I64(log.next_seq().0 as i64))]);
         } else {
             write.kept.fill_row(map, row, write.old.as_ref())?;

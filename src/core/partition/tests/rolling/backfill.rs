@@ -212,6 +212,14 @@ fn events_of_one_time_keep_the_order_of_their_admission_in_rows_and_in_live_wind
 }
 
 #[test]
+fn a_row_gets_its_place_in_the_replay_before_the_map_has_any_feature() {
+    let mut map = Payments::of(1, &rolling(&[]));
+    map.pay("a1", 0);
+    let version = map.record("a1").row_version();
+    assert_eq!(map.integer("a1", "__created"), Some(version.0.cast_signed()));
+}
+
+#[test]
 fn an_added_feature_is_missing_while_it_would_count_a_row_that_had_expired_before() {
     // A row may have expired before the map had any features.
     for (before, count) in [(rolling(&[COUNT]), Some(1)), (String::new(), None)] {
