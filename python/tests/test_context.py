@@ -144,7 +144,7 @@ def test_bad_labels_change_nothing(grid, name):
     assert export(payments)["is_chargeback"].isna().all()
 
 
-def test_an_update_of_a_column_that_windows_read_warns(grid, name):
+def test_no_write_changes_a_fixed_column_of_an_event(grid, name):
     payments = create(grid, name)
     payments.put(1, payment(10) | {"amount": None})
     for write in [
@@ -152,9 +152,9 @@ def test_an_update_of_a_column_that_windows_read_warns(grid, name):
         lambda: payments.execute(1, "SET amount = 3", affinity=1),
         lambda: payments.update_all([{"id": 1, "amount": 5.0}]),
     ]:
-        with pytest.warns(UserWarning, match="windows read the column `amount`"):
+        with pytest.raises((embergrid.ConflictError, embergrid.UpdateAllError), match="in the column `amount`"):
             write()
-        write()
+    assert payments.get(1, affinity=1)["amount"] is None
 
 
 def test_a_redelivered_row_keeps_its_label_and_warns(grid, name):
@@ -297,7 +297,7 @@ def test_history_is_corrected_before_its_replay_and_rebuilt(grid, name):
     payments = create(grid, name)
     history = daily(3).assign(shop=["a", "typo", "a"])
     payments.put_all(history, history=True, replay=False)
-    with pytest.warns(UserWarning, match="3 rows existed"), pytest.warns(UserWarning, match="the column `shop`"):
+    with pytest.warns(UserWarning, match="3 rows existed"), pytest.warns(UserWarning, match="old values of `shop`"):
         payments.put_all(daily(3), history=True)
     assert list(export(payments)["sales"]) == [0, 1, 2]
 

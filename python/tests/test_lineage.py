@@ -25,7 +25,7 @@ def payments(grid, name):
             {"name": "card", "type": "str"},
             {"name": "time", "type": "timestamp"},
             {"name": "amount", "type": "f64", "nullable": True},
-            {"name": "label", "type": "bool", "nullable": True},
+            {"name": "label", "type": "bool", "nullable": True, "label": True},
         ],
         scores=[{"name": "risk", "type": "f64"}],
         rolling={"entity": "card", "time": "time", "features": [{"name": "n", "agg": "count", "over": "1d"}]},
@@ -43,7 +43,7 @@ def test_a_label_keeps_the_served_score_and_repeats_no_alert(payments, grid, nam
         labelled = payments.put(1, row | {"label": True})
         assert (labelled.scores, labelled.model_versions, labelled.unscored) == (served.scores, {"risk": 1}, {})
         assert pickle.loads(pickle.dumps(payments.get(1, affinity="a"))).model_versions == {"risk": 1}
-        assert payments.execute(1, "SET amount = 6", affinity="a").model_versions == {"risk": 2}
+        assert payments.execute(1, "SET label = false", affinity="a").model_versions == {"risk": 1}
         # The subscription may begin after a put.
         for key in range(2, 600):
             payments.put(key, row)

@@ -116,7 +116,8 @@ def test_a_sequence_with_nan_passes_every_interface(grid, address, name, tmp_pat
         command("map", "export", name, path)
         columns = [{"name": "window", "type": "vector<f32,2>", "nullable": True}]
         copy = grid.create_map(f"{name}_{suffix}", key={"name": "id", "type": "i64"}, columns=columns)
-        command("map", "load", f"{name}_{suffix}", path, "--ignore-columns", ",".join(["pump", "time", "__created", "__admitted_us", *VALUES]))
+        ignored = ["pump", "time", "__created", "__admitted_us", "__corrected", *VALUES]
+        command("map", "load", f"{name}_{suffix}", path, "--ignore-columns", ",".join(ignored))
         found.append(copy.get(1, affinity="a")["window"])
         assert copy.get(0, affinity="a")["window"] is None
     found.append(pq.read_table(path).sort_by("id")["window"][1].as_py())

@@ -24,7 +24,7 @@ columns = [
   { name = "time", type = "timestamp" },
   { name = "amount", type = "f64", nullable = true },
   { name = "shop", type = "str" },
-  { name = "label", type = "bool", nullable = true },
+  { name = "label", type = "bool", nullable = true, label = true },
 ]
 [rolling]
 entity = "card"
@@ -49,13 +49,11 @@ FEATURES = {
         7 * DAY,
         "sqrt(max(0, sum(b.amount * b.amount) - sum(b.amount) * avg(b.amount)) / (count(b.amount) - 1)) {}",
     ),
-    # These two are added to the map when half of the rows are there.
+    # These two are added to the map when half of the rows are there. The backfill gives what would have been served.
     "highest": ("agg = 'max', of = 'amount'", 7 * DAY, "max(b.amount) {}"),
     "new_shop": ("agg = 'unseen', of = 'shop'", 90 * DAY, "count(*) = 0 {} AND b.shop = a.shop"),
 }
 EARLIER = "FROM rows b WHERE b.card = a.card AND b.__created < a.__created"
-#: A backfill replays the rows in the order of their times, so none of them is late.
-REPLAYED = "FROM rows b WHERE b.card = a.card AND b.backfilled AND (b.time, b.id) < (a.time, a.id)"
 
 
 def events():
@@ -107,8 +105,6 @@ def database(address, tmp_path_factory):
     database.execute("CREATE INDEX ids ON rows (id)")
     database.execute("ALTER TABLE rows ADD too_late")
     database.execute(f"UPDATE rows AS a SET too_late = EXISTS (SELECT 1 {EARLIER} AND b.time > a.time + {HOUR})")
-    database.execute("ALTER TABLE rows ADD backfilled")
-    database.execute("UPDATE rows SET backfilled = id <= ?", [max(row[0] for row in rows[: ROWS // 2])])
     return database
 
 
@@ -126,15 +122,8 @@ def test_the_export_has_every_kind_of_event_in_the_order_of_the_file(database):
 @pytest.mark.smoke
 @pytest.mark.parametrize("name", FEATURES)
 def test_sql_computes_the_same(database, name):
-    is_added = name in list(FEATURES)[-2:]
-    compare(database, name, rows="NOT backfilled" if is_added else "true", earlier=EARLIER, is_null="too_late")
-    if is_added:
-        compare(database, name, rows="backfilled", earlier=REPLAYED, is_null="false")
-
-
-def compare(database, name, rows, earlier, is_null):
     definition, window, select = FEATURES[name]
-    value = f"(SELECT {select.format(f'{earlier} AND b.time > a.time - :window AND b.time <= a.time')})"
+    value = f"(SELECT {select.format(f'{EARLIER} AND b.time > a.time - :window AND b.time <= a.time')})"
 
     def is_same(stored, expected):
         return stored == expected or stored == pytest.approx(expected, abs=1e-5)
@@ -143,12 +132,12 @@ def compare(database, name, rows, earlier, is_null):
         query = f"SELECT {expression} FROM rows a WHERE id = :key"
         return database.execute(query, {"key": key, "window": window}).fetchone()[0]
 
-    query = f"SELECT id, {name}, iif({is_null}, NULL, {value}) FROM rows a WHERE {rows}"
+    query = f"SELECT id, {name}, iif(too_late, NULL, {value}) FROM rows a"
     for key, stored, expected in database.execute(query, {"window": window}).fetchall():
         if is_same(stored, expected):
             continue
         assert not any(exact in definition for exact in ["distinct", "unseen", "last"]), (key, stored, expected)
-        assert of_row(key, f"(SELECT count(*) {earlier} AND b.time > a.time - :window)", window) > EXACT_EVENTS
-        ages = of_row(key, f"(SELECT group_concat(a.time - b.time) {earlier} AND b.time > a.time - :window)", 2 * window)
+        assert of_row(key, f"(SELECT count(*) {EARLIER} AND b.time > a.time - :window)", window) > EXACT_EVENTS
+        ages = of_row(key, f"(SELECT group_concat(a.time - b.time) {EARLIER} AND b.time > a.time - :window)", 2 * window)
         windows = (age + 1 for age in map(int, ages.split(",")) if abs(age - window) <= window / STEPS)
         assert any(is_same(stored, of_row(key, value, other)) for other in windows), (key, stored, expected)

@@ -12,15 +12,15 @@ import embergrid
 
 @pytest.fixture
 def payments(grid, name):
-    """The ids 0 to 3 of the card `a`, and 3 and 4 of the card `b`."""
+    """The ids 0 to 3 of the card `a`, and 3 and 4 of the card `b`. The amount is settled later, so it is a label too."""
     payments = grid.create_map(
         name,
         key={"name": "id", "type": "i64", "affinity": "card"},
         columns=[
             {"name": "card", "type": "str"},
             {"name": "time", "type": "timestamp"},
-            {"name": "amount", "type": "f64", "min": 0.0},
-            {"name": "label", "type": "bool", "nullable": True},
+            {"name": "amount", "type": "f64", "min": 0.0, "nullable": True, "label": True},
+            {"name": "label", "type": "bool", "nullable": True, "label": True},
         ],
         rolling={"entity": "card", "time": "time", "features": [{"name": "n", "agg": "count", "over": "1d"}]},
     )
@@ -49,7 +49,7 @@ def test_what_does_not_fit_changes_nothing(payments, address, name):
             return await (await grid.map(name)).update_all(rows)
 
     with pytest.raises(embergrid.UpdateAllError) as refused:
-        asyncio.run(update([{"id": 3, "card": "b", "amount": amount} for amount in [5.0, -1.0, None]]))
+        asyncio.run(update([{"id": 3, "card": "b", "amount": amount} for amount in [5.0, -1.0, "much"]]))
     assert (list(refused.value.errors), refused.value.result.updated) == ([1, 2], 1)
     with pytest.raises(embergrid.UpdateAllError, match="none is applied"):
         payments.update_all([{"id": 3, "card": "b", "amount": -1.0}])
