@@ -71,7 +71,9 @@ def test_a_later_snapshot_brings_back_no_erased_event_unless_a_reset_is_forced(s
     sql(postgres, TABLE.format(name="erased"))
     follow("erased", payments("erased"))
     shared.until_size("erased", 2)
-    shared.run("map", "erase", "erased", "ann", "--yes")
+    shared.run("map", "erase", "erased", "ann", "--yes", "--detach")
+    # The last stage would wait a minute for the sinks, and no longer concerns the rows.
+    eventually(lambda: "purge" in shared.run("--json", "job", "list"))
     shared.run("connector", "pause", "erased")
     pay(postgres, "erased", 3, 30, card="bob")
 

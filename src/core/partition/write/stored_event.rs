@@ -16,7 +16,7 @@
 
 use embergrid_base::{
     mutant::Mutant,
-    row::{CORRECTED, Editor, RowRef, Scalar},
+    row::{CORRECTED, Editor, RowRef, Scalar, Schema},
     types::{Error, Result, Timestamp},
 };
 
@@ -118,8 +118,8 @@ pub(super) fn keep_fixed_columns(op: &Operation, write: &mut Write, log: &LogWri
         fixed.extend(counted_labels.iter().map(|(column, _)| *column));
         write.differing_column = fixed.first().copied();
         kept.extend(fixed);
-    } else if let Some(column) = fixed.first() {
-        return Err(fixed_column_error(name(*column)));
+    } else if !fixed.is_empty() {
+        return Err(fixed_column_error(schema, &fixed));
     } else {
         // Without `[rolling]`, the only timestamp is taken for the event time. It may be a due date that an amendment has moved.
         if map.rolling.is_none()
@@ -128,7 +128,7 @@ pub(super) fn keep_fixed_columns(op: &Operation, write: &mut Write, log: &LogWri
             let overwrite = op.overwrite(map, old, &write.value)?;
             let changes = |column| overwrite.changes(column);
             if map.deciders.iter().any(|decider| overwrite.decision_reads(decider, changes)) {
-                return Err(fixed_column_error(name(time)));
+                return Err(fixed_column_error(schema, &[time]));
             }
         }
 
@@ -174,8 +174,10 @@ fn known_time(log: &LogWriter<'_>) -> Result<Timestamp> {
     Ok(log.partition_time())
 }
 
-fn fixed_column_error(column: &str) -> Error {
-    Error::conflict(format!("{EVENT_IS_STORED} in the column `{column}`")).hint(
+/// Names the first few of the columns that differ.
+fn fixed_column_error(schema: &Schema, columns: &[usize]) -> Error {
+    let names = Vec::from_iter(columns.iter().take(5).map(|column| schema.columns()[*column].name.as_str()));
+    Error::conflict(format!("{EVENT_IS_STORED} in the column `{}`", names.join("`, and in `"))).hint(
         "an event is written once: keep what you learn later in a column with `label = true`, or write the amendment as an \
          event with a key of its own, such as `order-17/2`; if the stored value is wrong, use `embergrid map correct`",
     )
