@@ -3,7 +3,7 @@
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::LoadPlan;
+use super::{LoadMode, LoadPlan};
 use crate::{row::enrichment::LABEL_WITHOUT_ROW, types::counted};
 
 const MISSED: &str = "missed a read of their context: `__context` names the sections that are null";
@@ -69,7 +69,9 @@ impl LoadReport {
         }
         self.notes
             .extend((has_gaps && self.acknowledged > 0 && plan.order().is_some()).then(|| LEFT_OUT.into()));
-        self.notes.extend((self.absent > 0 && plan.has_labels).then(|| LABEL_WITHOUT_ROW.into()));
+        if self.absent > 0 && plan.has_labels && plan.mode() != LoadMode::Correction {
+            self.notes.push(LABEL_WITHOUT_ROW.into());
+        }
         self
     }
 }
