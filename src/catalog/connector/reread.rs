@@ -76,7 +76,9 @@ impl RereadRules<'_> {
 
     /// The time after which a repeated record is a new event; none if it never is. An update creates no row.
     fn row_lifetime_ms(&self) -> Option<u64> {
-        let lifetime_ms = [self.map.expiry.ttl_ms, self.map.expiry.max_idle_ms].into_iter().flatten().min();
-        lifetime_ms.filter(|_| self.map.is_event_map() && self.spec.write == WriteMode::Put)
+        if !self.map.is_event_map() || self.spec.write != WriteMode::Put {
+            return None;
+        }
+        [self.map.expiry.ttl_ms, self.map.expiry.max_idle_ms].into_iter().flatten().min()
     }
 }

@@ -259,7 +259,11 @@ pub(super) fn check(catalog: &Catalog, spec: &SourceSpec) -> Result<()> {
 
 /// Refuses to set a column that the first write of an event has fixed.
 fn check_set(spec: &SourceSpec, map: &Map) -> Result<()> {
-    let Some(schema) = map.schema().filter(|_| map.is_event_map()) else { return Ok(()) };
+    if !map.is_event_map() {
+        return Ok(());
+    }
+
+    let Some(schema) = map.schema() else { return Ok(()) };
     let is_fixed = |name: &&String| {
         let is_written =
             schema.named(name).is_some_and(|column| !column.is_affinity && !column.is_generated());

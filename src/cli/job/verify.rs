@@ -63,7 +63,7 @@ pub(super) fn failure(job: &Job) -> Option<Error> {
 
 /// The lines that follow the summary of a job; empty unless it is a verification that is done.
 pub(super) fn details(job: &Job) -> String {
-    let Some(report) = job.verification.as_ref().filter(|_| job.state == JobState::Done) else {
+    let (Some(report), JobState::Done) = (&job.verification, job.state) else {
         return String::new();
     };
     if report.features.is_empty() {

@@ -87,10 +87,11 @@ impl Fingerprint {
         });
         let selecting = Vec::from_iter(reading.selecting_columns().map(|column| column.number));
         // A column that becomes a label has kept its first value so far, and now takes the table's.
-        let labels = reading.source.map.map.enrichment.labels.iter().filter(|_| reading.mapping.puts_events);
+        let labels: &[String] =
+            if reading.mapping.puts_events { &reading.source.map.map.enrichment.labels } else { &[] };
         let expressions = std::iter::once(serde_json::json!(spec.columns).to_string())
             .chain(spec.label_delay.clone())
-            .chain(labels.cloned());
+            .chain(labels.iter().cloned());
         Fingerprint {
             publication: publication.id,
             publication_version: publication.version,

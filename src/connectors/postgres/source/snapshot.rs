@@ -289,12 +289,10 @@ impl Records<'_> {
 
     /// The record that saves the earlier version of an undecodable row from the sweep.
     fn keep(&self, row: &Row<'_>) -> Option<Item> {
-        let removal = self
-            .reading
-            .mapping
-            .remove(&self.metadata(), row)
-            .ok()
-            .filter(|_| self.reading.removes_rows())?;
+        if !self.reading.removes_rows() {
+            return None;
+        }
+        let removal = self.reading.mapping.remove(&self.metadata(), row).ok()?;
         Some(row.item(
             Operation::Update,
             None,
