@@ -137,7 +137,14 @@ impl SmallNode {
         let (peak, limit) = (self.node.running.peak_bytes() >> 20, self.limit >> 20);
         assert!(peak <= limit + limit / 2, "{after}: a node of {limit} MiB has taken {peak} MiB");
         let orders = self.client.map("orders").await.unwrap();
-        orders.set_raw(1, vec![0; 70_000].into()).await.unwrap_or_else(|error| panic!("{after}: {error}"));
+
+        // The node measures its memory at intervals. A measurement at the peak leaves it full until the next one.
+        let mut waits = 0..100;
+        while let Err(error) = orders.set_raw(1, vec![0; 70_000].into()).await {
+            let is_full = error.message.contains("has reached its memory limit");
+            assert!(is_full && waits.next().is_some(), "{after}: {error}");
+            tokio::time::sleep(Duration::from_millis(50)).await;
+        }
         orders.remove(1).await.unwrap();
     }
 }
