@@ -53,10 +53,10 @@ def create_payments(cluster):
 
 
 def scored(cluster):
-    """The payments by id, without versions, and without the decisions that depend on a client's deadline."""
+    """The payments by id, without versions and the times of labels, and without the decisions that depend on a client's deadline."""
     rows = cluster.rows("payments")
     assert all(row["fraud"] is not None for row in rows)
-    names = [name for name in rows[0] if not name.startswith("__") and name not in ("decision", "rule", "why")]
+    names = [name for name in rows[0] if not name.startswith("__") and name not in ("decision", "rule", "why", "is_fraud_at")]
     return {row["id"]: {name: row[name] for name in names} for row in rows}
 
 

@@ -56,8 +56,8 @@ class Payments:
         assert self.value(f"select count(*) from expected where {ALERT}")
 
     def _expect(self, rows):
-        # Versions and positions may differ, and the pipeline makes no decisions.
-        rows = f"(select * exclude (decision, rule, why) from {rows})"
+        # Versions, positions and the times at which labels were written may differ, and the pipeline makes no decisions.
+        rows = f"(select * exclude (decision, rule, why, is_fraud_at) from {rows})"
         self.db.sql(f"create or replace table expected as select columns(lambda c: not starts_with(c, '__')) from {rows}")
         assert self.value("select count(fraud) from expected") == self.count
 

@@ -18,7 +18,7 @@ BATCH = 10
 #: Markup that leaves a trace if a page runs it.
 HTML = "<img src=x onerror=window.hacked=1>"
 BINDING = (ROOT / "cluster/payments.binding.toml").read_text()
-SCHEMA = (ROOT / "cluster/payments.schema.toml").read_text().replace('"is_fraud",', '"is_fraud", label = true,')
+SCHEMA = (ROOT / "cluster/payments.schema.toml").read_text()
 
 EVENTS = """
 [map.events]

@@ -60,10 +60,9 @@ pub(super) async fn deploy(client: &Client) -> Result<Map> {
     deploy_with(client, SCHEMA, BINDING).await
 }
 
-/// As [`deploy`], but payments expire after `ttl`, `is_fraud` is a label, and a guarded rollout is short enough to be watched.
+/// As [`deploy`], but payments expire after `ttl`, and a guarded rollout is short enough to be watched.
 pub(super) async fn deploy_for_analysts(client: &Client, ttl: Duration) -> Result<Map> {
-    let schema = SCHEMA.replace(r#""is_fraud","#, r#""is_fraud", label = true,"#);
-    deploy_with(client, &format!("ttl = '{}s'\n{schema}", ttl.as_secs()), &[BINDING, SHORT_ROLLOUT].concat())
+    deploy_with(client, &format!("ttl = '{}s'\n{SCHEMA}", ttl.as_secs()), &[BINDING, SHORT_ROLLOUT].concat())
         .await
 }
 

@@ -93,7 +93,8 @@ fn every_rolling_feature_of_the_schema_is_checked() {
         let name = &*column.name;
         let is_feature = !sent.contains(&name)
             && !column.is_score
-            && !["is_fraud", "__created", "__admitted_us", "__labels_admitted_us"].contains(&name);
+            && !name.starts_with("is_fraud")
+            && !name.starts_with("__");
         assert_eq!(allows(&card, name, Scalar::I64(-1)), !is_feature, "{name}");
     }
 }
