@@ -71,8 +71,11 @@ pub(super) fn check(of: &Timeline, request: &Request, answer: &Answer, entry: &E
     ensure(new.expires_at() == record.expires_at(), || "the expiry".into())?;
 
     let result = RowRef::new(schema, new.value()).unwrap();
-    let expected = if is_correction { written } else { stored };
-    let has_fixed_columns = fixed.iter().all(|name| value(result, name) == value(expected, name));
+    let has_fixed_columns = fixed.iter().all(|name| {
+        // A null in history keeps the stored value.
+        let is_corrected = is_correction && !value(written, name).is_null();
+        value(result, name) == value(if is_corrected { written } else { stored }, name)
+    });
     ensure(has_fixed_columns, || "a fixed column changes".into())?;
 
     // The oracle of context judges the times of labels, and a put cannot take one back.
