@@ -222,7 +222,8 @@ impl Map {
         argument: String,
         decide_again: bool,
     ) -> Call {
-        let (condition, options) = (condition.map(Sql::to_sdk), UpdateJobOptions { decide_again, correct: false });
+        let (condition, options) =
+            (condition.map(Sql::to_sdk), UpdateJobOptions { decide_again, correct: false });
         let (map, call) = (self.map.clone(), Invocation::from_json(processor, argument));
         Call::new(async move { map.invoke_where_with(condition, &call?, options).await.map(job_json) })
     }
