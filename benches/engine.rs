@@ -57,7 +57,8 @@ fn numbers(count: usize) -> Vec<f32> {
 #[allow(clippy::disallowed_methods, reason = "a bench reads the clock")]
 fn nanoseconds(divisor: u64, mut call: impl FnMut()) -> Vec<f64> {
     let round = ROUND / u32::try_from(divisor).expect("small");
-    let (start, mut calls) = (Instant::now(), 0);
+    let start = Instant::now();
+    let mut calls = 0;
     while start.elapsed() < round {
         for _ in 0..16 {
             call();

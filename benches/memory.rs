@@ -20,8 +20,8 @@ const BATCH: u64 = 1024;
 
 fn main() {
     let arguments = Arguments::read();
-    let (node, redis) =
-        (Server::node_with(&[("EMBERGRID_PARTITION__RETAINED_ENTRIES", "1")]), Server::redis());
+    let node = Server::node_with(&[("EMBERGRID_PARTITION__RETAINED_ENTRIES", "1")]);
+    let redis = Server::redis();
     let by_default = Server::node();
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
     let [map, map_by_default] = [&node, &by_default].map(|node| runtime.block_on(open(node)));

@@ -34,9 +34,11 @@ fn main() {
 #[allow(clippy::disallowed_methods, reason = "a bench reads the clock")]
 fn measure(model: &Model, sample: &Sample, calls: usize) -> serde_json::Value {
     let inputs: Vec<_> = sample.inputs.iter().map(Tensor::view).collect();
-    let (mut steps, mut outputs) = (Vec::<(String, Vec<f64>)>::new(), Vec::new());
+    let mut steps = Vec::<(String, Vec<f64>)>::new();
+    let mut outputs = Vec::new();
     for _ in 0..calls {
-        let (mut step, mut start) = (0, Instant::now());
+        let mut step = 0;
+        let mut start = Instant::now();
         let finished = &mut |operator: &str, _| {
             if step == steps.len() {
                 steps.push((operator.to_owned(), Vec::with_capacity(calls)));

@@ -36,7 +36,9 @@ const FAULTS: [(&str, &str); 5] = [
 ];
 
 fn main() {
-    let (arguments, mut report, node) = (Arguments::read(), Report::new("processor"), Server::node());
+    let arguments = Arguments::read();
+    let mut report = Report::new("processor");
+    let node = Server::node();
     node.command(&["apply", "-f", &format!("{EXAMPLES}/maps.toml")]);
     node.command(&["processor", "deploy", "counter", &format!("{EXAMPLES}/counter.wasm")]);
     throughput(&node, Load { callers: CALLERS, batch: 1, requests: KEYS }, false);
@@ -72,7 +74,8 @@ fn main() {
 
 fn counter(node: &Server, arguments: &Arguments, report: &mut Report) {
     let load = Load { callers: CALLERS, batch: 1, requests: 300_000 / arguments.divisor };
-    let (redis, hazelcast) = (Server::redis(), Hazelcast::start(1));
+    let redis = Server::redis();
+    let hazelcast = Hazelcast::start(1);
     let mut java = hazelcast.client("Counter", &[&CALLERS.to_string(), &KEYS.to_string()]);
     let mut on_hazelcast = || java.ask(&load.requests.to_string());
     let [mut processor, mut sql] = [false, true].map(|is_sql| move || vec![throughput(node, load, is_sql)]);
@@ -154,9 +157,11 @@ async fn p99_beside(node: &Server, body: &str, callers: usize) -> f64 {
         ))
         .expect("well-formed text"),
     );
-    let ((client, counters), faulty) = (connect(node).await, Invocation::new("faulty", &()).expect("null"));
+    let (client, counters) = connect(node).await;
+    let faulty = Invocation::new("faulty", &()).expect("null");
     let deploy = async || client.deploy_processor("faulty", module.clone(), None).await.is_ok();
-    let (is_valid, is_over) = (deploy().await, std::cell::Cell::new(false));
+    let is_valid = deploy().await;
+    let is_over = std::cell::Cell::new(false);
     assert_eq!(is_valid, body != FAULTS[FAULTS.len() - 1].1, "only the last module is refused");
     let misbehave = async |caller: usize| {
         while !is_over.get() {
@@ -180,7 +185,8 @@ async fn p99_beside(node: &Server, body: &str, callers: usize) -> f64 {
 async fn p99(node: &Server) -> f64 {
     let (_, counters) = connect(node).await;
     add(&counters, 0).await;
-    let (started, mut times) = (Instant::now(), Vec::new());
+    let started = Instant::now();
+    let mut times = Vec::new();
     for due in (0..300).map(|number| started + INTERVAL * number) {
         tokio::time::sleep_until(due.into()).await;
         add(&counters, fastrand::u64(..)).await;

@@ -22,7 +22,8 @@ const ROWS: u64 = 20_000;
 fn main() {
     let arguments = Arguments::read();
     let payments = Payments::prepare(ROWS);
-    let (node, redis) = (Server::node(), Server::redis());
+    let node = Server::node();
+    let redis = Server::redis();
     Payments::deploy(&node);
     Payments::bind(&node);
     #[cfg(feature = "rivals")]

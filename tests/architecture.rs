@@ -164,7 +164,8 @@ fn sources() -> Vec<Source> {
 /// The module that the file at `path` is in.
 fn module_at(modules: &BTreeMap<String, Module>, path: &str) -> String {
     let mut parts = path.split('/').skip(1).map(|part| part.trim_end_matches(".rs"));
-    let (first, second) = (parts.next().unwrap(), parts.next().unwrap_or_default());
+    let first = parts.next().unwrap();
+    let second = parts.next().unwrap_or_default();
     module_of(modules, first, second)
 }
 
@@ -201,7 +202,8 @@ fn follow(rest: &str, layer: &str, found: &mut Vec<(String, String)>) {
 /// The first segment of each path in a group whose opening brace has been read.
 fn heads(group: &str) -> Vec<String> {
     let mut heads = Vec::new();
-    let (mut depth, mut start) = (0usize, true);
+    let mut depth = 0usize;
+    let mut start = true;
     for (at, letter) in group.char_indices() {
         match letter {
             '{' => depth += 1,

@@ -81,9 +81,11 @@ impl PaymentMap<'_> {
         let Grid { nodes, samples, .. } = self.grid;
         let file = tempfile::Builder::new().suffix(".csv").tempfile().expect("a temporary file");
         std::fs::write(&file, traffic::csv(samples, payments)).expect("a file of our own");
-        let (start, before) = (Instant::now(), cpu_seconds(nodes));
+        let start = Instant::now();
+        let before = cpu_seconds(nodes);
         nodes[0].command(&["map", "load", &self.name, file.path().to_str().expect("text"), "--history"]);
-        let (seconds, rows) = (start.elapsed().as_secs_f64(), payments.len() as f64);
+        let seconds = start.elapsed().as_secs_f64();
+        let rows = payments.len() as f64;
         Run {
             rows_per_s: rows / seconds,
             p50_us: seconds * 1e6,
@@ -96,7 +98,8 @@ impl PaymentMap<'_> {
 
 impl System for PaymentMap<'_> {
     fn write(&self, payments: Vec<Payment>, load: Load) -> Run {
-        let (scores, missed) = (Rc::new(RefCell::new(Vec::new())), Rc::new(Cell::new(0)));
+        let scores = Rc::new(RefCell::new(Vec::new()));
+        let missed = Rc::new(Cell::new(0));
         on_one_thread(async {
             let map = self.grid.client().await.map(&self.name).await.expect("created");
             let schema = map.description().require_schema().expect("a feature map").clone();
@@ -104,7 +107,10 @@ impl System for PaymentMap<'_> {
                 payments.iter().map(|payment| pack(payment, &schema, true).expect("a row")).collect();
             let before = cpu_seconds(&self.grid.nodes);
             let outcome = drive(load, |_| {
-                let (map, rows, scores, missed) = (map.clone(), rows.clone(), scores.clone(), missed.clone());
+                let map = map.clone();
+                let rows = rows.clone();
+                let scores = scores.clone();
+                let missed = missed.clone();
                 async move |first: u64| {
                     let puts = put(&map, &rows[first as usize..][..load.batch]).await;
                     missed.set(missed.get() + puts.iter().filter(|put| put.missed).count());

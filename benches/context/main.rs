@@ -68,7 +68,8 @@ impl Contender<'_> {
 
 impl Bench {
     fn read() -> Self {
-        let (mut cases, mut deadline_ms) = (Vec::new(), 1_000);
+        let mut cases = Vec::new();
+        let mut deadline_ms = 1_000;
         let mut shared = vec!["--rounds".to_owned(), "3".to_owned()];
         let mut words = std::env::args().skip(1);
         while let Some(word) = words.next() {
@@ -111,7 +112,8 @@ impl Bench {
         for (load, figure) in
             [(LONE, Figure::Latency), (SINGLES, Figure::Throughput), (BATCHES, Figure::Throughput)]
         {
-            let (name, load) = (format!("{name}, {} x {}", load.callers, load.batch), self.scaled(load));
+            let name = format!("{name}, {} x {}", load.callers, load.batch);
+            let load = self.scaled(load);
             compare(report, &name, figure, self.shared.rounds, || ours.write(load), || rival.write(load));
         }
     }
@@ -145,7 +147,8 @@ fn hot(bench: &Bench, report: &mut Report) {
 
 /// A history load with its replay and its scores, against live batches of the same payments. Each run has a new map.
 fn history(bench: &Bench, report: &mut Report) {
-    let (grid, load) = (bench.grid(3), bench.scaled(BATCHES));
+    let grid = bench.grid(3);
+    let load = bench.scaled(BATCHES);
     let payments = || Traffic::new(&bench.samples, Variant::Context).take(load.requests as usize);
     let replayed = || grid.create(Variant::Context).load_history(&payments());
     let live = || grid.create(Variant::Context).write(payments(), load);

@@ -59,13 +59,15 @@ pub(crate) fn compare(
 ) {
     let worst = std::cell::Cell::new(0.0_f64);
     let note = |side: &str, Run { rows_per_s, p50_us, cpu_us, missed, .. }: Run| {
-        let (wall_us, percent) = (1e6 / rows_per_s, 100.0 * missed);
+        let wall_us = 1e6 / rows_per_s;
+        let percent = 100.0 * missed;
         eprintln!("  {side}: {wall_us:.1} us wall and {cpu_us:.1} us CPU time a row, {percent:.3} % missed");
         worst.set(worst.get().max(missed));
         vec![rows_per_s, p50_us, cpu_us]
     };
     let medians = medians(rounds, &mut [&mut || note("ours", ours()), &mut || note("rival", rival())]);
-    let (ours, rival) = (&medians[0], &medians[1]);
+    let ours = &medians[0];
+    let rival = &medians[1];
     let name = if worst.get() > MAX_MISSED {
         format!("{name} (DOES NOT COUNT: over 0.1 % missed; raise --deadline-ms)")
     } else {

@@ -111,7 +111,8 @@ pub(crate) fn customers() -> impl Iterator<Item = (String, f32)> {
 pub(crate) fn csv(samples: &Samples, payments: &[Payment]) -> String {
     let mut text = format!("id,card,time,amount,merchant,country,device,{}\n", samples.others.join(","));
     for Payment { id, card, event, device, others, .. } in payments {
-        let (time, others) = (Timestamp(event.time), others.map(|value| value.to_string()).join(","));
+        let time = Timestamp(event.time);
+        let others = others.map(|value| value.to_string()).join(",");
         writeln!(
             text,
             "{id},{card},{time},{},{},{},{device},{others}",

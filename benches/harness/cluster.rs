@@ -19,7 +19,8 @@ impl Server {
     pub(crate) fn nodes(count: usize, settings: &[(&str, &str)]) -> Vec<Self> {
         let peers: Vec<String> = (0..count).map(|_| free_peer_address()).collect();
         let start = |peer: &String| {
-            let (port, folder) = (free_port(), folder_on_disk());
+            let port = free_port();
+            let folder = folder_on_disk();
             let mut command = embergrid();
             command.envs(settings.iter().copied());
             command.env("EMBERGRID_CLUSTER_SECRET", "a secret of the benches");

@@ -30,9 +30,11 @@ pub(crate) fn run(
     call: impl AsyncFn(&mut MultiplexedConnection, u64) + 'static,
 ) -> Outcome {
     on_one_thread(async {
-        let (connection, call) = (connect(port).await, Rc::new(call));
+        let connection = connect(port).await;
+        let call = Rc::new(call);
         drive(load, |_| {
-            let (call, mut connection) = (call.clone(), connection.clone());
+            let call = call.clone();
+            let mut connection = connection.clone();
             async move |first| call(&mut connection, first).await
         })
         .await
@@ -66,7 +68,9 @@ pub(crate) async fn drive<C: AsyncFnMut(u64) + 'static>(
     let start = Instant::now();
     let mut callers = Vec::new();
     for number in 0..load.callers {
-        let (mut call, next, taken) = (caller(number), next.clone(), taken.clone());
+        let mut call = caller(number);
+        let next = next.clone();
+        let taken = taken.clone();
         callers.push(tokio::task::spawn_local(async move {
             loop {
                 let Some(number) = next.borrow_mut().next() else { break };

@@ -11,7 +11,8 @@ pub(crate) const MAX_KEYS: u64 = 1_000_000;
 
 /// Operations a second of `embergrid bench`, in an open loop if there is a rate. None may be refused.
 pub(crate) fn ours(node: &Server, operation: &str, value_bytes: usize, load: Load, rate: Option<u64>) -> f64 {
-    let (bytes, load) = (value_bytes.to_string(), load.arguments());
+    let bytes = value_bytes.to_string();
+    let load = load.arguments();
     let rate = rate.map(|rate| format!("--rate={rate}"));
     let mut words = vec!["bench", operation, "--value-size", &bytes];
     words.extend(load.iter().chain(&rate).map(String::as_str));

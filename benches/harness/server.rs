@@ -42,7 +42,8 @@ impl Server {
 
     /// Starts a node with a data folder and this `storage.durability`, and waits until it is ready.
     pub(crate) fn durable_node(durability: &str) -> Self {
-        let (port, folder) = (free_port(), folder_on_disk());
+        let port = free_port();
+        let folder = folder_on_disk();
         let mut command = embergrid();
         command.args([
             "node",

@@ -125,7 +125,8 @@ fn compare(
         .collect();
     let mut sides: Vec<Side<'_>> = timers.iter_mut().map(|timer| timer as Side<'_>).collect();
     let medians = medians(arguments.rounds, &mut sides);
-    let (ours, rival) = (medians[0][0], medians.get(1).map(|rival| rival[0]));
+    let ours = medians[0][0];
+    let rival = medians.get(1).map(|rival| rival[0]);
     if rival.is_none_or(|rival| rival < ours) {
         totals.profile(model, &views);
     }
@@ -136,7 +137,8 @@ fn compare(
 /// One round of calls: microseconds a call.
 fn timer(mut call: Call<'_>, batches: usize, round: Duration) -> impl FnMut() -> Vec<f64> {
     move || {
-        let (start, mut calls) = (Instant::now(), 0);
+        let start = Instant::now();
+        let mut calls = 0;
         while start.elapsed() < round {
             (0..batches).for_each(&mut call);
             calls += batches;

@@ -132,7 +132,8 @@ impl Subject {
             _ => recorded(&folder.join("data.csv"), &names),
         };
         let rows = rows.iter().copied().cycle().take(ROWS * names.len()).collect();
-        let (file, row) = (folder.join("1/model.onnx"), vec![names.len()]);
+        let file = folder.join("1/model.onnx");
+        let row = vec![names.len()];
         Self { name: name.to_owned(), file, row, output, rows }
     }
 
@@ -142,7 +143,8 @@ impl Subject {
         let round = ROUND / u32::try_from(divisor).expect("small");
         let mut batches = self.rows.chunks_exact(batch * self.row.iter().product::<usize>()).cycle();
         move || {
-            let (start, mut calls) = (Instant::now(), 0);
+            let start = Instant::now();
+            let mut calls = 0;
             // The clock is read so seldom that it doesn't count.
             while start.elapsed() < round {
                 for _ in 0..(1024 / batch) {

@@ -24,7 +24,8 @@ const WARM_UP_RUNS: usize = 5;
 const WRITE_INTERVAL: Duration = Duration::from_millis(10);
 
 fn main() {
-    let (arguments, mut report) = (Arguments::read(), Report::new("query"));
+    let arguments = Arguments::read();
+    let mut report = Report::new("query");
     {
         let node = Server::node();
         let payments = Payments::load(&node, 1_000_000 / arguments.divisor, false);
@@ -87,8 +88,10 @@ fn neighbours(node: &Server, payments: &Payments, arguments: &Arguments, report:
 }
 
 fn lookups(is_indexed: bool, arguments: &Arguments, report: &mut Report) {
-    let (node, rows) = (Server::node(), 10_000_000 / arguments.divisor);
-    let (empty, started) = (node.resident_bytes(), Instant::now());
+    let node = Server::node();
+    let rows = 10_000_000 / arguments.divisor;
+    let empty = node.resident_bytes();
+    let started = Instant::now();
     let payments = Payments::load(&node, rows, is_indexed);
     let name = |what| format!("{rows} rows, {}: {what}", if is_indexed { "index" } else { "no index" });
     report.add(Cell::alone(name("load"), "rows/s", rows as f64 / started.elapsed().as_secs_f64()));

@@ -79,7 +79,8 @@ impl Grid {
     fn request(&mut self, requests: [Requests; NODES]) {
         let now = self.now();
         for (node, requests) in requests.into_iter().enumerate() {
-            let (worker, mut requests) = (&mut self.workers[node], requests.into_iter());
+            let worker = &mut self.workers[node];
+            let mut requests = requests.into_iter();
             while requests.len() > 0 {
                 let next = requests.as_slice().iter().take(PREFETCH_BATCH);
                 worker
@@ -109,7 +110,8 @@ impl Grid {
         let now = self.now();
         mem::swap(&mut self.sent, &mut self.arrived);
         for node in 0..NODES {
-            let (worker, mut rest) = (&mut self.workers[node], self.arrived[node].as_slice());
+            let worker = &mut self.workers[node];
+            let mut rest = self.arrived[node].as_slice();
             while !rest.is_empty() {
                 let ((from, message), length) =
                     bincode::serde::borrow_decode_from_slice(rest, standard()).expect("a message");
@@ -122,7 +124,8 @@ impl Grid {
     }
 
     fn end_tick(&mut self, node: usize) {
-        let (now, worker) = (self.now(), &mut self.workers[node]);
+        let now = self.now();
+        let worker = &mut self.workers[node];
         if worker.next_deadline() <= now.mono_us {
             worker.handle(now, Input::Tick, &mut self.effects);
         }

@@ -51,7 +51,8 @@ fn main() {
         }
         add("between nodes", "bytes", counts.bytes);
     }
-    let (entries, bytes) = (grid.retained_entries(), allocations::live_bytes());
+    let entries = grid.retained_entries();
+    let bytes = allocations::live_bytes();
     report.add(Cell::alone("all memory, for each retained entry", "bytes", bytes as f64 / entries as f64));
     report.print(arguments.format);
 }

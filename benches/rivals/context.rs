@@ -40,7 +40,8 @@ struct Context {
 impl Redis {
     /// Starts a server with the customers.
     pub(crate) fn start(samples: &Samples) -> Self {
-        let (server, mut customers) = (Server::redis(), redis::cmd("MSET"));
+        let server = Server::redis();
+        let mut customers = redis::cmd("MSET");
         for (card, age_days) in traffic::customers() {
             customers.arg(customer(&card)).arg(&age_days.to_le_bytes()[..]);
         }
@@ -48,7 +49,8 @@ impl Redis {
             let mut connection = pipelining::connect(server.port).await;
             customers.exec_async(&mut connection).await.expect("redis-server answers");
         });
-        let (model, places) = (Model::load(samples), INPUTS.map(|(input, _)| place(samples, input)));
+        let model = Model::load(samples);
+        let places = INPUTS.map(|(input, _)| place(samples, input));
         Self {
             server: [server],
             application: Rc::new(Application { model, places, scores: RefCell::default() }),
@@ -58,7 +60,8 @@ impl Redis {
 
 impl System for Redis {
     fn write(&self, payments: Vec<Payment>, load: Load) -> Run {
-        let (application, before) = (self.application.clone(), cpu_seconds(&self.server));
+        let application = self.application.clone();
+        let before = cpu_seconds(&self.server);
         let outcome = pipelining::run(self.server[0].port, load, async move |connection, first| {
             application.write(connection, &payments[first as usize..][..load.batch]).await;
         });

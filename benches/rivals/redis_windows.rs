@@ -61,7 +61,8 @@ pub(crate) fn events(window: &[Vec<u8>]) -> Vec<Event> {
 /// What our binding makes of the features, then the amount and the others.
 pub(crate) fn inputs(payment: &Payment, mut features: Features) -> Vec<f32> {
     let coalesce = |value: f64, instead| if value.is_nan() { instead } else { value };
-    let ([.., max, mean, stddev], amount) = (&mut features, payment.event.amount);
+    let [.., max, mean, stddev] = &mut features;
+    let amount = payment.event.amount;
     *max = coalesce(*max, 0.0);
     *stddev = coalesce((amount - *mean) / (*stddev + 1.0), 0.0);
     *mean = coalesce(amount / *mean, 1.0);
@@ -89,7 +90,8 @@ pub(crate) fn pack(event: &Event) -> [[u8; 8]; 3] {
 
 fn unpack(bytes: &[u8]) -> Event {
     let words = bytes.as_chunks().0;
-    let (time, amount) = (f64::from_le_bytes(words[0]) as i64, f64::from_le_bytes(words[1]));
+    let time = f64::from_le_bytes(words[0]) as i64;
+    let amount = f64::from_le_bytes(words[1]);
     let place = i64::from_le_bytes(words[2]);
     Event { time, amount, merchant: place as i32, country: (place >> 32) as i32 }
 }

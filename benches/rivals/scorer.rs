@@ -32,9 +32,10 @@ impl Scorer {
         let mut reader = csv::Reader::from_path(&payments.rows).expect("a file");
         let header = reader.headers().expect("a header").clone();
         let column = |name: &str| header.iter().position(|column| column == name).expect(name);
-        let (key, columns) =
-            (column("id"), payments.features.iter().map(|name| column(name)).collect::<Vec<_>>());
-        let (mut keys, mut features) = (Vec::new(), Vec::new());
+        let key = column("id");
+        let columns = payments.features.iter().map(|name| column(name)).collect::<Vec<_>>();
+        let mut keys = Vec::new();
+        let mut features = Vec::new();
         for record in reader.records() {
             let record = record.expect("a row");
             keys.push(record[key].to_owned());

@@ -71,7 +71,8 @@ pub(crate) struct Cards<'a> {
 impl<'a> Cards<'a> {
     /// With a `spread` of 0, every card is the median one.
     pub(crate) fn new(samples: &'a Samples, cards: u64, spread: f64) -> Self {
-        let (mut random, mut rate) = (fastrand::Rng::with_seed(7), 0.0);
+        let mut random = fastrand::Rng::with_seed(7);
+        let mut rate = 0.0;
         let add_card = |_| {
             // Box and Muller.
             let normal = (2.0 * exponential(&mut random)).sqrt() * (TAU * random.f64()).cos();
@@ -111,9 +112,10 @@ impl Iterator for Cards<'_> {
         let drawn = self.random.f64() * self.rate;
         let card = self.cumulative.partition_point(|rate| *rate < drawn);
         let (amount, others) = *self.random.choice(&self.samples.rows)?;
-        let (merchant, country) = (self.habit(12, 0.3, 100_000), self.habit(1, 0.03, 20));
-        let (event, device) =
-            (Event { time: self.time, amount, merchant, country }, self.habit(2, 0.02, 100_000));
+        let merchant = self.habit(12, 0.3, 100_000);
+        let country = self.habit(1, 0.03, 20);
+        let event = Event { time: self.time, amount, merchant, country };
+        let device = self.habit(2, 0.02, 100_000);
         let week = &mut self.weeks[card];
         week.retain(|past| past.time > event.time - WEEK_MS);
         let features = windows::features(week, event.time);

@@ -72,7 +72,9 @@ impl System for Grid {
         let outcome = on_one_thread(async {
             let (map, rows) = self.open(&payments).await;
             drive(load, |_| {
-                let (map, rows, scores) = (map.clone(), rows.clone(), scores.clone());
+                let map = map.clone();
+                let rows = rows.clone();
+                let scores = scores.clone();
                 async move |first: u64| {
                     let puts = put(&map, &rows[first as usize..][..load.batch]).await;
                     scores.borrow_mut().extend(puts.iter().map(score));

@@ -36,7 +36,8 @@ fn main() {
 
 impl Bench {
     fn one_server(&mut self) {
-        let (redis, hazelcast) = (Server::redis(), Hazelcast::start(1));
+        let redis = Server::redis();
+        let hazelcast = Hazelcast::start(1);
         let mut java = client(&hazelcast);
         let mut compare = |name: &str, node: &Server, operation: &str, callers, batch, requests| {
             let load = self.load(callers, batch, requests);
@@ -67,7 +68,8 @@ impl Bench {
 
     /// Hazelcast's free edition keeps nothing on disk.
     fn on_disk(&mut self) {
-        let (node, redis) = (Server::durable_node("async"), Server::durable_redis("everysec"));
+        let node = Server::durable_node("async");
+        let redis = Server::durable_redis("everysec");
         let load = self.load(CALLERS, 16, 600_000);
         self.compare(
             "set, batch 16, async",
@@ -77,7 +79,8 @@ impl Bench {
     }
 
     fn two_copies(&mut self) {
-        let (nodes, hazelcast) = (Server::nodes(3, &TWO_COPIES), Hazelcast::start(3));
+        let nodes = Server::nodes(3, &TWO_COPIES);
+        let hazelcast = Hazelcast::start(3);
         let mut java = client(&hazelcast);
         let primaries = [(); 3].map(|()| Server::redis());
         let replicas = primaries.each_ref().map(Server::redis_replica);

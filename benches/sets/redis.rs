@@ -17,7 +17,8 @@ const ONE_REPLICA: &[u8] = b":1\r\n";
 
 /// An asynchronous client whose callers share one socket, as ours do.
 pub(crate) fn pipelined(redis: &Server, operation: &str, load: Load) -> f64 {
-    let (is_set, batch) = (operation == "set", load.batch);
+    let is_set = operation == "set";
+    let batch = load.batch;
     let outcome = pipelining::run(redis.port, load, async move |connection, first| {
         let mut pipeline = redis::Pipeline::with_capacity(batch);
         for number in first..first + batch as u64 {
@@ -39,7 +40,8 @@ pub(crate) fn pipelined(redis: &Server, operation: &str, load: Load) -> f64 {
 #[allow(clippy::disallowed_methods, reason = "a bench reads the clock")]
 pub(crate) fn replicated(primaries: &[Server], load: Load) -> f64 {
     let mut shards: Vec<Shard> = primaries.iter().map(Shard::connect).collect();
-    let (round, start) = (load.callers * load.batch, Instant::now());
+    let round = load.callers * load.batch;
+    let start = Instant::now();
     for first in (0..load.requests).step_by(round) {
         for number in (first..load.requests).take(round) {
             shards[scattered(number) as usize % primaries.len()].set(number);

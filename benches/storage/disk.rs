@@ -41,7 +41,8 @@ pub(crate) fn run(options: &Options, report: &mut Report) {
 }
 
 fn peak_of_a_minute(folder: &Path) -> u64 {
-    let (start, mut peak) = (now(), 0);
+    let start = now();
+    let mut peak = 0;
     while start.elapsed() < MINUTE {
         peak = peak.max(files::bytes(folder));
         sleep(SAMPLE_INTERVAL);

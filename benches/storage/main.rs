@@ -43,7 +43,8 @@ struct Options {
 
 impl Options {
     fn read() -> Self {
-        let (mut parts, mut minutes) = (Vec::new(), 10);
+        let mut parts = Vec::new();
+        let mut minutes = 10;
         let mut shared = vec!["--rounds".to_owned(), "10".to_owned()];
         let mut words = std::env::args().skip(1);
         while let Some(word) = words.next() {

@@ -43,7 +43,8 @@ struct Received {
 }
 
 pub(crate) fn run(options: &Options, report: &mut Report) {
-    let (size, rate) = (PRELOADED / options.shared.divisor, RATE / options.shared.divisor);
+    let size = PRELOADED / options.shared.divisor;
+    let rate = RATE / options.shared.divisor;
     for copies in [3, 2] {
         let mut cluster = Cluster::found(&[("EMBERGRID_NODE__BACKUP_COUNT", &(copies - 1).to_string())]);
         cluster.runtime.block_on(rows::preload(&cluster.client, size)).expect("stored");
@@ -91,7 +92,8 @@ fn rejoin(cluster: &mut Cluster) -> Received {
         is_even(status) && status.nodes.iter().all(|node| node.learners == 0)
     });
     let node = &cluster.nodes[VICTIM];
-    let (seconds, bytes) = (start.elapsed().as_secs_f64(), node.metric(RECEIVED_BYTES));
+    let seconds = start.elapsed().as_secs_f64();
+    let bytes = node.metric(RECEIVED_BYTES);
     Received { seconds, bytes, idle: idle_bytes_per_s(node) * seconds }
 }
 

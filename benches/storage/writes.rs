@@ -43,7 +43,8 @@ fn scored(rounds: usize, report: &mut Report) {
 }
 
 fn sets(rounds: usize, durability: &str, fsync: &str, report: &mut Report) {
-    let (node, redis) = (Server::durable_node(durability), Server::durable_redis(fsync));
+    let node = Server::durable_node(durability);
+    let redis = Server::durable_redis(fsync);
     let ours = |load| plain::ours(&node, "set", VALUE_BYTES, load, None);
     let rival = |load| plain::redis_benchmark(&redis, "set", VALUE_BYTES, load);
     let [ours, rival] = measure(rounds, [&ours, &rival]);

@@ -28,7 +28,8 @@ fn take(entry: &mut Entry, limit: Limit) -> Result<Verdict> {
     if limit.per_second < 0.0 {
         return Err("`per_second` must not be negative".into());
     }
-    let (now, capacity) = (entry.now(), f64::from(limit.capacity));
+    let now = entry.now();
+    let capacity = f64::from(limit.capacity);
     let refilled =
         |bucket: Bucket| bucket.tokens + (now - bucket.updated_at).max(0) as f64 / 1_000.0 * limit.per_second;
     let tokens = entry.get()?.map_or(capacity, refilled).min(capacity) - 1.0;

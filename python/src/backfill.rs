@@ -13,7 +13,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// first reason.
 pub(crate) async fn run(client: &Client, map: &Map, recompute: bool) -> Result<Option<(u64, String)>> {
     let started = if recompute { map.start_recompute().await? } else { map.start_backfill().await? };
-    let (job, map) = (wait(client, started).await?, map.name());
+    let job = wait(client, started).await?;
+    let map = map.name();
     if job.state != JobState::Done {
         let reason = job.reason.map(|reason| format!(": {reason}")).unwrap_or_default();
         let message = format!("the backfill of `{map}`, job {}, is {}{reason}", job.job, job.state);

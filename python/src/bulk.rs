@@ -98,13 +98,15 @@ pub(crate) async fn load(
     options: LoadArguments,
 ) -> Result<LoadedFrame> {
     let description = map.description();
-    let (schema, plan) = (description.require_schema()?, description.plan_load(options.parse()?)?);
+    let schema = description.require_schema()?;
+    let plan = description.plan_load(options.parse()?)?;
     let patcher = options.update.then(|| Patcher::new(schema.clone())).transpose()?;
     let assigned = Vec::from_iter(columns.iter().filter_map(|(name, _)| schema.column(name)));
     let layout = patcher.as_ref().map_or(schema, Patcher::schema);
     let packer = Packer::new(layout, columns)?.with_time_unit(time_unit).with_writable(plan.writable());
     let mut rows = (0..keys.rows).map(|row| {
-        let (key, packed) = (keys.get(row)?, packer.pack(row)?);
+        let key = keys.get(row)?;
+        let packed = packer.pack(row)?;
         let Some(patcher) = &patcher else { return Ok((key, LoadValue::Row(packed))) };
         patcher.patch(key, &assigned, packed.into()).map(|(key, patch)| (key, LoadValue::Patch(patch)))
     });
@@ -134,7 +136,8 @@ async fn read_back(
         let packed = packer.pack_partial(*row, |column| schema.affinity() == Some(column))?;
         with_affinity(keys.get(*row)?, RowRef::trusted(schema, &packed)?)
     };
-    let (mut rows, has_scores) = (vec![None; keys.rows], !map.description().bindings.is_empty());
+    let mut rows = vec![None; keys.rows];
+    let has_scores = !map.description().bindings.is_empty();
     let stored = Vec::from_iter((0..keys.rows).filter(|row| has_scores && puts[*row].is_ok()));
     for batch in stored.chunks(BATCH_ROWS) {
         let keys: Vec<_> = batch.iter().map(key).collect::<Result<_>>()?;

@@ -48,7 +48,8 @@ impl Settings {
 pub(crate) fn connect(settings: Settings, supplied: Option<&SuppliedToken>, lazy: bool) -> Call {
     let supplied = supplied.map(SuppliedToken::source);
     Call::new(async move {
-        let (tls, fixed) = (settings.tls()?, settings.token.as_deref().map(str::parse).transpose()?);
+        let tls = settings.tls()?;
+        let fixed = settings.token.as_deref().map(str::parse).transpose()?;
         let token = supplied.or(fixed.map(TokenSource::Fixed)).or(settings.token_file.map(TokenSource::File));
         let options = Options { tls, token, timeout: settings.timeout, ..Options::new(settings.addresses) };
         let client = match lazy {
@@ -81,13 +82,15 @@ impl Client {
     }
 
     fn sql(&self, statement: &Statement) -> Call {
-        let (client, statement) = (self.0.clone(), statement.0.clone());
+        let client = self.0.clone();
+        let statement = statement.0.clone();
         Call::new(async move { client.sql(statement).await.map(SqlRows::new) })
     }
 
     /// Gives the models and all rows in one call, so that an event loop is woken once.
     fn sql_dicts(&self, statement: &Statement) -> Call {
-        let (client, statement) = (self.0.clone(), statement.0.clone());
+        let client = self.0.clone();
+        let statement = statement.0.clone();
         Call::new(async move {
             let rows = client.sql(statement).await?;
             Ok((rows.models().to_vec(), Dicts::collect(rows).await?))
@@ -96,7 +99,8 @@ impl Client {
 
     /// Gives the columns of the result, without rows.
     fn sql_columns(&self, statement: &Statement) -> Call {
-        let (client, statement) = (self.0.clone(), statement.0.clone());
+        let client = self.0.clone();
+        let statement = statement.0.clone();
         Call::new(async move { Ok(transpose(&client.sql_columns(statement).await?, &[])) })
     }
 
@@ -107,7 +111,8 @@ impl Client {
     }
 
     fn deploy_processor(&self, name: String, module: &[u8], alias: Option<String>) -> Call {
-        let (client, module) = (self.0.clone(), Bytes::copy_from_slice(module));
+        let client = self.0.clone();
+        let module = Bytes::copy_from_slice(module);
         Call::new(async move { Ok(client.deploy_processor(&name, module, alias.as_deref()).await?.version) })
     }
 

@@ -31,7 +31,8 @@ impl<'py> FromPyObject<'_, 'py> for InputColumn {
 
     fn extract(column: Borrowed<'_, 'py, PyAny>) -> PyResult<Self> {
         if column.len()? == 2 {
-            let (objects, timezone) = (column.get_item(0)?, column.get_item(1)?);
+            let objects = column.get_item(0)?;
+            let timezone = column.get_item(1)?;
             let values = objects.try_iter()?.map(|object| Value::read(&object?, &timezone));
             return values.collect::<PyResult<_>>().map(InputColumn::Objects);
         }
@@ -134,7 +135,9 @@ pub(crate) struct OutputColumn {
 impl OutputColumn {
     /// Collects values of `kind`. Numbers are cast to it: scores arrive in the width of the wire.
     pub(crate) fn new<'a>(name: &str, kind: Kind, values: impl Iterator<Item = Scalar<'a>>) -> Self {
-        let (mut nulls, mut data, mut offsets) = (Vec::new(), Vec::new(), vec![0; 8]);
+        let mut nulls = Vec::new();
+        let mut data = Vec::new();
+        let mut offsets = vec![0; 8];
         for value in values {
             nulls.push(u8::from(append(&mut data, kind, value).is_none()));
             match kind.fixed_bytes() {

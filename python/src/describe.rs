@@ -119,8 +119,8 @@ struct OutputInfo {
 
 impl From<OutputStatus> for OutputInfo {
     fn from(output: OutputStatus) -> Self {
-        let (width, is_classifier) =
-            (output.elements.len(), output.standard_name.as_deref() == Some("probabilities"));
+        let width = output.elements.len();
+        let is_classifier = output.standard_name.as_deref() == Some("probabilities");
         let is_position = |(at, label): (usize, &String)| *label == at.to_string();
         let has_labels = !output.classes.is_empty() || !output.elements.iter().enumerate().all(is_position);
         let labels = if is_classifier { output.classes } else { output.elements };

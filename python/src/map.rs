@@ -78,10 +78,9 @@ impl Map {
 
     /// Stores values of a plain map.
     fn put_values(&self, keys: Vec<PyKey>, values: Vec<Vec<u8>>) -> Call {
-        let (map, entries) = (
-            self.map.clone(),
-            Vec::from_iter(keys.into_iter().zip(values).map(|(key, value)| (key.0, Bytes::from(value)))),
-        );
+        let map = self.map.clone();
+        let entries =
+            Vec::from_iter(keys.into_iter().zip(values).map(|(key, value)| (key.0, Bytes::from(value))));
         Call::new(async move { Ok(by_key(map.put_all_raw(entries).await?, PyPut)) })
     }
 
@@ -91,8 +90,10 @@ impl Map {
         py: Python<'_>,
         rows: Vec<(PyKey, Bound<'_, PyDict>, Option<u64>)>,
     ) -> PyResult<Call> {
-        let (map, no_zone) = (self.map.clone(), py.None().into_bound(py));
-        let (description, mut entries) = (map.description(), Vec::with_capacity(rows.len()));
+        let map = self.map.clone();
+        let no_zone = py.None().into_bound(py);
+        let description = map.description();
+        let mut entries = Vec::with_capacity(rows.len());
         for (PyKey(key), row, version) in rows {
             let packed = pack(&description, &key, &row, &no_zone, None)?;
             let condition = version.map(RowVersion).map_or(Condition::Absent, Condition::Version);
@@ -151,7 +152,8 @@ impl Map {
     }
 
     fn backfill(&self, recompute: bool) -> Call {
-        let (client, map) = (self.client.clone(), self.map.clone());
+        let client = self.client.clone();
+        let map = self.map.clone();
         Call::new(async move { backfill::run(&client, &map, recompute).await })
     }
 
@@ -189,29 +191,35 @@ impl Map {
     }
 
     fn execute(&self, key: PyKey, update: &Sql) -> Call {
-        let (map, update) = (self.map.clone(), update.to_sdk());
+        let map = self.map.clone();
+        let update = update.to_sdk();
         Call::new(async move { map.execute_on_key(key.0, update).await.map(PyRow) })
     }
 
     fn execute_all(&self, keys: Vec<PyKey>, update: &Sql) -> Call {
-        let (map, update) = (self.map.clone(), update.to_sdk());
+        let map = self.map.clone();
+        let update = update.to_sdk();
         Call::new(async move { Ok(by_key(map.execute_on_keys(keys, update).await?, PyRow)) })
     }
 
     /// The condition shares the parameters of the update.
     fn execute_where(&self, condition: Option<String>, update: &Sql, decide_again: bool) -> Call {
-        let (map, options) = (self.map.clone(), UpdateJobOptions { decide_again, correct: false });
-        let (condition, update) = (condition.map(embergrid_client::Sql::new), update.to_sdk());
+        let map = self.map.clone();
+        let options = UpdateJobOptions { decide_again, correct: false };
+        let condition = condition.map(embergrid_client::Sql::new);
+        let update = update.to_sdk();
         Call::new(async move { map.execute_where_with(condition, update, options).await.map(job_json) })
     }
 
     fn invoke(&self, key: PyKey, processor: &str, argument: String) -> Call {
-        let (map, call) = (self.map.clone(), Invocation::from_json(processor, argument));
+        let map = self.map.clone();
+        let call = Invocation::from_json(processor, argument);
         Call::new(async move { map.invoke(key.0, &call?).await.map(invoked) })
     }
 
     fn invoke_all(&self, keys: Vec<PyKey>, processor: &str, argument: String) -> Call {
-        let (map, call) = (self.map.clone(), Invocation::from_json(processor, argument));
+        let map = self.map.clone();
+        let call = Invocation::from_json(processor, argument);
         Call::new(async move { Ok(by_key(map.invoke_all(keys, &call?).await?, invoked)) })
     }
 
@@ -222,9 +230,10 @@ impl Map {
         argument: String,
         decide_again: bool,
     ) -> Call {
-        let (condition, options) =
-            (condition.map(Sql::to_sdk), UpdateJobOptions { decide_again, correct: false });
-        let (map, call) = (self.map.clone(), Invocation::from_json(processor, argument));
+        let condition = condition.map(Sql::to_sdk);
+        let options = UpdateJobOptions { decide_again, correct: false };
+        let map = self.map.clone();
+        let call = Invocation::from_json(processor, argument);
         Call::new(async move { map.invoke_where_with(condition, &call?, options).await.map(job_json) })
     }
 
@@ -234,7 +243,8 @@ impl Map {
     }
 
     fn query(&self, predicate: &Sql, limit: Option<u64>) -> Call {
-        let (map, predicate) = (self.map.clone(), predicate.to_sdk());
+        let map = self.map.clone();
+        let predicate = predicate.to_sdk();
         Call::new(async move {
             let rows = match limit {
                 // On the wire 0 means no limit.
@@ -257,7 +267,8 @@ impl Map {
         from: Option<String>,
         max_outage: Option<Duration>,
     ) -> Call {
-        let (map, predicate) = (self.map.clone(), predicate.to_sdk());
+        let map = self.map.clone();
+        let predicate = predicate.to_sdk();
         Call::new(async move {
             let kinds = kinds.iter().map(|name| name.parse()).collect::<Result<_>>()?;
             let what = Subscribe {

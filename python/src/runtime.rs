@@ -62,7 +62,8 @@ pub(crate) struct Runtime {
 impl Runtime {
     fn driven_by(drive: fn(&tokio::runtime::Runtime, Weak<()>)) -> PyResult<Self> {
         let tokio = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-        let (tokio, started) = (&*Box::leak(Box::new(tokio)), Arc::new(()));
+        let tokio = &*Box::leak(Box::new(tokio));
+        let started = Arc::new(());
         let counted = Arc::downgrade(&started);
         let driver = thread::Builder::new().name("embergrid".into()).spawn(move || drive(tokio, counted))?;
         Ok(Runtime { tokio, driver: driver.thread().clone(), started })
@@ -107,8 +108,10 @@ impl Runtime {
 
     /// Starts a call. Its `id` is added to `completions` when it completes.
     fn start(&self, call: &Call, completions: &Completions, id: u64) -> PyResult<Task> {
-        let (request, reply) = (call.take()?, Arc::new(Mutex::new(None)));
-        let (slot, notice) = (reply.clone(), Notice { queue: completions.0.clone(), id });
+        let request = call.take()?;
+        let reply = Arc::new(Mutex::new(None));
+        let slot = reply.clone();
+        let notice = Notice { queue: completions.0.clone(), id };
         let started = self.started.clone();
         let task = self.tokio.spawn(async move {
             let _guards = (notice, started);

@@ -47,7 +47,8 @@ pub(crate) struct SqlRows {
 
 impl SqlRows {
     pub(crate) fn new(rows: embergrid_client::SqlRows) -> Self {
-        let (columns, models) = (rows.columns().into(), rows.models().to_vec());
+        let columns = rows.columns().into();
+        let models = rows.models().to_vec();
         SqlRows { columns, models, rows: ForkSafe::new(Arc::new(Mutex::new(rows))) }
     }
 
@@ -56,7 +57,8 @@ impl SqlRows {
     where
         T: for<'py> IntoPyObject<'py> + Send + 'static,
     {
-        let (columns, rows) = (self.columns.clone(), self.rows.clone());
+        let columns = self.columns.clone();
+        let rows = self.rows.clone();
         Call::new(async move {
             let batch = rows.lock().await.next_batch().await?;
             batch.map(|batch| form(columns, batch)).transpose()

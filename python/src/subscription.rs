@@ -80,8 +80,9 @@ impl Subscription {
         let key =
             value::to_python(py, event.key.as_ref().map_or(Scalar::Null, |key| Scalar::from(key.payload())))?;
         let affinity = event.key.as_ref().and_then(|key| key.affinity());
-        let (row, old, cause) =
-            (event.row.map(PyRow), event.old.map(PyRow), event.cause.map(RemovalCause::name));
+        let row = event.row.map(PyRow);
+        let old = event.old.map(PyRow);
+        let cause = event.cause.map(RemovalCause::name);
         let partition = (event.kind == EventKind::Unavailable).then_some(event.partition.0);
         let fields = (event.kind.name(), key, row, old, event.version.0, affinity, cause, partition);
         Ok(Some((token, fields.into_py_any(py)?)))

@@ -149,7 +149,8 @@ impl PyKey {
             let value = Value::read(&pair.get_item(at)?, &no_zone)?;
             PyResult::Ok(value.map_err(|error| error.within("the key")))
         };
-        let (payload, affinity) = (part(0)?, part(1)?);
+        let payload = part(0)?;
+        let affinity = part(1)?;
         Ok(payload.and_then(|payload| key(payload.scalar(), affinity?.scalar())))
     }
 }
@@ -208,7 +209,8 @@ impl PyRow {
     fn columns<'py>(&self, py: Python<'py>) -> PyResult<Bound<'py, PyAny>> {
         static CLASS: PyOnceLock<Py<PyType>> = PyOnceLock::new();
         warn(py, self.0.warnings())?;
-        let (row, origin) = (self.0.columns().map_err(exception)?, Origin::of_row(&self.0));
+        let row = self.0.columns().map_err(exception)?;
+        let origin = Origin::of_row(&self.0);
         let values = to_dict(py, row.named_values())?;
         let stored = CLASS.import(py, "embergrid._results", "StoredRow")?.call1((values,))?;
         stored.setattr("model_versions", origin.model_versions())?;

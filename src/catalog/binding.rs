@@ -67,7 +67,8 @@ impl Binding {
         quantities: BTreeMap<String, Quantity>,
         model: Option<&ModelVersion>,
     ) -> Self {
-        let (read_by, former) = (BTreeMap::new(), Vec::new());
+        let read_by = BTreeMap::new();
+        let former = Vec::new();
         Binding {
             id,
             name: file.name,

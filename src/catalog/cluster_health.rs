@@ -267,7 +267,8 @@ mod tests {
     #[test]
     fn some_partitions_without_a_lease_do_not_take_a_node_out_of_service() {
         let catalog = cluster();
-        let (theirs, mine) = (unserved(&catalog, 2), led(&catalog, 2));
+        let theirs = unserved(&catalog, 2);
+        let mine = led(&catalog, 2);
         let seen = ClusterHealth::new(&catalog, &Observations { unserved: theirs, ..Default::default() });
         let unavailable = (0..).map(PartitionId).zip(seen.partitions());
         let unavailable = unavailable.filter(|(_, health)| **health == Health::Unavailable);

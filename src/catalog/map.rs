@@ -148,7 +148,8 @@ impl Map {
 
     /// The map as far as enrichment depends on it.
     pub fn shape(&self) -> MapShape<'_> {
-        let (schema, rolling) = (self.schema(), self.rolling.as_ref());
+        let schema = self.schema();
+        let rolling = self.rolling.as_ref();
         MapShape { id: self.id, key: self.key_kind, schema, rolling, enrichment: &self.enrichment }
     }
 
@@ -201,7 +202,8 @@ impl Map {
     /// A token for all that a client must know to encode keys and rows, and to order events. It is the same on all nodes of
     /// `cluster`, and on no others.
     pub fn layout(&self, cluster: u64) -> String {
-        let (id, schema) = (self.id.0, self.schema().map_or(0, |schema| schema.id().0));
+        let id = self.id.0;
+        let schema = self.schema().map_or(0, |schema| schema.id().0);
         let kind = self.key_kind.map_or(u8::MAX, |kind| kind as u8);
         let key = self.key_name.as_deref().unwrap_or_default();
         let time = self.rolling.as_ref().map_or("", |rolling| &rolling.time);

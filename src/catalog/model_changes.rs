@@ -76,7 +76,8 @@ impl Changes {
     }
 
     fn names(&mut self, what: &str, before: Vec<String>, after: Vec<String>) {
-        let (old, new) = (BTreeSet::from_iter(&before), BTreeSet::from_iter(&after));
+        let old = BTreeSet::from_iter(&before);
+        let new = BTreeSet::from_iter(&after);
         let (kept, removed): (Vec<_>, Vec<_>) = before.iter().partition(|name| new.contains(name));
         let (ordered, added): (Vec<_>, Vec<_>) = after.iter().partition(|name| old.contains(name));
         for (verb, names) in [("added", added), ("removed", removed)] {

@@ -45,7 +45,9 @@ impl Catalog {
         let ErrorDetail::Referenced { kind, name, version, referrer } = error.detail.as_deref()? else {
             return None;
         };
-        let (kind, name, referrer) = (kind.as_str(), name.as_str(), kind_named(referrer).ok()?);
+        let kind = kind.as_str();
+        let name = name.as_str();
+        let referrer = kind_named(referrer).ok()?;
         let mut names = referrer.referrers(self, kind, name);
         names.retain(|name| may(referrer.to_see(self, name).action()));
         if let Some(version) = *version {

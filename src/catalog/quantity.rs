@@ -157,7 +157,8 @@ impl Quantity {
     }
 
     fn lacks_element(&self, output: &OutputSignature, model: &ModelVersion) -> Error {
-        let (version, labels) = (format!("{}@{}", model.name, model.version), listing(output.labels()));
+        let version = format!("{}@{}", model.name, model.version);
+        let labels = listing(output.labels());
         let lacks = match &self.element {
             Element::Label { label, .. } if find_label(output.labels(), label).is_none() => {
                 format!("has no label `{label}`, only {labels}")

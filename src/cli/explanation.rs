@@ -30,7 +30,9 @@ fn text(explanation: &Explanation, row: &RowExplanation) -> String {
     for ((feature, value), contribution) in lines {
         table.row([feature.clone(), shown(value), format!("{contribution:+.6}")]);
     }
-    let (score, base, total) = (row.score as f32, row.base, row.base + row.contributions.iter().sum::<f64>());
+    let score = row.score as f32;
+    let base = row.base;
+    let total = row.base + row.contributions.iter().sum::<f64>();
     format!(
         "{name} = {score} by {model}@{model_version}{origin}\n\
          {unit} {total:.6} = base {base:.6} + contributions ({method})\n\n{table}"

@@ -61,7 +61,8 @@ async fn serve(env: &CommandEnv, mut settings: Settings) -> Result {
         settings.server.connections.min(files.saturating_sub(OWN_FILES).max(files / 4).max(1));
     let address = server.address()?;
     settings.listening_at(address);
-    let (data_dir, durability) = (settings.node.data_dir.clone(), settings.node.durability());
+    let data_dir = settings.node.data_dir.clone();
+    let durability = settings.node.durability();
     let starting =
         Running::start(server, settings.node, settings.connectors, settings.server, settings.exposure);
     let mut running = tokio::select! {

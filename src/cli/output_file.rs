@@ -112,7 +112,8 @@ fn inherit(new: &File, earlier: &Metadata) -> bool {
 /// the old contents intact.
 fn overwrite(target: &Path, mut source: &File) -> io::Result<()> {
     let mut target = File::options().write(true).open(target)?;
-    let (old_len, new_len) = (target.seek(SeekFrom::End(0))?, source.metadata()?.len());
+    let old_len = target.seek(SeekFrom::End(0))?;
+    let new_len = source.metadata()?.len();
     source.seek(SeekFrom::Start(old_len))?;
     if let Err(error) = io::copy(&mut source, &mut target) {
         target.set_len(old_len)?;

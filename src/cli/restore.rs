@@ -44,7 +44,8 @@ impl Restore {
             Some(map) => RestoreScope::Map { map, name: self.name.as_ref().unwrap_or(map) },
             None => RestoreScope::Cluster,
         };
-        let (backup, bar) = (Location::open(&location).await?, env.output.progress(None, "bytes"));
+        let backup = Location::open(&location).await?;
+        let bar = env.output.progress(None, "bytes");
         let restored = client.restore_from(&backup, scope, |bytes| bar.inc(bytes)).await;
         bar.finish_and_clear();
         let Restored { rows, expired, users, candidates } = restored?;

@@ -90,7 +90,8 @@ impl RowTable {
     }
 
     fn measure(&self) -> Vec<(usize, Alignment)> {
-        let (mut layout, mut used) = (Vec::new(), 0);
+        let mut layout = Vec::new();
+        let mut used = 0;
         for (at, name) in self.heading.iter().enumerate() {
             let mut cells = self.sample.iter().filter_map(|row| row.get(at)).chain([name]);
             let width = cells.clone().map(|cell| measure_text_width(&cell.text)).max().unwrap_or_default();

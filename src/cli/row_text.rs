@@ -34,7 +34,8 @@ pub(super) fn print(output: Output, key: &Key, row: &Row) -> Result {
         value => lines.push(format!("value    {}", json(value))),
     }
     lines.extend(row.lineage.iter().filter_map(|from| {
-        let (model, binding) = (from.model()?, &from.binding.name);
+        let model = from.model()?;
+        let binding = &from.binding.name;
         Some(format!("scored by {model} ({binding}), of row version {}", from.row_version.0))
     }));
     lines.extend(row.unscored.iter().map(no_score));

@@ -124,7 +124,8 @@ mod tests {
 
     #[test]
     fn a_dialect_is_written_as_options() {
-        let (nulls, timezone) = (vec!["NA".to_owned()], Some("Europe/Paris".to_owned()));
+        let nulls = vec!["NA".to_owned()];
+        let timezone = Some("Europe/Paris".to_owned());
         let dialect = Dialect { decimal: Some(','), nulls, timezone, ..Dialect::default() };
         assert_eq!(dialect_options(&dialect), " --decimal , --null NA --timezone Europe/Paris");
     }

@@ -167,7 +167,8 @@ mod tests {
     #[test]
     fn a_pipe_is_read_once() {
         use std::{io::Write, os::fd::AsRawFd};
-        let (token, (reader, mut writer)) = (AccessToken::new([0xab; 32]), std::io::pipe().unwrap());
+        let token = AccessToken::new([0xab; 32]);
+        let (reader, mut writer) = std::io::pipe().unwrap();
         writeln!(writer, "{}", token.reveal()).unwrap();
         drop(writer);
         let options = Options {

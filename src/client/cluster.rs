@@ -152,7 +152,8 @@ impl Client {
     /// Makes the first connections unless that is done, with retries until the timeout.
     pub(super) fn connect_on_first_use(&self) -> BoxFuture<'_, Result<()>> {
         Box::pin(self.unless_closed(async move {
-            let (mut outage, mut backoff) = (None, RETRY);
+            let mut outage = None;
+            let mut backoff = RETRY;
             let attempts = async {
                 loop {
                     match self.try_connect().await {

@@ -145,9 +145,10 @@ mod tests {
 
     #[test]
     fn a_statement_is_sent_without_the_key_that_routes_it() {
-        let (key, request) =
-            (Key::from(7), v1::SqlRequest { statement: "SELECT 1".into(), ..Default::default() });
-        let (encoded, mut statements) = (EncodedOp::statement(&key, &request), Packed::default());
+        let key = Key::from(7);
+        let request = v1::SqlRequest { statement: "SELECT 1".into(), ..Default::default() };
+        let encoded = EncodedOp::statement(&key, &request);
+        let mut statements = Packed::default();
         assert_eq!(encoded.key(), key.packed());
         encoded.append_statement_to(&mut statements, u32::MAX);
         assert!(statements.len() <= encoded.bytes());
@@ -157,7 +158,8 @@ mod tests {
 
     #[test]
     fn an_idempotency_key_fits_in_the_reserved_block() {
-        let (name, verb) = (Bytes::from(vec![b'k'; 255]), Verb::Remove(v1::RemoveOp::default()));
+        let name = Bytes::from(vec![b'k'; 255]);
+        let verb = Verb::Remove(v1::RemoveOp::default());
         let mut encoder = OpEncoder::new(v1::MapIdentity { cluster: 7, id: u32::MAX }, Some(&name));
         let encoded = encoder.encode(&[1], &verb, || u32::MAX).bytes;
         assert!(encoded.len() <= encoder.overhead_bytes + 1 + verb.encoded_len());

@@ -55,7 +55,8 @@ impl Client {
         };
         let mut all = self.send_explain(part(model, &rows, 0)).await?;
         // A slow model takes few rows at a time: larger requests would mostly be sent twice.
-        let (pinned, most) = (format!("{}@{}", all.model, all.model_version), 2 * all.rows.len());
+        let pinned = format!("{}@{}", all.model, all.model_version);
+        let most = 2 * all.rows.len();
         while all.rows.len() < rows.len() {
             let done = all.rows.len();
             let next =

@@ -28,7 +28,8 @@ impl Client {
         binding: &str,
         condition: impl Into<Option<Sql>>,
     ) -> Result<Job> {
-        let (map, binding) = (map.to_owned(), binding.to_owned());
+        let map = map.to_owned();
+        let binding = binding.to_owned();
         let (condition, parameters) = Sql::split(condition.into());
         self.call(StartScoring { map, binding, condition, parameters, include_decided: false }).await
     }

@@ -73,7 +73,8 @@ impl Map {
     }
 
     fn keyed_by(&self, idempotency_key: Option<Bytes>) -> Map {
-        let (client, description) = (self.inner.client.clone(), self.inner.description.clone());
+        let client = self.inner.client.clone();
+        let description = self.inner.description.clone();
         Map { inner: Arc::new(Inner { client, description, idempotency_key }) }
     }
 
@@ -116,7 +117,8 @@ impl Map {
 
     /// Replaces the cached description by a fresh one of the same map.
     fn adopt(&self, fresh: Description) -> Result<Arc<Description>> {
-        let (before, fresh) = (self.description(), Arc::new(fresh));
+        let before = self.description();
+        let fresh = Arc::new(fresh);
         before.identity().check(fresh.identity(), &before.name)?;
         *self.inner.description.write() = fresh.clone();
         Ok(fresh)
@@ -142,7 +144,8 @@ impl Map {
 
     /// Encodes the operations of one call.
     pub(super) fn encode<K: IntoKey>(&self, ops: impl Iterator<Item = (K, Verb)>) -> Result<EncodedOps> {
-        let (mut encoder, mut occurrences) = (self.encoder(), Occurrences::default());
+        let mut encoder = self.encoder();
+        let mut occurrences = Occurrences::default();
         let mut encoded = EncodedOps::with_capacity(ops.size_hint().0);
         for (key, verb) in ops {
             encoded.push(encode(&mut encoder, key, &verb, |row| occurrences.count(row))?);
@@ -152,8 +155,9 @@ impl Map {
 
     /// Sends operations with their occurrences; the answers come in their order. One that cannot be encoded fails alone.
     pub(super) async fn call_each(&self, ops: &[(&Key, &Verb, u32)]) -> Vec<Answer> {
-        let (mut encoder, mut encoded, mut refused) =
-            (self.encoder(), EncodedOps::with_capacity(ops.len()), Vec::new());
+        let mut encoder = self.encoder();
+        let mut encoded = EncodedOps::with_capacity(ops.len());
+        let mut refused = Vec::new();
         for (at, (key, verb, occurrence)) in ops.iter().enumerate() {
             match encode(&mut encoder, *key, verb, |_| *occurrence) {
                 Ok(op) => encoded.push(op),
@@ -190,7 +194,8 @@ impl Map {
         if required.has_schema(&present) && required.has_bindings(&present) {
             return Ok(present);
         }
-        let (started, mut backoff) = (Instant::now(), RETRY);
+        let started = Instant::now();
+        let mut backoff = RETRY;
         while started.elapsed() < self.client().options().timeout {
             let fresh = self.adopt(self.client().describe_for_answer(&present.name).await?)?;
             if required.has_schema(&fresh) {

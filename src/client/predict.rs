@@ -75,7 +75,8 @@ impl Client {
         let rows: Vec<Bytes> = rows.into_iter().map(Into::into).collect();
         let first = self.predict_part(model, schema, &rows, 0).await?;
         let pinned = format!("{}@{}", unversioned(model), first.version);
-        let (mut outputs, mut done) = (first.outputs, first.rows as usize);
+        let mut outputs = first.outputs;
+        let mut done = first.rows as usize;
         // A slow model takes few rows at a time: larger requests would mostly be sent twice.
         let most = 2 * done;
         while done < rows.len() {

@@ -140,7 +140,8 @@ impl Map {
     ) -> Result<Job> {
         let v1::InvokeOp { processor, argument, .. } = invocation.0.clone();
         // The argument was checked, so only an empty one is no JSON.
-        let (processor, argument) = (Some(processor), serde_json::from_str(&argument).ok());
+        let processor = Some(processor);
+        let argument = serde_json::from_str(&argument).ok();
         let update = StartUpdate { processor, argument, ..Default::default() };
         self.start_update(condition.into(), update, options).await
     }
@@ -231,7 +232,8 @@ impl Client {
         alias: Option<&str>,
     ) -> Result<DeployedProcessor> {
         check_module_size(module.len())?;
-        let (processor, alias) = (name.to_owned(), alias.map(str::to_owned));
+        let processor = name.to_owned();
+        let alias = alias.map(str::to_owned);
         self.call(DeployProcessor { processor, module: module.into(), alias }).await
     }
 

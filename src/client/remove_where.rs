@@ -56,7 +56,8 @@ async fn next_batch(rows: &mut Rows) -> Result<Option<Vec<(Key, Verb)>>> {
     while batch.len() < BATCH_ROWS
         && let Some((key, row)) = rows.next().await?
     {
-        let (expected_version, expected_value_hash) = (Some(row.version.0), Some(xxh3_64(row.bytes())));
+        let expected_version = Some(row.version.0);
+        let expected_value_hash = Some(xxh3_64(row.bytes()));
         batch.push((
             key,
             Verb::Remove(v1::RemoveOp { expected_version, expected_value_hash, want_old: false }),

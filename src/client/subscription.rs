@@ -318,7 +318,8 @@ impl Subscription {
     }
 
     async fn event(&self, wire: v1::Event, partition: PartitionId) -> Result<Event> {
-        let (kind, cause) = (kind(wire.kind())?, cause(wire.cause()));
+        let kind = kind(wire.kind())?;
+        let cause = cause(wire.cause());
         let row = match wire.row {
             Some(v1::event::Row::Stored(stored)) => Some(self.map.row(stored).await?),
             _ => None,
@@ -327,7 +328,8 @@ impl Subscription {
             Some(v1::event::Old::OldStored(stored)) => Some(self.map.row(stored).await?),
             _ => None,
         };
-        let (key, version) = (Some(map::key(wire.key)?), RowVersion(wire.version));
+        let key = Some(map::key(wire.key)?);
+        let version = RowVersion(wire.version);
         Ok(Event { kind, partition, key, version, row, old, cause, token: None })
     }
 }

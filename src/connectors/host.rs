@@ -33,7 +33,8 @@ impl Connectors {
     /// The host to give to the node's service. Call it once: it starts the sampling of rates and lags.
     pub fn host(&self, grid: &Grid) -> Arc<dyn ConnectorHost> {
         let host = Arc::new(Host { shared: self.shared.clone(), rates: Mutex::default() });
-        let (sampled, grid) = (host.clone(), grid.clone());
+        let sampled = host.clone();
+        let grid = grid.clone();
         self.shared.runtime.spawn(async move {
             loop {
                 sampled.sample(grid.mono_us());

@@ -63,7 +63,8 @@ fn text(bytes: &[u8]) -> String {
 
 /// Cuts a text short, and escapes its control characters: those of a record could command the terminal.
 fn one_line(text: &str) -> String {
-    let (mut line, mut chars) = (String::new(), text.chars());
+    let mut line = String::new();
+    let mut chars = text.chars();
     for char in chars.by_ref().take(MAX_CHARS) {
         if char.is_control() { line.extend(char.escape_default()) } else { line.push(char) }
     }

@@ -245,7 +245,9 @@ impl Task {
 
     /// Restart loop. A permanent failure is recorded in the catalog, which cancels this task.
     async fn keep_running(&self) {
-        let (connector, mut backoff, mut logged) = (&self.assignment.name, RETRY, None);
+        let connector = &self.assignment.name;
+        let mut backoff = RETRY;
+        let mut logged = None;
         loop {
             let started_us = self.grid.mono_us();
             let ended = AssertUnwindSafe(self.run()).catch_unwind().await;

@@ -10,7 +10,8 @@ use embergrid_core::{
 
 /// Warns of a key that has nothing to tell the events of one entity apart. MQTT messages that arrive together share their `@time`.
 pub(crate) fn collapsing_key(source: &SourceDefinition) -> Option<String> {
-    let (spec, map) = (&source.entry.spec, &source.map.map);
+    let spec = &source.entry.spec;
+    let map = &source.map.map;
     let entity = map.shape().affinity().filter(|_| map.rolling.is_some() && spec.write == WriteMode::Put)?;
     let key = map.key_name.as_deref()?;
     let text = spec.columns.get(key)?;

@@ -285,7 +285,8 @@ impl Disk {
         let read = || -> Result<Vec<Stored>, redb::Error> {
             let database = self.database()?;
             let log = database.begin_read()?.open_table(LOG)?;
-            let (mut raw, mut bytes) = (Vec::new(), 0);
+            let mut raw = Vec::new();
+            let mut bytes = 0;
             for item in log.range(start..end)? {
                 let stored = Stored::from(item?);
                 bytes += stored.value.len();
@@ -319,8 +320,10 @@ fn begin(database: &Database) -> Result<WriteTransaction, redb::Error> {
 /// Copies all entries and facts durably into an empty file. On a full disk it fails, and does not wait.
 fn copy(from: &Database, to: File) -> Result<(), redb::Error> {
     let to = Database::builder().set_cache_size(CACHE_BYTES).create_file(to)?;
-    let (source, target) = (from.begin_read()?, begin(&to)?);
-    let (mut log, mut facts) = (target.open_table(LOG)?, target.open_table(FACTS)?);
+    let source = from.begin_read()?;
+    let target = begin(&to)?;
+    let mut log = target.open_table(LOG)?;
+    let mut facts = target.open_table(FACTS)?;
     for item in source.open_table(LOG)?.iter()? {
         let (index, entry) = item?;
         log.insert(index.value(), entry.value())?;

@@ -88,7 +88,8 @@ impl DiskSpace {
 
     /// Runs `write`. If blocking is enabled, retries it for as long as the disk is full.
     fn write(&self, write: impl Fn() -> io::Result<()>) -> io::Result<()> {
-        let (mut written, mut retries) = (write(), 0_u32);
+        let mut written = write();
+        let mut retries = 0_u32;
         while written.as_ref().is_err_and(is_out_of_space) && self.waits.load(Ordering::Relaxed) {
             self.is_full.send_if_modified(|is_full| !mem::replace(is_full, true));
             if retries.is_multiple_of(RETRIES_A_MESSAGE) {

@@ -210,7 +210,8 @@ impl Group {
         let others: BTreeSet<NodeId> = known.filter(|node| *node != self.me.id).collect();
         let mut requests = JoinSet::new();
         for other in others {
-            let (net, request) = (net.clone(), request.clone());
+            let net = net.clone();
+            let request = request.clone();
             requests.spawn(async move { (other, net.call(other, &request, PRE_VOTE_TIMEOUT).await) });
         }
         while let Some(answered) = requests.join_next().await {

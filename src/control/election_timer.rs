@@ -242,7 +242,8 @@ mod tests {
 
     #[test]
     fn of_two_that_ask_each_other_the_lower_one_stands() {
-        let (mut one, mut two) = (node(1), node(2));
+        let mut one = node(1);
+        let mut two = node(2);
         assert!(steps(&mut one, 40).is_some() && steps(&mut two, 40).is_some());
         assert!(!one.would_vote(NodeId(2), true, 0));
         assert!(two.would_vote(NodeId(1), true, 0));

@@ -18,7 +18,8 @@ impl Group {
     /// Waits until this process is fenced, and returns the reason. `incarnation` is its own, once that is
     /// recorded.
     pub(super) async fn excluded(&self, incarnation: Option<Incarnation>) -> Error {
-        let (mut catalog, mut diverged) = (self.catalog.clone(), self.has_diverged.subscribe());
+        let mut catalog = self.catalog.clone();
+        let mut diverged = self.has_diverged.subscribe();
         let is_replaced = |at: Option<Incarnation>| incarnation.is_some() && at > incarnation;
         let refused = async {
             match &self.net {

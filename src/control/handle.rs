@@ -163,7 +163,9 @@ impl Control {
 
     /// Completes startup after the start is recorded.
     async fn settle_in(&self) -> Result<()> {
-        let (catalog, starts, disk) = (self.catalog(), self.group.starts, &self.group.disk);
+        let catalog = self.catalog();
+        let starts = self.group.starts;
+        let disk = &self.group.disk;
         blocking(disk, move |disk| starts.finish(disk))
             .await
             .map_err(|fault| broken(fault, disk.file().as_deref()))?;

@@ -216,7 +216,8 @@ impl RaftNetwork<Types> for PeerClient {
         option: RPCOption,
     ) -> Outcome<AppendEntriesResponse<u64>> {
         let Some(last) = request.entries.last().map(|entry| entry.log_id) else {
-            let (net, request) = (self.peers.net_of_leader(), Append(Json(request)));
+            let net = self.peers.net_of_leader();
+            let request = Append(Json(request));
             return match net.as_ref().is_ok_and(|net| net.reaches(self.to, Heartbeat::LANE)) {
                 true => call(net, self.to, &Heartbeat(request), option.hard_ttl()).await,
                 false => call(net, self.to, &request, option.hard_ttl()).await,
@@ -226,7 +227,8 @@ impl RaftNetwork<Types> for PeerClient {
         let in_flight = match self.in_flight.take() {
             Some(in_flight) if in_flight.extent == extent => self.in_flight.insert(in_flight),
             _ => {
-                let (net, to) = (self.peers.net_of_leader(), self.to);
+                let net = self.peers.net_of_leader();
+                let to = self.to;
                 let answer =
                     tokio::spawn(async move { call(net, to, &Append(Json(request)), APPEND_TIMEOUT).await });
                 self.in_flight.insert(InFlight { extent, answer })

@@ -61,7 +61,9 @@ fn is_unfinished(backend: &impl StorageBackend, header: &[u8; HEADER_BYTES]) -> 
     if header[..MAGIC.len()].iter().any(|byte| *byte != 0) {
         return Ok(false);
     }
-    let (end, mut at, mut piece) = (backend.len()?, HEADER_BYTES as u64, [0; PIECE_BYTES]);
+    let end = backend.len()?;
+    let mut at = HEADER_BYTES as u64;
+    let mut piece = [0; PIECE_BYTES];
     while at < end {
         let piece = &mut piece[..PIECE_BYTES.min((end - at) as usize)];
         backend.read(at, piece)?;

@@ -81,7 +81,8 @@ impl Survivor {
 
     /// Builds the write that installs the snapshot, in a new term and after the last entry.
     fn rewrite(self) -> std::result::Result<Batch, Fault> {
-        let (me, last) = (self.node.0, self.old.applied.unwrap_or_default());
+        let me = self.node.0;
+        let last = self.old.applied.unwrap_or_default();
         let voted = self.disk.fact::<Vote>(Fact::Vote)?.unwrap_or_default();
         let term = voted.leader_id.term.max(last.leader_id.term) + 1;
         let at = LogId::new(CommittedLeaderId::new(term, me), last.index + 1);

@@ -21,7 +21,8 @@ pub struct Fields(Vec<(String, Box<RawValue>)>);
 impl Fields {
     /// Splits a JSON object. An empty text has no fields.
     pub fn parse(json: &[u8]) -> Result<Fields> {
-        let (mut fields, mut added) = (Fields::default(), Ok(()));
+        let mut fields = Fields::default();
+        let mut added = Ok(());
         // Beyond the limit, one of the fields before is unknown or repeated, which `decode` refuses.
         let add = |name: &str, value: &RawValue| {
             if added.is_ok() && fields.0.len() < MAX_FIELDS {
@@ -78,8 +79,8 @@ impl Fields {
 
 /// Names the field instead of a position, which would be one within its value.
 fn refusal(error: &serde_json::Error, field: Option<&str>) -> Error {
-    let (text, position) =
-        (error.to_string(), format!(" at line {} column {}", error.line(), error.column()));
+    let text = error.to_string();
+    let position = format!(" at line {} column {}", error.line(), error.column());
     let text: String = text.strip_suffix(&position).unwrap_or(&text).chars().take(MAX_ERROR_CHARS).collect();
     match field.filter(|name| !text.contains(&format!("`{name}`"))) {
         Some(name) => Error::invalid(format!("`{name}`: {text}")),

@@ -42,7 +42,8 @@ pub(super) struct Boosted {
 
 impl Boosted {
     pub(super) fn decoded(self) -> Decoded {
-        let (targets, link) = (self.ensemble.targets, self.link);
+        let targets = self.ensemble.targets;
+        let link = self.link;
         let mut chain = Chain::new(self.dtype, self.columns);
         chain.push(TREES, &[], Some(("ensemble", Attribute::Ensemble(Arc::new(self.ensemble)))));
         if let Some(divisor) = self.divisor {

@@ -79,7 +79,8 @@ impl Budget {
 
     pub(super) fn new(limits: &Limits) -> Budget {
         let Limits { memory, small_memory, large_runs, work, .. } = *limits;
-        let (granted, permits) = (memory.min(small_memory), Some(large_runs));
+        let granted = memory.min(small_memory);
+        let permits = Some(large_runs);
         let state = State {
             memory,
             granted,

@@ -130,8 +130,10 @@ mod avx {
             *pair = halves::<T>(simd, row(number), row((number + 4) % ROWS));
         }
         let [a, b, c, d] = rows;
-        let (ac_low, ac_high) = (avx._mm256_unpacklo_ps(a, c), avx._mm256_unpackhi_ps(a, c));
-        let (bd_low, bd_high) = (avx._mm256_unpacklo_ps(b, d), avx._mm256_unpackhi_ps(b, d));
+        let ac_low = avx._mm256_unpacklo_ps(a, c);
+        let ac_high = avx._mm256_unpackhi_ps(a, c);
+        let bd_low = avx._mm256_unpacklo_ps(b, d);
+        let bd_high = avx._mm256_unpackhi_ps(b, d);
         [
             avx._mm256_unpacklo_ps(ac_low, bd_low),
             avx._mm256_unpackhi_ps(ac_low, bd_low),
@@ -159,7 +161,8 @@ mod tests {
 
     fn round_trip<T: Pod + From<u16> + PartialEq>(count: usize, width: usize) {
         let rows: Vec<T> = (0..(count * width) as u16).map(T::from).collect();
-        let (mut columns, mut back) = (vec![T::zeroed(); width * 32], vec![T::zeroed(); rows.len()]);
+        let mut columns = vec![T::zeroed(); width * 32];
+        let mut back = vec![T::zeroed(); rows.len()];
         to_columns(&rows, width, &mut columns, 32);
         assert!(
             (0..rows.len()).all(|at| columns[at % width * 32 + at / width] == rows[at]),

@@ -32,7 +32,8 @@ pub fn on_beat(period: Duration) -> Interval {
 }
 
 fn last_beat() -> Instant {
-    let (first, now) = (*FIRST_BEAT, Instant::now());
+    let first = *FIRST_BEAT;
+    let now = Instant::now();
     now - Duration::from_nanos(((now - first).as_nanos() % BEAT.as_nanos()) as u64)
 }
 

@@ -19,7 +19,8 @@ impl Shared {
     /// Refuses a process while another process of the same node, with the same or a later incarnation, still
     /// responds.
     pub(super) async fn refuse_duplicate(&self, newcomer: &PeerConnection) -> Result<(), Refusal> {
-        let (peer, process) = (newcomer.hello.peer, newcomer.hello.process);
+        let peer = newcomer.hello.peer;
+        let process = newcomer.hello.process;
         let known = self.remotes.find(peer.node).and_then(|remote| remote.other_process(process));
         // Two processes cannot listen at one address.
         let Some(at) = known.filter(|at| *at != newcomer.connection.remote_address()) else { return Ok(()) };

@@ -76,7 +76,8 @@ impl Hello {
 
     /// Checks the hello of a peer, whose certificate was checked before.
     pub(super) fn check(&self, other: &Hello) -> Result<(), Refusal> {
-        let (mine, others) = (self.peer, other.peer);
+        let mine = self.peer;
+        let others = other.peer;
         if mine.node == others.node && mine.incarnation > others.incarnation {
             return Err(Refusal::duplicate(mine.node, &self.address));
         }

@@ -58,14 +58,16 @@ impl Identity {
         let authority = authority(&seed).map_err(failed)?;
         let key = KeyPair::generate_for(&PKCS_ED25519).map_err(failed)?;
         let certificate = certificate(node, &key, &authority.issuer).map_err(failed)?;
-        let (mut roots, mut chain) = (vec![authority.root.clone()], vec![certificate.clone()]);
+        let mut roots = vec![authority.root.clone()];
+        let mut chain = vec![certificate.clone()];
         if let Some(previous) = previous {
             let previous = self::authority(&stretch(previous)).map_err(failed)?;
             chain.push(authority.issued_by(&previous).map_err(failed)?);
             roots.push(previous.root);
         }
         let (server, client) = configs(roots, &chain, &key.serialize_der()).map_err(failed)?;
-        let (server, client) = (Arc::new(server), Arc::new(client));
+        let server = Arc::new(server);
+        let client = Arc::new(client);
         Ok(Identity {
             acceptor: Arc::clone(&server).into(),
             connector: Arc::clone(&client).into(),

@@ -106,7 +106,9 @@ impl Shared {
 
     /// This node's current hello.
     pub(super) fn hello(&self, purpose: Purpose) -> Hello {
-        let (peer, address, process) = (*self.own.borrow(), self.address.clone(), self.process);
+        let peer = *self.own.borrow();
+        let address = self.address.clone();
+        let process = self.process;
         Hello { peer, address, purpose, process }
     }
 

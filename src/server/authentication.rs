@@ -43,7 +43,8 @@ impl Authenticator {
     /// Identifies the caller of a request, who is charged its memory and time from now on. A refusal is written to the audit log.
     pub(super) async fn caller(&self, request: &Parts) -> Result<Caller> {
         let connection = request.extensions.get::<Connection>();
-        let (call, address) = (call_at(request.uri.path()), self.check_transport(request)?);
+        let call = call_at(request.uri.path());
+        let address = self.check_transport(request)?;
         let caller = self.service.authenticate(call, address, || bearer_token(&request.headers)).await?;
         if let Some(connection) = connection {
             connection.assign(caller.tenant());

@@ -105,7 +105,8 @@ mod tests {
         const GRPC: (&str, &str) = ("content-type", "application/grpc+proto");
         const FORM: (&str, &str) = ("content-type", "application/x-www-form-urlencoded");
         const HERE: (&str, &str) = ("host", "127.0.0.1:7700");
-        let (denied, invalid) = (Some(Class::Denied), Some(Class::Invalid));
+        let denied = Some(Class::Denied);
+        let invalid = Some(Class::Invalid);
         let cases: &[Case<'_>] = &[
             // curl, `curl -d`, an SDK, a probe without a name.
             (ROW, &[HERE], None),

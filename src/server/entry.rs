@@ -196,7 +196,8 @@ mod tests {
         let long = || Body::from(vec![0; 80_000]);
         let (sender, pieces) = mpsc::channel::<std::result::Result<Bytes, Status>>(1);
         let slow = tokio::spawn({
-            let (router, request) = (router.clone(), post(Body::from_stream(ReceiverStream::new(pieces))));
+            let router = router.clone();
+            let request = post(Body::from_stream(ReceiverStream::new(pieces)));
             async move { answer(&router, request).await.status() }
         });
         // The second piece leaves the channel once the first is counted.

@@ -74,7 +74,8 @@ mod tests {
         let hosts = |address: &str| {
             Hosts::of(node.grid(), address.parse().unwrap(), vec!["grid.example.org".to_owned()])
         };
-        let (on_loopback, elsewhere) = (hosts("127.0.0.1:7700"), hosts("10.0.0.1:7700"));
+        let on_loopback = hosts("127.0.0.1:7700");
+        let elsewhere = hosts("10.0.0.1:7700");
         let cases = [
             ("127.0.0.1", true, true),
             ("[::1]", true, true),

@@ -34,7 +34,8 @@ pub(super) async fn inflate(
 }
 
 fn read(decoder: impl Read, max_bytes: usize, share: &Reservation) -> Result<Vec<u8>> {
-    let (mut decoder, mut bytes) = (decoder.take(max_bytes as u64 + 1), Vec::new());
+    let mut decoder = decoder.take(max_bytes as u64 + 1);
+    let mut bytes = Vec::new();
     loop {
         match decoder.by_ref().take(STEP_BYTES).read_to_end(&mut bytes) {
             Ok(0) => return Ok(bytes),

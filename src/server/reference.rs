@@ -46,7 +46,8 @@ fn reference_of_http() {
     page.push_str(include_str!("http/guide.md"));
     for class in Outcome::ALL.into_iter().filter_map(refused) {
         let error = Error::new(class, "");
-        let (code, status) = (to_status(error.clone()).code(), Refusal(error).into_response().status());
+        let code = to_status(error.clone()).code();
+        let status = Refusal(error).into_response().status();
         writeln!(page, "| `{}` | {} | {code:?} |", class.name(), status.as_u16()).unwrap();
     }
     page.push_str("\n[metrics]: metrics.md\n[resources]: resources.md\n");
@@ -79,7 +80,8 @@ fn reference_of_metrics() {
 /// An alert on a metric that does not exist never fires.
 #[test]
 fn alert_rules_name_metrics_that_exist() {
-    let (rules, metrics) = (include_str!("../../cluster/chart/alerts.yml"), Metrics::new().render());
+    let rules = include_str!("../../cluster/chart/alerts.yml");
+    let metrics = Metrics::new().render();
     let words = rules.split(|c: char| !c.is_alphanumeric() && c != '_');
     let named: Vec<&str> = words.filter(|word| word.starts_with("embergrid_")).collect();
     assert!(named.len() > 5, "{named:?}");

@@ -55,7 +55,8 @@ impl Service {
         after: &Catalog,
     ) -> Result<()> {
         for (name, rows) in &mut set.backfills {
-            let (before, map) = (before.map(name).ok().map(|map| &**map), after.map(name)?);
+            let before = before.map(name).ok().map(|map| &**map);
+            let map = after.map(name)?;
             let tried = trial::check(&self.grid, caller, before, after, map).await;
             tried.map_err(|error| error.within(format_args!("map `{name}`")))?;
             if !map.features_added(before).is_empty() {

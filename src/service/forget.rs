@@ -58,7 +58,8 @@ impl Service {
     ) -> Result<u64> {
         caller.check("Grid/Forget", Action::Update(&map.map.name))?;
         let name = name.unwrap_or(window_states_by_entity(map)?.0);
-        let (ids, key) = (window_states_of(map, name)?, parse_entity_key(map, name, value)?);
+        let ids = window_states_of(map, name)?;
+        let key = parse_entity_key(map, name, value)?;
         let partition = self.grid.partition_of(&key);
         forget(&self.grid, map.map.id, Entities::One(ids, key), [partition]).await
     }
@@ -168,7 +169,8 @@ impl Forget {
         since: Timestamp,
     ) -> Result<u64> {
         let is_idle = |window_state: &Record| WindowState(window_state.value()).newest() <= Some(since.0);
-        let (mut count, mut scan) = (0, PartitionScan::new(scanned.window_states(), partition));
+        let mut count = 0;
+        let mut scan = PartitionScan::new(scanned.window_states(), partition);
         while let Some(window_states) = scan.next_shard(grid)? {
             let idle = window_states
                 .into_iter()

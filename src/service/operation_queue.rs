@@ -51,7 +51,8 @@ impl PartitionOrder {
     /// Fills an empty window, and sorts it. The order of partitions starts at that of the first operation, so that the same keys
     /// are not always the last to be executed, and the first to miss their deadlines.
     fn fill_window(&self, window: &mut Vec<Reverse<(u16, usize)>>, elements: &mut Elements) {
-        let (mut first, mut is_sortable) = (None, true);
+        let mut first = None;
+        let mut is_sortable = true;
         while window.len() < SORT_WINDOW {
             let position = elements.position();
             let Some(element) = elements.read_next() else { break };
@@ -123,7 +124,8 @@ mod tests {
     fn executed(frame: Packed<3>, batch_len: usize) -> Vec<u32> {
         let order =
             || PartitionOrder { partition_count: PARTITIONS, unsorted_maps: vec![MapId(WITH_CONTEXT)] };
-        let (mut queue, mut tags) = (OperationQueue::new(frame.elements(), batch_len, order), Vec::new());
+        let mut queue = OperationQueue::new(frame.elements(), batch_len, order);
+        let mut tags = Vec::new();
         while !queue.is_empty() {
             tags.push(queue.pop().unwrap().tag().unwrap_or(u32::MAX));
         }

@@ -38,7 +38,9 @@ impl RecentTraffic {
     pub(super) async fn record(self, grid: Grid) {
         let mut ticks = on_beat(Duration::from_secs(1));
         ticks.tick().await;
-        let (start_us, mut recorded, mut before) = (grid.mono_us(), 0, grid.metrics().traffic());
+        let start_us = grid.mono_us();
+        let mut recorded = 0;
+        let mut before = grid.metrics().traffic();
         loop {
             ticks.tick().await;
             // After a stall, the increase is spread over the seconds that have passed.

@@ -147,7 +147,8 @@ pub fn feature_values<'a>(
     record: &'a Record,
 ) -> Result<impl Iterator<Item = (&'a str, Scalar<'a>)> + use<'a>> {
     let schema = map.map.schema().ok_or_else(|| Error::internal("a plain map has features"))?;
-    let (row, wanted) = (RowRef::trusted(schema, record.value())?, map.feature_names(entity_name));
+    let row = RowRef::trusted(schema, record.value())?;
+    let wanted = map.feature_names(entity_name);
     Ok(row.features().filter(move |(name, _)| wanted.contains(name)))
 }
 

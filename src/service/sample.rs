@@ -112,7 +112,8 @@ impl Service {
         let (parts, of_nodes) =
             self.grid.gather(&request, REPORT_TIMEOUT, take(self.grid.clone(), request.clone())).await;
         let mut sample = Sample { rows: Vec::new(), writes: 0, since: request.since, warnings: Vec::new() };
-        let (mut served, mut is_cut_short) = (0, false);
+        let mut served = 0;
+        let mut is_cut_short = false;
         for (_, part) in parts {
             let part = part?;
             self.grid.adopt(part.catalog).await?;
@@ -157,7 +158,8 @@ impl SampleOptions<'_> {
         let now = grid.time_of_day();
         // Refuses a condition that does not compile before any node works.
         RowFilter::compile_at(&map.map, condition, now)?;
-        let (since, condition) = (Timestamp(now.0 - window.as_millis() as i64), condition.map(str::to_owned));
+        let since = Timestamp(now.0 - window.as_millis() as i64);
+        let condition = condition.map(str::to_owned);
         Ok(TakeSample { catalog: grid.view().version, map: map.map.id, condition, now, since, limit })
     }
 }
@@ -181,8 +183,11 @@ fn select(grid: &Grid, request: &TakeSample, recent: Vec<RecentWrites>) -> Resul
     let partitions =
         recent.iter().filter(|one| grid.query_table(request.map, one.partition, |_| ()).is_ok()).count();
     let ranked = ranked(recent);
-    let (writes, mut rows, mut bytes, mut steps, mut is_cut_short) =
-        (ranked.len() as u64, Vec::new(), 0, 0, false);
+    let writes = ranked.len() as u64;
+    let mut rows = Vec::new();
+    let mut bytes = 0;
+    let mut steps = 0;
+    let mut is_cut_short = false;
     for (partition, written) in ranked {
         if rows.len() >= request.limit {
             break;

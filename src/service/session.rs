@@ -76,7 +76,8 @@ impl Service {
         reserver: Reserver,
     ) -> Result<Session> {
         caller.check("Grid/Session", Action::Connect)?;
-        let (grid, limits) = (self.grid.clone(), self.limits);
+        let grid = self.grid.clone();
+        let limits = self.limits;
         let first = tokio::time::timeout(HELLO_TIMEOUT, frames.try_next())
             .await
             .map_err(|_| Error::invalid("the client sent no `hello` in time"))??;
@@ -304,7 +305,8 @@ impl Session {
         if !self.has_operations() {
             return Ok(());
         }
-        let (since_us, mut work) = (self.grid.mono_us(), 0);
+        let since_us = self.grid.mono_us();
+        let mut work = 0;
         // A permit is held until the batch is submitted.
         let permit = self.pending_permit.as_mut().map(|pending| Pin::new(pending).poll(cx));
         self.pending_permit.take_if(|_| matches!(permit, Some(Poll::Ready(_))));

@@ -112,7 +112,8 @@ fn start(
     tasks: &mut JoinSet<(v1::Reply, Reservation)>,
     element: Element<'_>,
 ) -> std::result::Result<Option<v1::Reply>, DecodeError> {
-    let (tag, bytes) = (element.tag()?, element.bytes().len());
+    let tag = element.tag()?;
+    let bytes = element.bytes().len();
     if bytes > MAX_STATEMENT_BYTES + ENVELOPE_BYTES {
         return Ok(Some(runner.reply(tag, Ok(None))));
     }
@@ -177,7 +178,8 @@ impl Runner {
 /// Joins the batches of a result, and reserves their memory. `None` if they exceed [`MAX_RESULT_BYTES`].
 async fn collect(result: SqlResult, memory: &Reservation) -> Result<Option<v1::SqlReply>> {
     let SqlResult { columns, models, first, mut rest } = result;
-    let (mut values, mut next) = (BytesMut::new(), Some(first));
+    let mut values = BytesMut::new();
+    let mut next = Some(first);
     while let Some(batch) = next {
         if values.len() + batch.len() > MAX_RESULT_BYTES {
             return Ok(None);

@@ -72,7 +72,8 @@ struct Feed {
 impl Feed {
     fn open(service: &Service, caller: &Caller, request: Subscribe<'_>) -> Result<Self> {
         let Subscribe { map, condition, kinds, from, snapshot } = request;
-        let (name, metrics) = (&map.map.name, service.grid.metrics());
+        let name = &map.map.name;
+        let metrics = service.grid.metrics();
         caller.check("Grid/Subscribe", Action::Read(name))?;
         service.grid.check_not_cut_off()?;
         let _memory = service.grid.budget().reserve(
@@ -84,7 +85,8 @@ impl Feed {
         caller.note_scan("Grid/Subscribe", name, || {
             detail::rows(condition) + if snapshot { "; with a snapshot" } else { "" }
         });
-        let (events, overruns) = (metrics.events(name), metrics.overruns(name));
+        let events = metrics.events(name);
+        let overruns = metrics.overruns(name);
         let errors = metrics.subscription_errors(name);
         Ok(Feed { service: service.clone(), map, subscription, events, overruns, errors, _memory })
     }

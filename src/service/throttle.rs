@@ -74,7 +74,8 @@ impl Throttle {
         if len < MIN_BULK_LEN {
             return false;
         }
-        let (len, sum) = (len.min(MAX_COUNTED_LEN), self.len_sum.load(Relaxed));
+        let len = len.min(MAX_COUNTED_LEN);
+        let sum = self.len_sum.load(Relaxed);
         self.len_sum.store(sum - sum / AVERAGED_LENS + len, Relaxed);
         2 * len >= sum / AVERAGED_LENS
     }
@@ -96,7 +97,9 @@ impl Throttle {
 
     /// Joins the line for a congested queue. A task keeps the place, so that the line moves even if the caller is not polled.
     pub(super) fn join(self: &Arc<Self>, grid: &Grid, queue: Queue, tenant: Tenant) -> PendingPermit {
-        let (throttle, grid, (admit, pending)) = (self.clone(), grid.clone(), oneshot::channel());
+        let throttle = self.clone();
+        let grid = grid.clone();
+        let (admit, pending) = oneshot::channel();
         tokio::spawn(async move {
             let (line, name) = match queue {
                 Queue::Workers => (&throttle.workers, "workers"),
@@ -162,7 +165,8 @@ mod tests {
 
     #[tokio::test]
     async fn users_take_turns_even_if_no_batch_is_submitted() {
-        let (line, order) = (&Line::default(), &Mutex::new(Vec::new()));
+        let line = &Line::default();
+        let order = &Mutex::new(Vec::new());
         let batches = ["a1", "a2", "a3", "b1", "b2"].map(|name| async move {
             let (admit, _never_polled) = oneshot::channel();
             line.admit(Tenant::of(&&name[..1]), async { order.lock().push(name) }, admit).await;

@@ -111,7 +111,8 @@ impl PartitionRequest for Trial {
 
     async fn answer(&self, grid: &Grid, partitions: Vec<PartitionId>) -> Parts<()> {
         let probe = self.compile(grid.partition_count());
-        let (mut parts, mut turns) = (Vec::new(), Turns::begin().await);
+        let mut parts = Vec::new();
+        let mut turns = Turns::begin().await;
         for partition in partitions {
             let tried = match &probe {
                 Ok(probe) => self.try_rows(grid, probe, partition, &mut turns).await,
@@ -125,7 +126,9 @@ impl PartitionRequest for Trial {
 
 impl Trial {
     fn compile(&self, partitions: u16) -> Result<Probe> {
-        let (schema, rolling, none) = (&self.schema, self.rolling.as_ref(), Enrichment::default());
+        let schema = &self.schema;
+        let rolling = self.rolling.as_ref();
+        let none = Enrichment::default();
         let map = MapShape {
             id: self.map,
             key: self.key,
@@ -152,7 +155,8 @@ impl Trial {
         partition: PartitionId,
         turns: &mut Turns,
     ) -> Result<()> {
-        let (mut scan, mut left) = (PartitionScan::new(self.map, partition), TRIED_ROWS);
+        let mut scan = PartitionScan::new(self.map, partition);
+        let mut left = TRIED_ROWS;
         while left > 0
             && let Some(records) = scan.next_shard(grid)?
         {
@@ -169,7 +173,8 @@ impl Trial {
 
 impl Probe {
     fn try_row(&self, record: &Record, steps: &StepBudget) -> Result<()> {
-        let (key, row) = (Key::from_packed(record.key())?, RowRef::trusted(&self.schema, record.value())?);
+        let key = Key::from_packed(record.key())?;
+        let row = RowRef::trusted(&self.schema, record.value())?;
         self.evaluate(&key, row, steps).map_err(|error| {
             Error::invalid(format!("nothing was changed, as a stored row fails: {}", error.message)).hint(
                 "writes of such rows would be refused: correct the feature, or skip them with its `where`",

@@ -126,7 +126,8 @@ mod tests {
 
     #[tokio::test]
     async fn a_pause_outlasts_polls_until_the_other_tasks_have_run() {
-        let (mut pause, other) = (Pause::default(), tokio::spawn(async {}));
+        let mut pause = Pause::default();
+        let other = tokio::spawn(async {});
         let mut cx = Context::from_waker(std::task::Waker::noop());
         assert!((0..3).all(|_| pause.poll(&mut cx).is_pending()));
         std::future::poll_fn(|cx| pause.poll(cx)).await;
@@ -146,7 +147,8 @@ mod tests {
 
     #[tokio::test]
     async fn a_session_pauses_when_its_batches_add_up_to_a_turn() {
-        let (mut turns, mut cx) = (SessionTurns::new(), Context::from_waker(std::task::Waker::noop()));
+        let mut turns = SessionTurns::new();
+        let mut cx = Context::from_waker(std::task::Waker::noop());
         turns.record(4, SessionTurns::TURN_US);
         turns.end();
         for _ in 0..2 {

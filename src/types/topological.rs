@@ -25,7 +25,8 @@ pub fn depths(dependencies: &[Vec<usize>]) -> Result<Vec<usize>, Vec<usize>> {
 /// # Errors
 /// The nodes of one cycle, as for [`depths`].
 pub fn visit(nodes: usize, mut complete: impl FnMut(usize) -> Option<usize>) -> Result<(), Vec<usize>> {
-    let (mut is_finished, mut path) = (vec![false; nodes], Vec::new());
+    let mut is_finished = vec![false; nodes];
+    let mut path = Vec::new();
     for root in 0..nodes {
         if !is_finished[root] {
             path.push(root);

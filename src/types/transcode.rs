@@ -9,7 +9,8 @@ use serde_json::Value;
 
 /// The TOML document for a JSON object.
 pub(super) fn json_to_toml(json: &str) -> serde_json::Result<String> {
-    let (mut toml, mut json) = (String::new(), serde_json::Deserializer::from_str(json));
+    let mut toml = String::new();
+    let mut json = serde_json::Deserializer::from_str(json);
     json.deserialize_map(Writer { toml: &mut toml, position: Position::Root })?;
     json.end().map(|()| toml)
 }

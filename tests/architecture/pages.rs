@@ -79,7 +79,9 @@ fn every_rule_that_is_cited_exists() {
 
 #[test]
 fn every_known_fault_stands_under_its_rule() {
-    let (rules, page, faults) = (rules(), read(PROTOCOL), read("src/base/mutant.rs"));
+    let rules = rules();
+    let page = read(PROTOCOL);
+    let faults = read("src/base/mutant.rs");
     let mut findings = Vec::new();
     let mut broken = None;
     for line in faults.lines().map(str::trim) {

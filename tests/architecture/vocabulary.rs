@@ -142,7 +142,8 @@ fn retired_phrases_are_not_used() {
 
 #[test]
 fn few_comments_open_with_a_question_word() {
-    let (mut comments, mut findings) = (0, Vec::new());
+    let mut comments = 0;
+    let mut findings = Vec::new();
     for path in text_files(&root().join("src")).into_iter().filter(|path| is_rust(path)) {
         let source = std::fs::read_to_string(&path).unwrap();
         let openings = comment_openings(&source);

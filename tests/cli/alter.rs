@@ -51,7 +51,8 @@ fn the_answer_says_what_was_altered_and_what_holds() {
 /// The SQL check of `rolling.md`, over three months in which each of two cards pays 12 times a day.
 #[test]
 fn with_keep_a_window_of_30_days_is_exact_in_every_row() {
-    let (folder, node) = (tempfile::tempdir().unwrap(), Node::start(&[]));
+    let folder = tempfile::tempdir().unwrap();
+    let node = Node::start(&[]);
     let path = |name: &str| folder.path().join(name).to_str().unwrap().to_owned();
     create(&node, "", "", COUNT);
     create(&node, "", "keep = 400", COUNT);

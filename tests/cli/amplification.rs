@@ -34,7 +34,8 @@ fn no_route_builds_a_tree_of_its_json() {
     assert_eq!(status(&node, "PUT", "/v1/maps/typed", columns), 200);
     assert_eq!(status(&node, "PUT", "/v1/maps/plain", ""), 200);
     // As a tree, each takes about 100 MB.
-    let (json, toml) = (r#"{"":0},"#.repeat(140_000), "{a=0},".repeat(140_000));
+    let json = r#"{"":0},"#.repeat(140_000);
+    let toml = "{a=0},".repeat(140_000);
     let before = node.running.peak_bytes();
     for (method, path, body, expected) in [
         ("PUT", "plain/rows/1", format!("[{json}0]"), 400),

@@ -18,7 +18,8 @@ use crate::small_node::{Payload, SmallNode, module, note, send};
 #[tokio::test]
 async fn the_unfinished_uploads_of_one_user_leave_room_for_another() {
     let small = SmallNode::start().await;
-    let (channel, payload) = (small.connect(256).await, Payload::Unfinished(vec![vec![0; 2 << 20].into()]));
+    let channel = small.connect(256).await;
+    let payload = Payload::Unfinished(vec![vec![0; 2 << 20].into()]);
     let upload = |_| send(channel.clone(), small.request("POST /v1/maps/notes/rows", payload.clone()));
     let mut uploads = FuturesUnordered::from_iter((0..100).map(upload));
     let refusal = Status::from_header_map(uploads.next().await.unwrap().unwrap().headers()).unwrap();
@@ -41,7 +42,8 @@ async fn idempotency_keys_keep_little_have_a_share_and_go_with_their_map() {
     // The answer to an update keeps the new row.
     let mut keys = 0;
     let refusal = loop {
-        let (key, update) = (keys.to_string(), r#"{"update": "SET n = 1"}"#);
+        let key = keys.to_string();
+        let update = r#"{"update": "SET n = 1"}"#;
         if let Err(refusal) = small.ask("POST /v1/maps/notes/rows/2/execute", Some(&key), update).await {
             break refusal.to_string();
         }
@@ -122,8 +124,9 @@ fn long_condition() -> String {
 async fn open_subscriptions_have_a_share() {
     let small = SmallNode::start().await;
     let request = SubscribeRequest { map: "notes".into(), r#where: long_condition(), ..Default::default() };
-    let (channel, payload, mut open) =
-        (small.connect(256).await, Payload::Messages(vec![request.encode_to_vec().into()]), Vec::new());
+    let channel = small.connect(256).await;
+    let payload = Payload::Messages(vec![request.encode_to_vec().into()]);
+    let mut open = Vec::new();
     let refusal = loop {
         let response =
             send(channel.clone(), small.request("POST /embergrid.v1.Grid/Subscribe", payload.clone()))
@@ -202,7 +205,8 @@ async fn unfinished_heads_and_many_short_answers_are_counted() {
 async fn open_calls_have_a_share() {
     let small = SmallNode::start().await;
     let channels = join_all((0..8).map(|_| small.connect(256))).await;
-    let (empty, mut open) = (Payload::Messages(vec![Vec::new().into()]), Vec::new());
+    let empty = Payload::Messages(vec![Vec::new().into()]);
+    let mut open = Vec::new();
     let refusal = loop {
         let request = small.request("POST /embergrid.v1.Grid/WatchTopology", empty.clone());
         let response = send(channels[open.len() % channels.len()].clone(), request).await.unwrap();

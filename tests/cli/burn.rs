@@ -67,7 +67,8 @@ fn a_model_in_the_working_directory_is_measured_by_its_bare_name() {
 #[test]
 fn local_commands_use_the_backend_of_the_manifest_unless_the_flag_overrides_it() {
     let directory = tempfile::tempdir().unwrap();
-    let (source, copy) = (Path::new(MODEL), directory.path());
+    let source = Path::new(MODEL);
+    let copy = directory.path();
     fs::create_dir(copy.join("test_data_set_0")).unwrap();
     for file in ["model.safetensors", "test_data_set_0/input_0.pb", "test_data_set_0/output_0.pb"] {
         fs::copy(source.join(file), copy.join(file)).unwrap();

@@ -45,7 +45,8 @@ fn xgboost(objective: &str, prediction: f64) -> String {
 
 #[test]
 fn score_columns_keep_their_classes_or_the_alias_stays() {
-    let (folder, node) = (tempfile::tempdir().unwrap(), Node::start(&[]));
+    let folder = tempfile::tempdir().unwrap();
+    let node = Node::start(&[]);
     let write = |name: &str, text: &str| {
         let path = folder.path().join(name);
         fs::create_dir_all(path.parent().unwrap()).unwrap();
@@ -91,7 +92,8 @@ fn score_columns_keep_their_classes_or_the_alias_stays() {
 
 #[test]
 fn init_in_a_new_folder_fills_the_columns_of_the_champion() {
-    let (folder, node) = (tempfile::tempdir().unwrap(), Node::start(&[]));
+    let folder = tempfile::tempdir().unwrap();
+    let node = Node::start(&[]);
     let path = |name: &str| folder.path().join(name).to_str().unwrap().to_owned();
     let run = |line: &str| node.run(&line.split(' ').collect::<Vec<_>>()).json();
     let rows = path("rows.csv");
@@ -101,7 +103,8 @@ fn init_in_a_new_folder_fills_the_columns_of_the_champion() {
         (1, "champion.txt", lightgbm("multiclass num_class:2", &[0.0, 1.0])),
         (2, "challenger.json", xgboost("binary:logistic", 0.4)),
     ] {
-        let (model, out) = (path(file), path(&format!("out{version}")));
+        let model = path(file);
+        let out = path(&format!("out{version}"));
         fs::write(&model, text).unwrap();
         let written = run(&format!("init {model} --rows {rows} --map people --name risk --out {out}"));
         for command in written["commands"].as_array().unwrap() {

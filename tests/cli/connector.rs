@@ -115,7 +115,8 @@ fn a_burst_in_a_file_counts_in_its_order() {
 
 #[test]
 fn a_build_that_lacks_a_system_names_its_feature() {
-    let (site, secret) = (Site::start(), json!({ "secret": "absent" }));
+    let site = Site::start();
+    let secret = json!({ "secret": "absent" });
     let sasl = json!({ "mechanism": "SCRAM-SHA-512", "user": "grid", "password": secret });
     for (is_built, connection) in [
         (cfg!(feature = "kafka"), json!({ "type": "kafka", "brokers": ["localhost:1"], "sasl": sasl })),

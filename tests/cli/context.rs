@@ -280,7 +280,8 @@ fn a_writer_without_read_is_not_told_why_context_is_refused() {
 fn history_and_labels_before_replayed_rows_give_a_warning() {
     let grid = Grid::new();
     let load = |line: &str| grid.send("load", &format!("id,card,time,merchant\n{line}\n"), &["--history"]);
-    let (second, third) = ("2,b,2024-01-02T00:00:00Z,4", "3,c,2024-01-03T00:00:00Z,4");
+    let second = "2,b,2024-01-02T00:00:00Z,4";
+    let third = "3,c,2024-01-03T00:00:00Z,4";
     for line in [second, third, second] {
         assert_eq!(load(line).json()["warnings"], json!([]), "{line}");
     }
@@ -353,10 +354,8 @@ fn labels_that_were_taken_back_replay_as_they_were_served() {
     assert!(format!("{job:?}").contains("the stored value of `is_fraud` was kept"), "{job:?}");
 
     for format in ["csv", "jsonl"] {
-        let (copy, export) = (
-            Grid::with_schema(Node::start(&[]), &schema),
-            grid.dir.path().join("all").with_extension(format),
-        );
+        let copy = Grid::with_schema(Node::start(&[]), &schema);
+        let export = grid.dir.path().join("all").with_extension(format);
         grid.node.run(&["map", "export", "payments", export.to_str().unwrap()]).json();
         copy.node.run(&["map", "load", "payments", export.to_str().unwrap(), "--history"]).json();
         for column in ["lost", "frauds", "is_fraud", "is_fraud_at", "is_fraud_changes"] {

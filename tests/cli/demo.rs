@@ -76,7 +76,8 @@ fn simulated_payments_are_written_alike_for_a_seed() {
 
 #[test]
 fn simulated_payments_get_the_same_scores_with_rolling_and_with_precomputed_features() {
-    let (rolling, precomputed) = (load(&[]), load(&["--precomputed"]));
+    let rolling = load(&[]);
+    let precomputed = load(&["--precomputed"]);
     assert_eq!((rolling.len(), precomputed.len()), (1000, 1000));
     for (id, score) in rolling {
         assert!((score - precomputed[&id]).abs() < 1e-6, "payment {id}");

@@ -53,8 +53,8 @@ fn start(directory: &Path, peers: &[String], at: usize) -> Running {
 /// Writes a payment with an idempotency key, so that its reply is kept.
 fn pay(node: &Node, id: u32, query: &str, [card, email, device]: [&str; 3]) -> Value {
     let row = json!({ "card": card, "email": email, "device": device, "time": format!("2025-03-01T12:{id:02}:00Z") });
-    let (key, path) =
-        (format!("idempotency-key: payment-{id}\r\n"), format!("/v1/maps/payments/rows/{id}{query}"));
+    let key = format!("idempotency-key: payment-{id}\r\n");
+    let path = format!("/v1/maps/payments/rows/{id}{query}");
     serde_json::from_str(&node.request_with(&key, "POST", &path, &row.to_string())).unwrap()
 }
 
@@ -67,8 +67,10 @@ fn files_with(path: &Path, text: &[u8]) -> usize {
 
 #[test]
 fn an_erased_address_is_in_no_data_directory_after_a_kill() {
-    let (directory, peers) = (tempfile::tempdir().unwrap(), [(); 3].map(|()| free_address()));
-    let (directory, maps) = (directory.path(), directory.path().join("maps.toml"));
+    let directory = tempfile::tempdir().unwrap();
+    let peers = [(); 3].map(|()| free_address());
+    let directory = directory.path();
+    let maps = directory.join("maps.toml");
     let [node, _second, third] = [0, 1, 2].map(|at| start(directory, &peers, at)).map(Node::of);
     fs::write(&maps, MAPS).unwrap();
     node.run(&["apply", "-f", maps.to_str().unwrap()]).json();
@@ -84,7 +86,8 @@ fn an_erased_address_is_in_no_data_directory_after_a_kill() {
     assert_eq!([&row(2)["owner"], &row(3)["owner"]], [ADDRESS; 2]);
     assert!(files_with(directory, ADDRESS.as_bytes()) >= 3);
     let update = || {
-        let (key, path) = ("idempotency-key: update\r\n", "/v1/maps/payments/rows/4/execute?affinity=card-4");
+        let key = "idempotency-key: update\r\n";
+        let path = "/v1/maps/payments/rows/4/execute?affinity=card-4";
         node.request_with(key, "POST", path, r#"{"update": "SET note = 'called'"}"#)
     };
     assert!(update().contains(ADDRESS));

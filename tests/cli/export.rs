@@ -25,7 +25,8 @@ scores = [{ name = "fraud", type = "f32" }]
 
 #[test]
 fn every_value_survives_every_format() {
-    let (folder, node) = (tempfile::tempdir().unwrap(), Node::start(&[]));
+    let folder = tempfile::tempdir().unwrap();
+    let node = Node::start(&[]);
     let path = |name: &str| folder.path().join(name).to_str().unwrap().to_owned();
     let rows = [
         json!({ "id": "007", "a;b": "", "blob": "", "double": -0.0, "single": f64::from(7.038531e-26_f32) }),

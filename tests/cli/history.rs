@@ -72,7 +72,9 @@ fn export(node: &Node, map: &str) -> Vec<Value> {
 #[test]
 fn neither_a_shuffled_file_nor_a_killed_node_changes_the_export() {
     const ROWS: i64 = 6_000;
-    let (files, mut cluster, mut lines) = (Files::new(), Node::found(3), week(ROWS));
+    let files = Files::new();
+    let mut cluster = Node::found(3);
+    let mut lines = week(ROWS);
     ["sorted", "shuffled"].iter().for_each(|map| files.create(&cluster[0], map));
     cluster[0].run(&["map", "load", "sorted", &files.csv(&lines)]).json();
     let expected = export(&cluster[0], "sorted");
@@ -97,7 +99,8 @@ fn neither_a_shuffled_file_nor_a_killed_node_changes_the_export() {
 
 #[test]
 fn rows_that_cannot_be_sorted_are_counted_and_fail_the_load() {
-    let (files, node) = (Files::new(), Node::start(&[]));
+    let files = Files::new();
+    let node = Node::start(&[]);
     files.create(&node, "m");
     let stdin = File::open(files.csv(&[line(1, "a", 50), line(2, "b", 9), line(3, "a", 9)])).unwrap();
     let mut load = embergrid(&["--json", "--addr", &node.address, "map", "load", "m", "-"]);
@@ -127,7 +130,8 @@ fn rows_that_cannot_be_sorted_are_counted_and_fail_the_load() {
 
 #[test]
 fn the_first_row_of_a_key_wins_and_a_wild_date_does_not_blind_the_next_file() {
-    let (files, node) = (Files::new(), Node::start(&[]));
+    let files = Files::new();
+    let node = Node::start(&[]);
     files.create(&node, "m");
     let first = [line(9, "a", 600_000), line(2, "a", 5), line(1, "a", 3), line(2, "a", 4)];
     node.run(&["map", "load", "m", &files.csv(&first)]).json();
@@ -139,7 +143,8 @@ fn the_first_row_of_a_key_wins_and_a_wild_date_does_not_blind_the_next_file() {
 
 #[test]
 fn rows_that_existed_are_counted_and_keep_their_features() {
-    let (files, node) = (Files::new(), Node::start(&[]));
+    let files = Files::new();
+    let node = Node::start(&[]);
     files.create(&node, "m");
     let load = |lines: &[String]| node.run(&["map", "load", "m", &files.csv(lines)]).json();
     assert_eq!(load(&[line(1, "a", 1), line(2, "a", 2)])["existed"], 0);
@@ -156,7 +161,8 @@ fn rows_that_existed_are_counted_and_keep_their_features() {
 
 #[test]
 fn features_are_read_at_the_midnight_of_a_date() {
-    let (files, node) = (Files::new(), Node::start(&[]));
+    let files = Files::new();
+    let node = Node::start(&[]);
     files.create(&node, "m");
     node.run(&["map", "load", "m", &files.csv(&[line(1, "a", -1), line(2, "a", 1)])]).json();
     assert_eq!(node.run(&["map", "features", "m", "a", "--at", "2024-03-02"]).json()["features"]["n"], 1);

@@ -15,7 +15,8 @@ const SECRET: (&str, &str) = ("EMBERGRID_CLUSTER_SECRET", "a secret of the tests
 /// Runs a node until it has logged a line with `text`.
 fn assert_logs(mut command: Command, text: &str) {
     let mut node = command.stdout(Stdio::null()).stderr(Stdio::piped()).spawn().unwrap();
-    let (log, text) = (BufReader::new(node.stderr.take().unwrap()), text.to_owned());
+    let log = BufReader::new(node.stderr.take().unwrap());
+    let text = text.to_owned();
     let (sender, found) = std::sync::mpsc::channel();
     std::thread::spawn(move || {
         sender.send(log.lines().map_while(Result::ok).any(|line| line.contains(&text)))
@@ -71,7 +72,8 @@ fn the_number_of_copies_stays_as_it_was_at_the_bootstrap() {
 
 #[test]
 fn a_node_whose_seeds_belong_to_another_cluster_is_not_ready() {
-    let (directory, seed) = (tempfile::tempdir().unwrap(), free_address());
+    let directory = tempfile::tempdir().unwrap();
+    let seed = free_address();
     let other = Node::start_with(&["--peer-listen", &seed], &[SECRET]);
     let alone = ["--data-dir", directory.path().to_str().unwrap(), "--peer-listen", "127.0.0.1:0"];
     drop(Node::start_with(&alone, &[SECRET]));

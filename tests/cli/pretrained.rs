@@ -45,7 +45,8 @@ fn post(node: &Node, path: &str, body: &Value) -> Value {
 
 #[test]
 fn a_downloaded_encoder_fills_a_vector_column_on_every_node() {
-    let (dir, nodes) = (tempfile::tempdir().unwrap(), Node::found(2));
+    let dir = tempfile::tempdir().unwrap();
+    let nodes = Node::found(2);
     let rows = ("tickets.csv", "id,product,body\n1,kettle,the kettle leaks\n2,lid,the [SEP] </s> lid\n");
     follow(&nodes[0], &init(&nodes[0], dir.path(), "encoder", rows));
     let embeddings = expected("texts.json", "/expected/encoder~1tokenizer.json/embeddings");
@@ -57,7 +58,8 @@ fn a_downloaded_encoder_fills_a_vector_column_on_every_node() {
     let inferred = post(&nodes[1], "/v2/models/encoder/infer", &json!({"inputs": [input]}));
     assert_close(&inferred["outputs"][0]["data"], &embeddings[1]);
     let version = dir.path().join("out/encoder/1");
-    let (path, rows) = (version.to_str().unwrap(), dir.path().join("tickets.csv"));
+    let path = version.to_str().unwrap();
+    let rows = dir.path().join("tickets.csv");
     let local = run(&["--json", "model", "run", path, "--input", rows.to_str().unwrap()]).lines();
     assert_close(&local[0]["outputs"]["embedding"], &embeddings[0]);
 
@@ -81,8 +83,8 @@ fn a_downloaded_encoder_fills_a_vector_column_on_every_node() {
     }
 
     // The next version, named by its file. Its vectors replace those of the first.
-    let (file, out) =
-        (format!("{FIXTURES}/encoder/onnx/model.onnx"), dir.path().join("out").display().to_string());
+    let file = format!("{FIXTURES}/encoder/onnx/model.onnx");
+    let out = dir.path().join("out").display().to_string();
     let written = nodes[0].run(&["init", &file, "--rows", rows, "--out", &out, "--max-tokens", "4"]).json();
     follow(&nodes[0], &Vec::<String>::deserialize(&written["commands"]).unwrap());
     assert_ne!(
@@ -100,7 +102,8 @@ fn images_get_labels_and_a_damaged_one_is_refused_alone() {
     let data = dir.path().join("data").display().to_string();
     let node = Node::start(&["--data-dir", &data]);
     let file = fixture("images/rgb.png");
-    let (photo, cut) = (STANDARD.encode(&file), STANDARD.encode(&file[..100]));
+    let photo = STANDARD.encode(&file);
+    let cut = STANDARD.encode(&file[..100]);
     let rows = format!("id,photo\n1,{photo}\n2,{cut}\n3,{photo}\n");
     let commands = init(&node, dir.path(), "vision", ("photos.csv", &rows));
     let version = dir.path().join("out/vision/1");

@@ -37,7 +37,8 @@ fn why(line: &Value) -> Value {
 
 #[test]
 fn the_example_explains_what_it_does_not_approve() {
-    let (node, file) = (payments(&[]), tempfile::Builder::new().suffix(".csv").tempfile().unwrap());
+    let node = payments(&[]);
+    let file = tempfile::Builder::new().suffix(".csv").tempfile().unwrap();
     let file = file.path().to_str().unwrap();
     run(&["demo", "--write-payments", file, "--rows", "1000", "--json"]).json();
     node.run(&["map", "load", "payments", file]).json();
@@ -54,7 +55,8 @@ fn the_example_explains_what_it_does_not_approve() {
 #[test]
 fn each_side_of_a_canary_explains_its_own_rows() {
     let all = ("decision <> 'approve'", "true");
-    let (node, file) = (payments(&[all]), tempfile::Builder::new().suffix(".csv").tempfile().unwrap());
+    let node = payments(&[all]);
+    let file = tempfile::Builder::new().suffix(".csv").tempfile().unwrap();
     // Another expression gives the candidate's scores another id in the lineage.
     let candidate = [all, ("top = 3", "top = 1"), ("2592000", "2592001")];
     with_binding(&node, &["binding", "shadow", "fraud", "--file"], &candidate).json();

@@ -31,8 +31,10 @@ fn rows_of_a_plain_map_expire() {
 
 #[test]
 fn old_rows_are_removed_once_that_is_confirmed() {
-    let (folder, nodes) = (tempfile::tempdir().unwrap(), Node::found(3));
-    let (node, path) = (&nodes[0], |name: &str| folder.path().join(name).to_str().unwrap().to_owned());
+    let folder = tempfile::tempdir().unwrap();
+    let nodes = Node::found(3);
+    let node = &nodes[0];
+    let path = |name: &str| folder.path().join(name).to_str().unwrap().to_owned();
     let row = |id| format!("{id},u{},{}-01-01T00:00:00Z\n", id % 50, if id < 2_500 { 2001 } else { 2999 });
     fs::write(path("rows.csv"), format!("id,user,time\n{}", (0..2_600).map(row).collect::<String>()))
         .unwrap();
@@ -54,7 +56,8 @@ fn old_rows_are_removed_once_that_is_confirmed() {
 
 #[test]
 fn subscriptions_and_rolling_features_refuse_now() {
-    let (file, node) = (tempfile::NamedTempFile::new().unwrap(), Node::start(&[]));
+    let file = tempfile::NamedTempFile::new().unwrap();
+    let node = Node::start(&[]);
     let create = |more: &str| {
         fs::write(&file, format!("{LOGINS}{more}")).unwrap();
         node.run(&["map", "create", "logins", "--schema", file.path().to_str().unwrap()])
@@ -69,7 +72,8 @@ fn subscriptions_and_rolling_features_refuse_now() {
 
 #[test]
 fn a_restore_counts_the_rows_that_had_expired() {
-    let (folder, node) = (tempfile::tempdir().unwrap(), Node::start(&[]));
+    let folder = tempfile::tempdir().unwrap();
+    let node = Node::start(&[]);
     let backup = folder.path().join("backup").to_str().unwrap().to_owned();
     for ttl in ["1d", "1s"] {
         node.run(&["map", "create", "cache", "--plain", "--ttl", ttl]).json();

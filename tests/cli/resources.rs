@@ -15,7 +15,8 @@ fn outcomes(ended: &Ended) -> Value {
 
 #[test]
 fn a_directory_is_applied_printed_and_applied_again() {
-    let (directory, node) = (tempfile::tempdir().unwrap(), Node::start(&[]));
+    let directory = tempfile::tempdir().unwrap();
+    let node = Node::start(&[]);
     let text = |arguments: &[&str]| run(&[&["--addr", node.address.as_str()], arguments].concat()).stdout;
     for file in ["screening.binding.toml", "screening.schema.toml"] {
         fs::copy(format!("{}/cluster/{file}", env!("CARGO_MANIFEST_DIR")), directory.path().join(file))

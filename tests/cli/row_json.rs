@@ -55,7 +55,8 @@ fn members(object: &str) -> BTreeMap<&str, &str> {
 
 #[test]
 fn every_interface_writes_a_row_alike() {
-    let (schema, node) = (tempfile::NamedTempFile::new().unwrap(), Node::start(&[]));
+    let schema = tempfile::NamedTempFile::new().unwrap();
+    let node = Node::start(&[]);
     fs::write(schema.path(), SCHEMA).unwrap();
     node.run(&["map", "create", "m", "--schema", schema.path().to_str().unwrap()]).json();
     node.run(&["map", "put", "m", KEY, ROW, "--affinity", "card-17"]).json();
@@ -77,7 +78,8 @@ fn every_interface_writes_a_row_alike() {
     let exported = cli(&["map", "export", "m"]);
     assert!(exported.contains(ROW.trim_matches(['{', '}'])), "{exported}");
 
-    let (printed, sent) = (cli(&["subscribe", "m", "--limit", "1"]), http_get(&node, "events"));
+    let printed = cli(&["subscribe", "m", "--limit", "1"]);
+    let sent = http_get(&node, "events");
     let mut printed = members(printed.lines().next().unwrap());
     printed.retain(|name, _| !["event", "token"].contains(name));
     assert_eq!(printed, members(&sent));

@@ -86,7 +86,8 @@ async fn a_query_is_listed_and_cancelled() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_slow_query_is_logged_without_its_values() {
-    let (log, plain) = (tempfile::NamedTempFile::new().unwrap(), Node::command(&[]));
+    let log = tempfile::NamedTempFile::new().unwrap();
+    let plain = Node::command(&[]);
     let mut command = Command::new("sh");
     command.args(["-c", "exec \"$0\" \"$@\" 2>\"$LOG\""]).arg(plain.get_program()).args(plain.get_args());
     command.env_clear().env("LOG", log.path()).env("EMBERGRID_SERVER__SLOW_QUERY_MS", "1");

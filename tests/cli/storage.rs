@@ -164,7 +164,8 @@ fn a_log_that_is_cut_short_after_its_sync_is_damage() {
 
 #[test]
 fn a_segment_of_another_node_is_not_recovered() {
-    let (folder, other) = (Folder::killed("async"), Folder::killed("async"));
+    let folder = Folder::killed("async");
+    let other = Folder::killed("async");
     fs::copy(other.log(), folder.log()).unwrap();
     let node = folder.node("async");
     reset_lost(&node);
@@ -215,7 +216,8 @@ fn a_log_that_is_deleted_under_a_running_node_is_replaced() {
 #[test]
 fn a_file_that_loses_bytes_under_a_running_node_is_replaced() {
     let folder = Folder::killed("sync");
-    let (node, snapshot) = (folder.node("sync"), folder.path("data/rows/0000.snapshot"));
+    let node = folder.node("sync");
+    let snapshot = folder.path("data/rows/0000.snapshot");
     let open = |path: &str| fs::File::options().write(true).open(path).unwrap();
     let length = |path: &str| fs::metadata(path).map_or(0, |file| file.len());
     put(&node, "third");
@@ -227,7 +229,8 @@ fn a_file_that_loses_bytes_under_a_running_node_is_replaced() {
 
     // As after a truncation and a write: the length is right, and there are zeros.
     let segment = folder.path("data/rows/0000000002.log");
-    let (file, written) = (open(&segment), length(&segment));
+    let file = open(&segment);
+    let written = length(&segment);
     file.set_len(written - 40).and_then(|()| file.set_len(written)).unwrap();
     eventually(|| length(&folder.path("data/rows/0000000003.log")) > 0);
     assert_eq!(size(&node), 3);
@@ -236,7 +239,8 @@ fn a_file_that_loses_bytes_under_a_running_node_is_replaced() {
 #[test]
 fn an_old_copy_of_a_snapshot_is_damage() {
     let folder = Folder::killed("sync");
-    let (node, snapshot) = (folder.node("sync"), folder.path("data/rows/0000.snapshot"));
+    let node = folder.node("sync");
+    let snapshot = folder.path("data/rows/0000.snapshot");
     fs::remove_file(folder.log()).unwrap();
     eventually(|| fs::exists(&snapshot).unwrap());
     put(&node, "third");
@@ -301,7 +305,8 @@ fn restorable(mut line: Value) -> String {
 
 #[test]
 fn a_backup_brings_its_models_and_scores() {
-    let (folder, node) = (Folder::new(), Node::start(&[]));
+    let folder = Folder::new();
+    let node = Node::start(&[]);
     let backup = folder.path("backup");
     node.run(&["map", "create", "screening", "--schema", "cluster/screening.schema.toml"]).json();
     node.run(&["model", "deploy", "breast-cancer", "models/breast-cancer/1", "--alias", "champion"]).json();

@@ -19,7 +19,8 @@ const STAYS: [f64; 3] = [0.375_871_54, 0.001_174_36, 0.706_143_2];
 fn rows_with_texts_are_scored() {
     let folder = tempfile::tempdir().unwrap();
     let path = |name: &str| folder.path().join(name).to_str().unwrap().to_owned();
-    let (rows, out) = (path("rows.csv"), path("out"));
+    let rows = path("rows.csv");
+    let out = path("out");
     fs::write(&rows, ROWS).unwrap();
 
     let init = ["--json", "init", MODEL, "--rows", &rows, "--map", "customers", "--out", &out];

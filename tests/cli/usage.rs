@@ -114,7 +114,8 @@ fn a_missing_file_is_named() {
 
 #[test]
 fn of_several_addresses_the_node_that_answers_is_reported_first() {
-    let (waiting, peers) = (free_address(), free_address());
+    let waiting = free_address();
+    let peers = free_address();
     let mut node = embergrid(&[
         "node",
         "--listen",

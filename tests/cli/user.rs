@@ -119,7 +119,8 @@ fn a_node_that_others_reach_has_an_administrator_from_the_start() {
     assert!(audit.is_ok(), "{audit:?}");
 
     // Another token for all nodes, from the operator.
-    let (folder, secret) = (tempfile::tempdir().unwrap(), "5e".repeat(32));
+    let folder = tempfile::tempdir().unwrap();
+    let secret = "5e".repeat(32);
     let given = folder.path().join("given");
     fs::write(&given, &secret).unwrap();
     let mut command = everywhere(&folder.path().join("data"), &[]);

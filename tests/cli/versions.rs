@@ -18,7 +18,8 @@ fn versions_follow_each_other_and_are_removed() {
     let path = |name: &str| folder.path().join(name).to_str().unwrap().to_owned();
     let node = Node::start(&["--data-dir", &path("data")]);
     let run = |line: &str| node.run(&line.split(' ').collect::<Vec<_>>());
-    let (model, rows) = (path("risk.model"), path("rows.csv"));
+    let model = path("risk.model");
+    let rows = path("rows.csv");
     let init =
         |out: &str| run(&format!("init {model} --rows {rows} --map people --out {} --expect p", path(out)));
     fs::write(&model, MODEL).unwrap();
@@ -101,9 +102,12 @@ features = [{ name = "age", agg = "mean", of = '"age"', where = "home_country <>
 
 #[test]
 fn a_widened_schema_keeps_affinity_rolling_features_and_expiry() {
-    let (folder, node) = (tempfile::tempdir().unwrap(), Node::start(&[]));
+    let folder = tempfile::tempdir().unwrap();
+    let node = Node::start(&[]);
     let path = |name: &str| folder.path().join(name).to_str().unwrap().to_owned();
-    let (model, rows, schema) = (path("risk.model"), path("rows.csv"), path("people.schema.toml"));
+    let model = path("risk.model");
+    let rows = path("rows.csv");
+    let schema = path("people.schema.toml");
     fs::write(&model, MODEL).unwrap();
     fs::write(&schema, ROLLING).unwrap();
     node.run(&["map", "create", "people", "--schema", &schema]).json();
@@ -129,7 +133,9 @@ fn init_keeps_the_rules_of_the_binding_that_it_replaces() {
     let path = |name: &str| folder.path().join(name).to_str().unwrap().to_owned();
     let node = Node::start(&[]);
     let run = |line: &str| node.run(&line.split(' ').collect::<Vec<_>>()).json();
-    let (model, rows, edited) = (path("risk.model"), path("rows.csv"), path("edited.toml"));
+    let model = path("risk.model");
+    let rows = path("rows.csv");
+    let edited = path("edited.toml");
     fs::write(&model, MODEL).unwrap();
     fs::write(&rows, ROWS).unwrap();
     let init = |out: &str| {

@@ -48,7 +48,8 @@ async fn versions_of_one_file_keep_their_backends_through_restart_and_restore() 
     let map = client.map("screening").await.unwrap();
     assert_eq!(soon(map.put(1, &patients()[0].1)).await.unwrap().scores[0].model_version, 4);
 
-    let (directory, other) = (tempfile::tempdir().unwrap(), Cluster::found(1).await);
+    let directory = tempfile::tempdir().unwrap();
+    let other = Cluster::found(1).await;
     client.backup(directory.path(), drop).await.unwrap();
     soon(other.client(0).await.restore(directory.path(), drop)).await.unwrap();
     assert_eq!(backends(other.grid(0)), [Native, Native, Ndarray]);
@@ -73,7 +74,8 @@ async fn a_version_is_not_deployed_to_run_on_different_backends() {
 async fn a_node_without_the_backend_refuses_a_deploy_and_never_falls_back() {
     use embergrid_core::catalog::{BackendKind, Command, ModelVersion};
     let cluster = Cluster::found(1).await;
-    let (client, grid) = (cluster.client(0).await, cluster.grid(0));
+    let client = cluster.client(0).await;
+    let grid = cluster.grid(0);
     client.deploy(model()).await.unwrap();
     let before = grid.catalog();
 

@@ -28,7 +28,8 @@ const ROWS: u64 = 30;
 
 /// A backup of the map `payments`.
 async fn backup() -> TempDir {
-    let (node, folder) = (node::start().await, tempfile::tempdir().unwrap());
+    let node = node::start().await;
+    let folder = tempfile::tempdir().unwrap();
     let map = node.payments().await;
     for id in 0..ROWS as i64 {
         map.set(id, &json!({"amount": 1.0, "country": "DE"})).await.unwrap();
@@ -57,7 +58,8 @@ async fn interrupted_restore(address: &str, folder: &Path) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_interrupted_restore_serves_nothing_until_it_is_finished_or_aborted() {
-    let (folder, node) = (backup().await, node::start().await);
+    let folder = backup().await;
+    let node = node::start().await;
     let client = node.client().await;
     interrupted_restore(&node.address, folder.path()).await;
 
@@ -83,9 +85,12 @@ async fn an_interrupted_restore_serves_nothing_until_it_is_finished_or_aborted()
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_backup_that_lacks_a_file_changes_nothing_and_a_failed_one_leaves_a_usable_folder() {
-    let (folder, node) = (backup().await, node::start().await);
-    let (client, list) = (node.client().await, folder.path().join("checksums"));
-    let (lines, first) = (fs::read_to_string(&list).unwrap(), first_rows(folder.path()));
+    let folder = backup().await;
+    let node = node::start().await;
+    let client = node.client().await;
+    let list = folder.path().join("checksums");
+    let lines = fs::read_to_string(&list).unwrap();
+    let first = first_rows(folder.path());
     fs::write(&list, lines.split_once('\n').unwrap().1).unwrap();
     let refused = client.restore(folder.path(), drop).await.unwrap_err();
     assert!(refused.message.contains(&format!("{first}` is missing")), "{refused}");
@@ -101,8 +106,10 @@ async fn a_backup_that_lacks_a_file_changes_nothing_and_a_failed_one_leaves_a_us
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_feature_that_awaits_its_backfill_still_does_after_a_restore() {
-    let (source, folder) = (Cluster::found(1).await, tempfile::tempdir().unwrap());
-    let (client, now) = (source.client(0).await, source.grid(0).time_of_day());
+    let source = Cluster::found(1).await;
+    let folder = tempfile::tempdir().unwrap();
+    let client = source.client(0).await;
+    let now = source.grid(0).time_of_day();
     client.create_map("payments", Some(&schema(""))).await.unwrap();
     pay(&client.map("payments").await.unwrap(), 0..1, now).await;
     // The feature is added without a job, as if that had been cancelled.
@@ -132,8 +139,10 @@ async fn a_feature_that_awaits_its_backfill_still_does_after_a_restore() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_windows_of_other_entities_are_restored_into_other_partitions() {
-    let (source, folder) = (Cluster::found(1).await, tempfile::tempdir().unwrap());
-    let (client, now) = (source.client(0).await, source.grid(0).time_of_day());
+    let source = Cluster::found(1).await;
+    let folder = tempfile::tempdir().unwrap();
+    let client = source.client(0).await;
+    let now = source.grid(0).time_of_day();
     client.create_map("payments", Some(WITH_CONTEXT)).await.unwrap();
     let map = client.map("payments").await.unwrap();
     for card in 0..CARDS {
@@ -160,8 +169,10 @@ async fn the_windows_of_other_entities_are_restored_into_other_partitions() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn one_map_comes_back_with_its_windows_beside_the_original_and_after_a_drop() {
-    let (cluster, folder) = (Cluster::found(1).await, tempfile::tempdir().unwrap());
-    let (client, now) = (cluster.client(0).await, cluster.grid(0).time_of_day());
+    let cluster = Cluster::found(1).await;
+    let folder = tempfile::tempdir().unwrap();
+    let client = cluster.client(0).await;
+    let now = cluster.grid(0).time_of_day();
     client.create_map("payments", Some(WITH_CONTEXT)).await.unwrap();
     let map = client.map("payments").await.unwrap();
     for card in 0..CARDS {
@@ -204,7 +215,8 @@ async fn a_map_that_is_restored_twice_keeps_its_order_and_the_links_of_its_lates
         rolling = { entity = 'pump', time = 'at', latest = { map = 'pumps', columns = ['heat'] }, features = [{ name = 'n', agg = 'count', over = '1d' }] }";
     let cluster =
         Cluster::found_with(1, embergrid_node::runtime::Options { partition_count: 1, ..options() }).await;
-    let (client, now) = (cluster.client(0).await, cluster.grid(0).time_of_day());
+    let client = cluster.client(0).await;
+    let now = cluster.grid(0).time_of_day();
     client.create_map("a", Some(SCHEMA)).await.unwrap();
     let put = async |map: &str, id: i64, pump: &str, heat: i64| {
         let row = json!({ "pump": pump, "at": now.0 + id, "heat": heat });
@@ -242,8 +254,10 @@ async fn rows_from_before_the_first_rolling_feature_keep_their_order_and_can_be_
         columns = [{ name = 'pump', type = 'str' }, { name = 'at', type = 'timestamp' }]\n";
     const ROLLING: &str =
         "rolling = { entity = 'pump', time = 'at', features = [{ name = 'n', agg = 'count', over = '1d' }] }";
-    let (cluster, folder) = (Cluster::found(1).await, tempfile::tempdir().unwrap());
-    let (client, now) = (cluster.client(0).await, cluster.grid(0).time_of_day());
+    let cluster = Cluster::found(1).await;
+    let folder = tempfile::tempdir().unwrap();
+    let client = cluster.client(0).await;
+    let now = cluster.grid(0).time_of_day();
     for (rolling, ids) in [("", &[3_i64, 1, 2][..]), (ROLLING, &[4])] {
         call(&cluster, "POST", "apply?force=true", &format!("{MAP}{rolling}")).await;
         for id in ids {
@@ -296,7 +310,8 @@ async fn select(cluster: &Cluster, statement: &str) -> serde_json::Value {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_rollout_during_a_backup_is_part_of_it() {
-    let (cluster, folder) = (Cluster::found(1).await, tempfile::tempdir().unwrap());
+    let cluster = Cluster::found(1).await;
+    let folder = tempfile::tempdir().unwrap();
     call(&cluster, "POST", "apply", &with_rule("a", 5)).await;
     call(&cluster, "PUT", "maps/a/rows/1", r#"{"x": 3}"#).await;
     let mut backup = Backup::begin(cluster.grid(0).clone(), Tenant::ANONYMOUS, false).await.unwrap();
@@ -321,7 +336,8 @@ async fn a_rollout_during_a_backup_is_part_of_it() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_map_is_restored_although_the_name_of_its_binding_has_served_another() {
-    let (cluster, folder) = (Cluster::found(1).await, tempfile::tempdir().unwrap());
+    let cluster = Cluster::found(1).await;
+    let folder = tempfile::tempdir().unwrap();
     let client = cluster.client(0).await;
     let unbind = async || call(&cluster, "DELETE", "resources/binding/limit", "").await;
     call(&cluster, "POST", "apply", &with_rule("old", 1)).await;
@@ -346,7 +362,8 @@ async fn a_map_is_restored_although_the_name_of_its_binding_has_served_another()
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_restored_binding_shows_its_own_revisions_although_another_map_has_later_ones() {
-    let (cluster, folder) = (Cluster::found(1).await, tempfile::tempdir().unwrap());
+    let cluster = Cluster::found(1).await;
+    let folder = tempfile::tempdir().unwrap();
     let client = cluster.client(0).await;
     for map in ["old", "new"] {
         call(&cluster, "POST", "apply", &with_rule(map, 1)).await;

@@ -242,7 +242,8 @@ async fn the_writes_to_a_key_keep_their_order_in_a_frame_of_many_turns() {
 async fn an_export_waits_while_others_hold_the_memory_for_its_longer_rows() {
     const ROWS: i64 = 24;
     let node = node::start().await;
-    let (map, budget) = (node.blobs().await, node.budget());
+    let map = node.blobs().await;
+    let budget = node.budget();
     let write = async |bytes| {
         for key in 0..ROWS {
             map.set_raw(key, vec![0; bytes].into()).await.unwrap();

@@ -49,9 +49,11 @@ fn stumps(
              leaf_value={low} {high}\nleaf_count=1 1\ninternal_count=2\n\n"
         )
     };
-    let (outputs, last, trees) =
-        (leaves.len(), width - 1, String::from_iter(leaves.iter().enumerate().map(tree)));
-    let (names, infos) = (["a", "b", "c"][..width].join(" "), ["none"; 3][..width].join(" "));
+    let outputs = leaves.len();
+    let last = width - 1;
+    let trees = String::from_iter(leaves.iter().enumerate().map(tree));
+    let names = ["a", "b", "c"][..width].join(" ");
+    let infos = ["none"; 3][..width].join(" ");
     let file = format!(
         "tree\nversion=v4\nnum_class={outputs}\nnum_tree_per_iteration={outputs}\nmax_feature_idx={last}\nobjective={objective}\n\
          feature_names={names}\nfeature_infos={infos}\n\n{trees}end of trees\n"

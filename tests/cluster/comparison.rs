@@ -153,7 +153,8 @@ async fn a_backtest_outlives_a_pause_and_the_node_that_was_to_run_it() {
     cluster.wait_until("all know the job", |grid| grid.catalog().jobs().len() == 1).await;
     let start = repeated_on(cluster.grid(follower));
     cluster.kill(follower);
-    let (grid, job) = (cluster.grid(0), 2);
+    let grid = cluster.grid(0);
+    let job = 2;
     let pause = async {
         grid.follow().wait_for(|catalog| catalog.jobs().len() == 2).await.map(drop).unwrap();
         client.call(PauseJob { job }).await

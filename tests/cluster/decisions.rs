@@ -108,7 +108,8 @@ async fn a_reply_that_races_with_the_first_rules_has_the_decision_of_its_row() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_column_that_is_added_during_a_request_is_null_unless_a_rule_reads_it() {
     let cluster = Cluster::found(3).await;
-    let (client, address) = (cluster.client(0).await, &cluster.nodes[0].address);
+    let client = cluster.client(0).await;
+    let address = &cluster.nodes[0].address;
     let rows = Value::from_iter((0..20).map(|id| json!({"id": id, "amount": 2500}))).to_string();
     let mut orders = ORDERS.to_owned();
     apply(&client, &[&orders, RULES]).await;

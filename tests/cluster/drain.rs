@@ -72,7 +72,8 @@ fn primaries(grid: &Grid, node: NodeId) -> usize {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_drained_node_is_stopped_and_no_write_is_refused() {
     let (mut cluster, client, map) = cluster().await;
-    let (writing, reading) = (write(map.clone()), read(map));
+    let writing = write(map.clone());
+    let reading = read(map);
     let node = cluster.grid(2).me();
     soon(cluster.grid(0).drain(node)).await.unwrap();
     cluster.wait_until("drained", |grid| grid.catalog().is_safe_to_stop(node)).await;
@@ -89,7 +90,8 @@ async fn a_drained_node_is_stopped_and_no_write_is_refused() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_node_that_leaves_gives_away_what_it_holds_and_says_goodbye() {
     let (mut cluster, client, map) = cluster().await;
-    let (writing, reading) = (write(map.clone()), read(map));
+    let writing = write(map.clone());
+    let reading = read(map);
     let leaving = cluster.grid(1).clone();
     let node = leaving.me();
     let mut told = Vec::new();
@@ -110,7 +112,8 @@ fn count_over_http(address: String, key: i64) -> Load<i64> {
         let (status, answer) =
             json_of(&address, "PUT", &row, r#"{"amount": 0, "country": "DE", "attempts": 0}"#).await;
         assert_eq!(status, 200, "{answer}");
-        let (path, mut count) = (format!("{row}/execute"), 0);
+        let path = format!("{row}/execute");
+        let mut count = 0;
         while !enough.load(Ordering::Relaxed) {
             let (status, answer) =
                 json_of(&address, "POST", &path, r#"{"update": "SET attempts = attempts + 1"}"#).await;
@@ -221,7 +224,8 @@ async fn three_nodes_leave_one_after_the_other_and_the_last_has_every_row() {
     cluster.wait_until("there is a leader", |grid| grid.leader().is_some()).await;
     let leader = (0..3).find(|node| leads(&cluster, *node)).unwrap();
     // The second leaves while nobody leads.
-    let (second, last) = ((leader + 1) % 3, (leader + 2) % 3);
+    let second = (leader + 1) % 3;
+    let last = (leader + 2) % 3;
     for leaving in [leader, second] {
         soon(is_safe_to_stop(&cluster.nodes[leaving].address)).await;
         cluster.leave(leaving).await;
@@ -229,7 +233,8 @@ async fn three_nodes_leave_one_after_the_other_and_the_last_has_every_row() {
     let written = writing.end().await;
     soon(read_all(&client, written)).await;
     works(&cluster, last, written).await;
-    let (node, incarnation) = (cluster.grid(last).me(), Incarnation(1));
+    let node = cluster.grid(last).me();
+    let incarnation = Incarnation(1);
     let refused = cluster.grid(last).propose(Command::DrainNode { node, incarnation }).await.unwrap_err();
     assert!(refused.message.contains("none could take over"), "{refused}");
 }

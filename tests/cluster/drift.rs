@@ -48,7 +48,8 @@ async fn nodes_add_up_and_references_survive_absence_restart_and_restore() {
     client.create_map("screening", Some(&text("cluster/screening.schema.toml"))).await.unwrap();
     client.deploy(with_reference()).await.unwrap();
     bind(&client).await;
-    let (map, patients) = (client.map("screening").await.unwrap(), patients());
+    let map = client.map("screening").await.unwrap();
+    let patients = patients();
     let rows = (0_i64..).zip(patients.iter().chain(&patients).map(|(_, row)| row));
     assert!(map.put_all(rows).await.unwrap().iter().all(Result::is_ok));
 
@@ -77,7 +78,8 @@ async fn nodes_add_up_and_references_survive_absence_restart_and_restore() {
     let version = cluster.grid((absent + 1) % 3).adopted();
     cluster.restart(absent).await;
     cluster.wait_until("it has caught up", |grid| grid.adopted() >= version).await;
-    let (returned, folder) = (cluster.client(absent).await, tempfile::tempdir().unwrap());
+    let returned = cluster.client(absent).await;
+    let folder = tempfile::tempdir().unwrap();
     assert_eq!(reference_rows(&returned).await, 1_100);
     returned.backup(folder.path(), drop).await.unwrap();
 

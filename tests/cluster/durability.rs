@@ -57,8 +57,8 @@ pub(crate) async fn token(map: &Map) -> Option<String> {
 
 /// Every payment follows the token, once.
 async fn check_resumes(map: &Map, from: Option<String>, rounds: i64) {
-    let (mut events, mut seen) =
-        (map.subscribe(Subscribe { from, ..Subscribe::default() }).await.unwrap(), BTreeSet::new());
+    let mut events = map.subscribe(Subscribe { from, ..Subscribe::default() }).await.unwrap();
+    let mut seen = BTreeSet::new();
     while (seen.len() as i64) < 5 * rounds * CARDS {
         let event = soon(events.next()).await.unwrap();
         assert!(
@@ -73,10 +73,12 @@ async fn check_resumes(map: &Map, from: Option<String>, rounds: i64) {
 async fn a_copy_takes_the_disk_space_of_its_source_and_is_read_back() {
     let mut cluster = Cluster::found_with(3, Options { backup_count: 2, ..options() }).await;
     cluster.wait_until_healthy().await;
-    let (client, now) = (cluster.client_of_all().await, cluster.grid(0).time_of_day());
+    let client = cluster.client_of_all().await;
+    let now = cluster.grid(0).time_of_day();
     client.create_map("payments", Some(&schema(""))).await.unwrap();
     client.create_map("blobs", None).await.unwrap();
-    let (map, blobs) = (client.map("payments").await.unwrap(), client.map("blobs").await.unwrap());
+    let map = client.map("payments").await.unwrap();
+    let blobs = client.map("blobs").await.unwrap();
     pay(&map, 0..1, now).await;
     let puts = soon(blobs.put_all_raw((0..200).map(|key| (key, vec![1; 10_000].into())))).await.unwrap();
     puts.into_iter().for_each(|put| drop(put.unwrap()));
@@ -103,7 +105,8 @@ async fn a_copy_takes_the_disk_space_of_its_source_and_is_read_back() {
 async fn a_backup_under_load_is_restored_into_a_cluster_of_another_size() {
     let (cluster, map, now) = found_durable(Durability::Async).await;
     pay(&map, 0..3, now).await;
-    let (folder, client) = (tempfile::tempdir().unwrap(), cluster.client(1).await);
+    let folder = tempfile::tempdir().unwrap();
+    let client = cluster.client(1).await;
     tokio::join!(pay(&map, 3..6, now), async { soon(client.backup(folder.path(), drop)).await.unwrap() });
 
     let other = Cluster::found_with(2, Options { partition_count: 5, ..options() }).await;
@@ -118,8 +121,9 @@ async fn a_backup_under_load_is_restored_into_a_cluster_of_another_size() {
 #[tokio::test(flavor = "multi_thread")]
 async fn the_last_data_folder_goes_on_as_a_new_cluster_that_empty_nodes_join() {
     let mut cluster = Cluster::found(3).await;
-    let (client, now, old) =
-        (cluster.client(0).await, cluster.grid(0).time_of_day(), cluster.grid(0).cluster());
+    let client = cluster.client(0).await;
+    let now = cluster.grid(0).time_of_day();
+    let old = cluster.grid(0).cluster();
     client.create_map("payments", Some(&schema(""))).await.unwrap();
     pay(&client.map("payments").await.unwrap(), 0..2, now).await;
     (0..3).for_each(|node| cluster.kill(node));

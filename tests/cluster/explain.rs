@@ -68,7 +68,8 @@ async fn every_node_explains_a_row_by_its_revision_until_that_is_gone() {
         .deploy(Deployment { manifest: Some(MANIFEST.replace("version = 1", "version = 2")), ..stumps() })
         .await
         .unwrap();
-    let (map, row) = (client.map("points").await.unwrap(), json!({ "pair": [1, -1], "x": 3 }));
+    let map = client.map("points").await.unwrap();
+    let row = json!({ "pair": [1, -1], "x": 3 });
     map.set(0, &row).await.unwrap();
     for (key, version, last) in [(1, 1, "x - 5"), (2, 2, "x + 5"), (3, 2, "x")] {
         client.apply_binding(&binding(version, last)).await.unwrap();
@@ -101,7 +102,8 @@ async fn every_node_explains_a_row_by_its_revision_until_that_is_gone() {
 #[tokio::test(flavor = "multi_thread")]
 async fn other_models_need_reference_rows() {
     let cluster = Cluster::found(1).await;
-    let (map, (key, row)) = (screening(&cluster.client(0).await).await, patients().remove(0));
+    let map = screening(&cluster.client(0).await).await;
+    let (key, row) = patients().remove(0);
     map.set(key, &row).await.unwrap();
     let error = map.explain(key, None).await.unwrap_err();
     assert!(error.class == Class::Invalid && error.hint.unwrap().contains("--reference"));
@@ -110,7 +112,8 @@ async fn other_models_need_reference_rows() {
 #[tokio::test(flavor = "multi_thread")]
 async fn reasons_are_refused_for_a_booster_without_node_counts() {
     let cluster = Cluster::found(1).await;
-    let (client, mut model) = (cluster.client(0).await, stumps());
+    let client = cluster.client(0).await;
+    let mut model = stumps();
     let file = &mut model.files[0].1;
     *file = String::from_utf8_lossy(file).replace("leaf_count=1 1\ninternal_count=2\n", "").into();
     client.create_map("points", Some(SCHEMA)).await.unwrap();

@@ -133,7 +133,8 @@ async fn a_session_at_one_node_reaches_the_rows_of_all() {
     let again: Vec<v1::Op> = puts.iter().map(|op| v1::Op { tag: op.tag + 1_000, ..op.clone() }).collect();
     let written = answers(&cluster.nodes[1].address, puts.into_iter().chain(again).collect()).await;
     for number in 1..101 {
-        let (first, again) = (&written[&number], &written[&(number + 1_000)]);
+        let first = &written[&number];
+        let again = &written[&(number + 1_000)];
         assert!(matches!(first, Answer::Written(written) if written.old.is_none() && !written.skipped));
         assert_eq!(first, again);
     }
@@ -162,7 +163,8 @@ async fn many_long_values_pass_through_one_node_within_its_credit() {
         }
         sender
     });
-    let (mut answered, mut olds) = (0, 0);
+    let mut answered = 0;
+    let mut olds = 0;
     while answered < 400 {
         for reply in unpacked(soon(replies.message()).await.unwrap().unwrap()) {
             answered += 1;
@@ -486,7 +488,8 @@ async fn a_primary_reserves_the_long_rows_that_it_copies_for_another_node() {
     cluster.wait_until_healthy().await;
     let client = cluster.client(0).await;
     client.create_map("blobs", None).await.unwrap();
-    let (map, primary) = (client.map("blobs").await.unwrap(), cluster.grid(1));
+    let map = client.map("blobs").await.unwrap();
+    let primary = cluster.grid(1);
     let key = (0..10_000)
         .map(|number| format!("k{number}"))
         .find(|key| {
@@ -501,7 +504,8 @@ async fn a_primary_reserves_the_long_rows_that_it_copies_for_another_node() {
         .reserve_accepted(Owner::Requests, Tenant::ANONYMOUS, budget.ceiling(Owner::Requests) - 50_000)
         .unwrap();
     let statuses = async || {
-        let (address, path) = (&cluster.nodes[0].address, format!("/v1/maps/blobs/rows/{key}"));
+        let address = &cluster.nodes[0].address;
+        let path = format!("/v1/maps/blobs/rows/{key}");
         let get = crate::requests::request_with(address, "GET", &path, "", "").await;
         (
             get.0,

@@ -51,7 +51,8 @@ fn class(error: &Option<v1::Error>) -> Option<ErrorClass> {
 async fn each_element_has_its_result_at_its_index() {
     let node = node::start().await;
     node.payments().await;
-    let (mut grid, map) = (GridClient::new(channel(&node.address).await), || String::from("payments"));
+    let mut grid = GridClient::new(channel(&node.address).await);
+    let map = || String::from("payments");
     let truncated =
         v1::PutAllRow { key: key(5), row: Some(v1::Row { form: Some(Form::Packed(vec![1; 5].into())) }) };
     let rows = [payment(1, 1.0), v1::PutAllRow::default(), payment(2, -1.0), truncated, payment(1, 3.0)];
@@ -103,7 +104,8 @@ async fn each_element_has_its_result_at_its_index() {
 async fn requests_and_replies_are_bounded() {
     let node = node::start().await;
     node.payments().await;
-    let (mut grid, map) = (GridClient::new(channel(&node.address).await), || String::from("payments"));
+    let mut grid = GridClient::new(channel(&node.address).await);
+    let map = || String::from("payments");
     let many = grid.get_all(v1::GetAllRequest { map: map(), keys: keys(0..10_001) }).await.unwrap_err();
     assert!(many.message().contains("more than 10000"), "{many}");
     let history = v1::PutAllRequest { mode: v1::PutMode::History.into(), ..put_all([]) };
@@ -126,8 +128,8 @@ async fn events_are_written_by_their_time_and_features_are_read() {
     let cluster = Cluster::found(2).await;
     cluster.wait_until_healthy().await;
     cluster.client(0).await.create_map("payments", Some(&payments::schema(""))).await.unwrap();
-    let (mut grid, now) =
-        (GridClient::new(channel(&cluster.nodes[0].address).await), cluster.grid(0).time_of_day().0);
+    let mut grid = GridClient::new(channel(&cluster.nodes[0].address).await);
+    let now = cluster.grid(0).time_of_day().0;
     let event = |id| {
         row(
             id,
@@ -197,7 +199,8 @@ async fn an_expected_version_is_not_ignored() {
 async fn a_repeat_with_its_key_gets_the_first_answer() {
     let node = node::start().await;
     node.payments().await;
-    let (mut grid, map) = (GridClient::new(channel(&node.address).await), || String::from("payments"));
+    let mut grid = GridClient::new(channel(&node.address).await);
+    let map = || String::from("payments");
     let v1::PutAllRow { row, .. } = payment(1, 1.0);
     let update = || String::from("SET attempts = attempts + 1");
     let mut answers = Vec::new();
@@ -241,8 +244,10 @@ async fn a_repeated_call_of_a_processor_is_answered_after_the_processor_is_gone(
     let node = node::start().await;
     let client = node.client().await;
     processors::deploy(&client, "counter").await;
-    let (mut grid, map) = (GridClient::new(channel(&node.address).await), || String::from("counters"));
-    let (processor, argument) = (|| String::from("counter"), || String::from("2"));
+    let mut grid = GridClient::new(channel(&node.address).await);
+    let map = || String::from("counters");
+    let processor = || String::from("counter");
+    let argument = || String::from("2");
     let all = v1::InvokeAllRequest {
         map: map(),
         keys: keys([1, 2, 1]),

@@ -118,7 +118,8 @@ async fn a_plain_maps_values_are_base64() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_request_for_a_former_layout_of_its_map_does_nothing() {
     let node = node::start().await;
-    let (address, path) = (&node.address, "/v1/maps/m");
+    let address = &node.address;
+    let path = "/v1/maps/m";
     let define = async |spec: &str| {
         assert_eq!(request(address, "PUT", path, spec).await.0, 200);
         let map = json_of(address, "GET", path, "").await.1;

@@ -40,7 +40,9 @@ fn numbered(number: u64, acknowledged_below: u64) -> String {
 /// Sends `METHOD MAP/PATH`, and repeats it while it, or a row of it, fails for a transient reason.
 async fn send(cluster: &Cluster, node: usize, call: &str, headers: &str, body: &Value) -> (u16, Value) {
     let (method, path) = call.split_once(' ').unwrap();
-    let (address, path, body) = (&cluster.nodes[node].address, format!("/v1/maps/{path}"), body.to_string());
+    let address = &cluster.nodes[node].address;
+    let path = format!("/v1/maps/{path}");
+    let body = body.to_string();
     soon(async {
         loop {
             let (status, answer) = request_with(address, method, &path, headers, &body).await;
@@ -186,7 +188,8 @@ async fn numbered_writes_are_repeated_in_parts_and_refused_once_acknowledged() {
 #[tokio::test(flavor = "multi_thread")]
 async fn answers_survive_a_restart_of_all_nodes_and_a_failover() {
     let mut cluster = counters(3, Options { durability: Durability::Sync, ..options() }).await;
-    let (call, batch) = ("POST counters/execute", increment(0..ROWS));
+    let call = "POST counters/execute";
+    let batch = increment(0..ROWS);
     let first = send(&cluster, 0, call, &key("k"), &batch).await;
     (0..3).for_each(|node| cluster.kill(node));
     cluster.restart_together(&[0, 1, 2]).await;

@@ -31,7 +31,8 @@ async fn a_new_cluster_refuses_what_a_client_has_cached_of_the_old_one() {
     let node = node::start().await;
     node.payments().await;
     let client = node.client().await;
-    let (old, old_layout) = (client.map("payments").await.unwrap(), layout(&node.address).await);
+    let old = client.map("payments").await.unwrap();
+    let old_layout = layout(&node.address).await;
     let mut events = old.subscribe(Subscribe::default()).await.unwrap();
     let node = node.replace().await;
     let new = node.payments().await;

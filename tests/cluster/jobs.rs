@@ -160,7 +160,9 @@ async fn a_row_that_is_written_meanwhile_keeps_its_own_score() {
     let stop = Arc::new(AtomicBool::new(false));
     let writers: Vec<_> = (0..4)
         .map(|nth| {
-            let (map, rows, stop) = (map.clone(), rows.clone(), stop.clone());
+            let map = map.clone();
+            let rows = rows.clone();
+            let stop = stop.clone();
             tokio::spawn(async move {
                 // Each key is written by one writer: its last answer is what must be there.
                 let mut last: BTreeMap<i64, (RowVersion, Option<f32>)> = BTreeMap::new();

@@ -43,9 +43,11 @@ async fn subscribe(map: &embergrid_client::Map, what: Subscribe) -> Subscription
 async fn each_silent_device_is_reported_once_although_a_node_is_killed() {
     let mut cluster = Cluster::found(3).await;
     cluster.wait_until_healthy().await;
-    let (client, now) = (cluster.client(0).await, cluster.grid(0).time_of_day().to_string());
+    let client = cluster.client(0).await;
+    let now = cluster.grid(0).time_of_day().to_string();
     client.create_map("readings", Some(READINGS)).await.unwrap();
-    let (readings, devices) = (client.map("readings").await.unwrap(), client.map("devices").await.unwrap());
+    let readings = client.map("readings").await.unwrap();
+    let devices = client.map("devices").await.unwrap();
     let silent = Subscribe { predicate: Some("silent or temp > 90".into()), ..Subscribe::default() };
     let mut alerts = subscribe(&devices, silent).await;
     let mut removals =

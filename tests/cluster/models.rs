@@ -36,7 +36,8 @@ fn pack(schema: &Schema, patient: &Value) -> Vec<u8> {
 async fn a_prediction_is_what_a_binding_would_store() {
     let node = node::start().await;
     let client = node.client().await;
-    let (map, patients) = (screening(&client).await, patients());
+    let map = screening(&client).await;
+    let patients = patients();
     let schema = schema(&patients[0].1);
     // More than one request holds.
     let mut rows: Vec<_> = patients.iter().cycle().take(3000).map(|(_, row)| pack(&schema, row)).collect();
@@ -103,7 +104,8 @@ async fn a_damaged_model_file_makes_that_version_unavailable_until_it_is_deploye
     assert!(status == 503 && answer.contains("deploy the same file again"), "{status} {answer}");
     // Definitions still change, and what is left can be saved and restored.
     soon(client.create_map("notes", None)).await.unwrap();
-    let (folder, other) = (tempfile::tempdir().unwrap(), node::start().await);
+    let folder = tempfile::tempdir().unwrap();
+    let other = node::start().await;
     assert!(client.backup(folder.path(), drop).await.unwrap_err().to_string().contains("--skip-lost"));
     client.backup_to(&BackupDirectory::create(folder.path()).await.unwrap(), true, drop).await.unwrap();
     assert_eq!(soon(other.client().await.restore(folder.path(), drop)).await.unwrap().rows, 1);

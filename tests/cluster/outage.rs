@@ -24,7 +24,8 @@ async fn an_update_whose_answer_was_lost_takes_effect_once() {
     let map = Client::connect(&proxy.address).await.unwrap().map("payments").await.unwrap();
     let stop = Arc::new(AtomicBool::new(false));
     let callers = (0..CALLERS).map(|_| {
-        let (map, stop) = (map.clone(), stop.clone());
+        let map = map.clone();
+        let stop = stop.clone();
         tokio::spawn(async move {
             let mut updates = 0_i64;
             while !stop.load(Ordering::SeqCst) {

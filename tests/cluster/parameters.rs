@@ -53,7 +53,8 @@ fn query_string(condition: &str, parameters: &str) -> String {
 #[tokio::test(flavor = "multi_thread")]
 async fn the_sdk_sends_a_value_with_a_quote_as_a_value() {
     let node = node::start().await;
-    let (client, map) = (node.client().await, filled(node.payments().await).await);
+    let client = node.client().await;
+    let map = filled(node.payments().await).await;
     map.execute_on_key(1, hostile(MAKE_HOSTILE)).await.unwrap();
     let what = Subscribe { predicate: Some(hostile(IS_HOSTILE)), ..Default::default() };
     let mut events = map.subscribe(what).await.unwrap();

@@ -25,8 +25,11 @@ impl Proxy {
     pub(crate) async fn start(node: &str) -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap().to_string();
-        let (deaf, broken) = (Arc::new(AtomicBool::new(false)), broadcast::channel(1).0);
-        let (node, is_deaf, breaks) = (node.to_string(), deaf.clone(), broken.clone());
+        let deaf = Arc::new(AtomicBool::new(false));
+        let broken = broadcast::channel(1).0;
+        let node = node.to_string();
+        let is_deaf = deaf.clone();
+        let breaks = broken.clone();
         tokio::spawn(async move {
             while let Ok((client, _)) = listener.accept().await {
                 let node = TcpStream::connect(&node).await.unwrap();

@@ -25,7 +25,8 @@ fn has_address(cluster: &Cluster, node: usize) -> bool {
 
 /// Writes a row with an idempotency key, whose answer has the replaced row.
 async fn put(cluster: &Cluster, key: &str, email: &str) -> String {
-    let (header, row) = (format!("Idempotency-Key: {key}\r\n"), format!(r#"{{"email": "{email}"}}"#));
+    let header = format!("Idempotency-Key: {key}\r\n");
+    let row = format!(r#"{{"email": "{email}"}}"#);
     let path = "/v1/maps/people/rows/1?old=true";
     let (status, answer) = request_with(&cluster.nodes[0].address, "PUT", path, &header, &row).await;
     assert_eq!(status, 200, "{answer}");

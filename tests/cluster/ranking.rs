@@ -45,8 +45,8 @@ async fn candidates_are_scored_on_their_nodes_by_the_version_that_the_result_nam
         };
         let ranked = client.sql(best(&format!("{RISK})"))).await.unwrap();
         assert_eq!(ranked.models(), ["breast-cancer@1"]);
-        let (ranked, stored) =
-            (ranked.all::<Value>().await.unwrap(), rows(&client, best("malignant")).await.unwrap());
+        let ranked = ranked.all::<Value>().await.unwrap();
+        let stored = rows(&client, best("malignant")).await.unwrap();
         assert_eq!((ranked.len(), stored.len()), (5, 5));
         for (ranked, stored) in ranked.iter().zip(stored) {
             assert_eq!(ranked["__key"], stored["__key"]);
@@ -155,7 +155,8 @@ async fn a_query_ends_when_its_version_is_removed() {
     let client = cluster.client(0).await;
     client.create_map("screening", Some(&text("cluster/screening.schema.toml"))).await.unwrap();
     client.deploy(Deployment { alias: None, ..model() }).await.unwrap();
-    let (map, (_, patient)) = (client.map("screening").await.unwrap(), &patients()[0]);
+    let map = client.map("screening").await.unwrap();
+    let (_, patient) = &patients()[0];
     for first in (0..8_000).step_by(500) {
         assert!(
             map.put_all((first..first + 500).map(|id| (id, patient)))

@@ -16,7 +16,8 @@ use crate::{
 async fn a_feature_is_added_while_writes_go_on_and_a_node_is_killed() {
     let mut cluster = Cluster::found(3).await;
     cluster.wait_until_healthy().await;
-    let (client, now) = (cluster.client(0).await, cluster.grid(0).time_of_day());
+    let client = cluster.client(0).await;
+    let now = cluster.grid(0).time_of_day();
     client.create_map("payments", Some(&schema(""))).await.unwrap();
     let map = client.map("payments").await.unwrap();
     pay(&map, 0..5, now).await;
@@ -45,7 +46,8 @@ async fn a_feature_is_added_while_writes_go_on_and_a_node_is_killed() {
 #[tokio::test(flavor = "multi_thread")]
 async fn features_are_read_and_rows_are_tried_without_counting() {
     let cluster = Cluster::found(1).await;
-    let (client, now) = (cluster.client(0).await, cluster.grid(0).time_of_day());
+    let client = cluster.client(0).await;
+    let now = cluster.grid(0).time_of_day();
     client.create_map("payments", Some(&schema(""))).await.unwrap();
     let map = client.map("payments").await.unwrap();
     let set = |at| format!("{{ name = 'f{at}', agg = 'distinct', of = 'amount + {at}', over = '1s' }},");
@@ -90,7 +92,8 @@ async fn features_are_read_and_rows_are_tried_without_counting() {
 async fn entities_are_forgotten_on_every_replica() {
     let mut cluster = Cluster::found(3).await;
     cluster.wait_until_healthy().await;
-    let (client, now) = (cluster.client(0).await, cluster.grid(0).time_of_day());
+    let client = cluster.client(0).await;
+    let now = cluster.grid(0).time_of_day();
     client.create_map("payments", Some(&schema(""))).await.unwrap();
     let map = client.map("payments").await.unwrap();
     pay(&map, 0..1, Timestamp(now.0 - 7_200_000)).await;
@@ -117,7 +120,8 @@ async fn entities_are_forgotten_on_every_replica() {
 #[tokio::test(flavor = "multi_thread")]
 async fn an_entity_is_forgotten_in_all_of_its_sections() {
     let cluster = Cluster::found(1).await;
-    let (client, now) = (cluster.client(0).await, cluster.grid(0).time_of_day());
+    let client = cluster.client(0).await;
+    let now = cluster.grid(0).time_of_day();
     client.create_map("payments", Some(WITH_CONTEXT)).await.unwrap();
     let map = client.map("payments").await.unwrap();
     for (card, merchant) in [(1, "a"), (2, "b"), (3, "c")] {
@@ -153,7 +157,8 @@ async fn an_entity_is_forgotten_in_all_of_its_sections() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_batch_is_written_by_time_and_answered_in_its_own_order() {
     let cluster = Cluster::found(1).await;
-    let (client, now) = (cluster.client(0).await, cluster.grid(0).time_of_day());
+    let client = cluster.client(0).await;
+    let now = cluster.grid(0).time_of_day();
     client.create_map("payments", Some(&schema(""))).await.unwrap();
     let map = client.map("payments").await.unwrap();
     let hours_ago = |card, hours: i64| payment(card, Timestamp(now.0 - hours * 3_600_000));
@@ -169,7 +174,8 @@ async fn a_batch_is_written_by_time_and_answered_in_its_own_order() {
 
     let mut rows: Vec<Value> = (0..100).map(|hours| keyed(2, hours)).chain([keyed(1, 101)]).collect();
     rows[70]["__affinity"] = json!("3");
-    let (address, body) = (&cluster.nodes[0].address, Value::from(rows).to_string());
+    let address = &cluster.nodes[0].address;
+    let body = Value::from(rows).to_string();
     let (status, answer) = json_of(address, "POST", "/v1/maps/payments/rows", &body).await;
     assert_eq!((status, &answer["failed"], &answer["report"]["late"]), (207, &json!(1), &json!(1)));
     assert_eq!((&answer["rows"][100]["too_late"], &answer["rows"][7]["key"]), (&json!(true), &json!(7)));
@@ -190,7 +196,8 @@ async fn a_batch_is_written_by_time_and_answered_in_its_own_order() {
 async fn updates_find_their_rows_at_every_node_and_are_no_events() {
     let cluster = Cluster::found(3).await;
     cluster.wait_until_healthy().await;
-    let (client, now) = (cluster.client(0).await, cluster.grid(0).time_of_day());
+    let client = cluster.client(0).await;
+    let now = cluster.grid(0).time_of_day();
     let label = "columns = [{ name = 'loss', type = 'f64', nullable = true, label = true }, ";
     client.create_map("payments", Some(&schema("").replace("columns = [", label))).await.unwrap();
     let map = client.map("payments").await.unwrap();

@@ -168,9 +168,10 @@ async fn a_schema_that_grew_is_taken_up_by_clients_that_knew_the_old_one() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_handle_goes_on_writing_after_its_map_has_gained_a_column() {
     let node = node::start().await;
-    let (map, other) = (node.payments().await, node.client().await);
-    let (mut schema, mut row) =
-        (node::PAYMENTS.to_owned(), serde_json::json!({"amount": 1, "country": "DE", "attempts": 1}));
+    let map = node.payments().await;
+    let other = node.client().await;
+    let mut schema = node::PAYMENTS.to_owned();
+    let mut row = serde_json::json!({"amount": 1, "country": "DE", "attempts": 1});
     for (call, is_given) in
         ["put", "put_all", "predict"].into_iter().flat_map(|call| [(call, false), (call, true)])
     {

@@ -44,7 +44,8 @@ async fn wait_until_none_runs(client: &Client) {
 #[tokio::test(flavor = "multi_thread")]
 async fn any_node_lists_and_cancels_queries_whose_clients_read_nothing() {
     let cluster = Cluster::found(3).await;
-    let (client, other) = (cluster.client(0).await, cluster.client(1).await);
+    let client = cluster.client(0).await;
+    let other = cluster.client(1).await;
     let map = long_cards(&client).await;
     let statement =
         Sql::new("SELECT note FROM cards WHERE note <> 'secret' AND note <> :other").bind("other", "hidden");

@@ -215,7 +215,8 @@ async fn a_score_keeps_its_name_for_a_handle_that_has_missed_a_new_column() {
     let schema = text("cluster/screening.schema.toml")
         .replace(r#""f32" }]"#, r#""f32" }, { name = "other", type = "f32" }]"#);
     client.create_map("screening", Some(&schema)).await.unwrap();
-    let (stale, patient) = (client.map("screening").await.unwrap(), &patients()[0].1);
+    let stale = client.map("screening").await.unwrap();
+    let patient = &patients()[0].1;
     let expected = stale.put(1, patient).await.unwrap().score("malignant").unwrap().as_f32();
 
     // The scores follow the computed columns, so each moves to the index of the next.

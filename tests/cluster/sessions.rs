@@ -105,7 +105,8 @@ async fn an_update_takes_effect_once_although_its_primary_is_killed() {
     }
     let stop = Arc::new(AtomicBool::new(false));
     let callers = (0..CALLERS).map(|id| {
-        let (map, stop) = (map.clone(), stop.clone());
+        let map = map.clone();
+        let stop = stop.clone();
         tokio::spawn(async move {
             let mut updates = 0_i64;
             while !stop.load(Ordering::SeqCst) {

@@ -43,7 +43,8 @@ async fn every_node_answers_over_grpc_and_http() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_condition_on_the_key_finds_it_under_any_affinity() {
     let node = node::start().await;
-    let (map, client) = (node.payments().await, node.client().await);
+    let map = node.payments().await;
+    let client = node.client().await;
     map.set(7, &json!({"amount": 1.0, "country": "DE"})).await.unwrap();
     map.set(("elsewhere", 7), &json!({"amount": 2.0, "country": "DE"})).await.unwrap();
     assert_eq!(

@@ -90,8 +90,8 @@ async fn a_session_answers_short_statements_and_declines_the_others() {
     let node = node::start().await;
     let client = node.client().await;
     cards(&client, 100, &"n".repeat(60_000)).await;
-    let (long_text, long_result) =
-        (" ".repeat(2 * MAX_STATEMENT_BYTES), "SELECT note FROM cards WHERE card = 3");
+    let long_text = " ".repeat(2 * MAX_STATEMENT_BYTES);
+    let long_result = "SELECT note FROM cards WHERE card = 3";
     let declined = answers(&node.address, &["SELECT id FROM cards", long_result, &long_text]).await;
     assert!(declined.iter().all(|answer| matches!(answer, Answer::Declined(_))));
     let refused = answers(&node.address, &["SELECT id FROM absent WHERE id = 1", "SELECT FROM"]).await;

@@ -28,7 +28,8 @@ async fn works(node: &Running, tls: Tls) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_client_that_trusts_the_clusters_authority_is_served_and_no_other_node_is_taken_for_it() {
-    let (node, stranger) = (node::start().await, node::start().await);
+    let node = node::start().await;
+    let stranger = node::start().await;
     node.payments().await;
     let plain = node.client().await;
     let tls = Tls::trusting(plain.call(ListAuthorities {}).await.unwrap().certificates).unwrap();
@@ -97,7 +98,8 @@ impl Operator {
 async fn the_operators_files_are_read_anew_and_clients_show_certificates_of_their_own() {
     let folder = tempfile::tempdir().unwrap();
     let file = |name: &str| folder.path().join(name);
-    let (first, second) = (Operator::new(), Operator::new());
+    let first = Operator::new();
+    let second = Operator::new();
     first.write(folder.path());
     fs::write(file("clients.pem"), first.0.pem()).unwrap();
     let options = TlsOptions {
@@ -135,8 +137,10 @@ async fn the_operators_files_are_read_anew_and_clients_show_certificates_of_thei
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_certificate_of_an_authority_is_refused_with_a_remedy() {
-    let (folder, Operator(authority)) = (tempfile::tempdir().unwrap(), Operator::new());
-    let (certificate, key) = (folder.path().join("cert.pem"), folder.path().join("key.pem"));
+    let folder = tempfile::tempdir().unwrap();
+    let Operator(authority) = Operator::new();
+    let certificate = folder.path().join("cert.pem");
+    let key = folder.path().join("key.pem");
     fs::write(&certificate, authority.pem()).unwrap();
     fs::write(&key, authority.key().serialize_pem()).unwrap();
     let node = node::start_with_tls(TlsOptions {

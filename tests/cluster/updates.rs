@@ -53,7 +53,8 @@ async fn the_last_update_wins_if_its_row_is_created_after_the_first() {
     let (_cluster, map) = notes().await;
     let patcher = Patcher::new(map.description().require_schema().unwrap().clone()).unwrap();
     let plan = map.description().plan_load(LoadOptions { mode: LoadMode::Update, ..Default::default() });
-    let (mut loader, mut answered) = (Loader::new(map.clone(), plan.unwrap(), LoadInput::Stream), Vec::new());
+    let mut loader = Loader::new(map.clone(), plan.unwrap(), LoadInput::Stream);
+    let mut answered = Vec::new();
     for x in [1_u64, 2] {
         let values = to_row(patcher.schema(), &json!({ "x": x })).unwrap();
         let (key, patch) = patcher.patch("a".into_key().unwrap(), &[0], values).unwrap();
@@ -97,7 +98,8 @@ async fn answer_across_a_schema_change(call: &str, body: &str, wider: &str) -> S
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_update_whose_map_gains_a_column_meanwhile_is_answered() {
-    let (call, body) = ("POST /v1/maps/notes/rows/a/execute", r#"{"update": "SET x = x + 1"}"#);
+    let call = "POST /v1/maps/notes/rows/a/execute";
+    let body = r#"{"update": "SET x = x + 1"}"#;
     let wider = SCHEMA.replace("[{", "[{ name = 'new', type = 'i64', nullable = true }, {");
     let answer = answer_across_a_schema_change(call, body, &wider).await;
     assert!(answer.starts_with("HTTP/1.1 200") && answer.contains(r#""x":1"#), "{answer}");
@@ -136,9 +138,11 @@ async fn updates_through_any_node_are_answered_while_the_map_gains_columns() {
     client.map("notes").await.unwrap().set("a", &json!({ "x": 0 })).await.unwrap();
     let is_over = AtomicBool::new(false);
     let add_through = async |node: usize| {
-        let (map, mut added) = (cluster.client(node).await.map("notes").await.unwrap(), 0);
+        let map = cluster.client(node).await.map("notes").await.unwrap();
+        let mut added = 0;
         while !is_over.load(Relaxed) {
-            let (address, body) = (&cluster.nodes[node].address, r#"{"update": "SET x = x + 1"}"#);
+            let address = &cluster.nodes[node].address;
+            let body = r#"{"update": "SET x = x + 1"}"#;
             let (status, answer) = json_of(address, "POST", "/v1/maps/notes/rows/a/execute", body).await;
             assert!(status == 200 || status == 503, "{answer}");
             map.execute_on_key("a", "SET x = x + 1").await.unwrap().columns().unwrap();

@@ -58,7 +58,8 @@ impl Node {
     /// waits for an answer: by the usual one, a node would stand still for most of a tenth of a second at a time.
     pub(crate) fn limit(self, cpu: u64) -> Told<()> {
         const PERIOD_US: u64 = 10_000;
-        let (period, quota) = (PERIOD_US.to_string(), (PERIOD_US * cpu / 100).to_string());
+        let period = PERIOD_US.to_string();
+        let quota = (PERIOD_US * cpu / 100).to_string();
         docker(&["update", "--cpu-period", &period, "--cpu-quota", &quota, &self.name()]).map(drop)
     }
 

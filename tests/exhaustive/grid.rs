@@ -194,7 +194,8 @@ impl Grid {
             }
         }
         let mut supervise = |step| actions.push(Action::Supervise(step));
-        let (in_sync, learners) = (present.count(Place::InSync), present.count(Place::Learner));
+        let in_sync = present.count(Place::InSync);
+        let learners = present.count(Place::Learner);
         for node in 0..NODES {
             let is_up = control.up[node];
             let place = present.places[node];

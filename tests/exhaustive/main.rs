@@ -96,7 +96,10 @@ fn main() -> ExitCode {
     }
 
     let threads = std::thread::available_parallelism().map_or(1, usize::from);
-    let (mut passed, mut failed, mut unique, mut told) = (0, 0, 0, Vec::new());
+    let mut passed = 0;
+    let mut failed = 0;
+    let mut unique = 0;
+    let mut told = Vec::new();
     for check in checks.iter().filter(|check| arguments.wants(&check.name)) {
         if arguments.list {
             println!("{}: test", check.name);

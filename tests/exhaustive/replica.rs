@@ -213,7 +213,8 @@ impl Replica {
 
     /// Commits what every replica has that a commit needs, and serves when all that it brought along is committed.
     pub(crate) fn advance(&mut self, waits: bool, scope: &Scope, variant: Option<Variant>) {
-        let (end, committed) = (self.log.len(), self.committed);
+        let end = self.log.len();
+        let committed = self.committed;
         let in_sync = self.configuration.count(Place::InSync);
         let Some(tenure) = self.tenure_mut() else { return };
         let taking_over = matches!(tenure.phase, Phase::TakingOver { .. });

@@ -55,12 +55,14 @@ fn no_native_kernel_runs_in_place_of_burn() {
     });
     // This model selects the rows with missing values, so most of its tensors are empty, which burn does not support.
     let files = files.filter(|file| !file.ends_with("knn_imputed_whole/model.onnx"));
-    let (files, expected): (Vec<_>, _) = (files.collect(), always_on_burn());
+    let files: Vec<_> = files.collect();
+    let expected: _ = always_on_burn();
     for backend in burn_backends() {
         let mut seen = BTreeSet::new();
         for file in &files {
             let model = load(file, Some(backend));
-            let (execution, steps) = (model.execution(), trace(file, &model));
+            let execution = model.execution();
+            let steps = trace(file, &model);
             assert_eq!(execution.executor, Executor::Plan { obstacle: None });
             let (burn, native): (Vec<_>, Vec<_>) = steps.into_iter().partition(|step| step.1 == RanOn::Burn);
             // Every node that the table assigns to burn ran there. A model for one row repeats its steps.

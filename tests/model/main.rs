@@ -90,7 +90,8 @@ fn a_native_file_cut_or_changed_anywhere_never_panics() {
                 && let [_, Dim::Fixed(columns)] = model.inputs()[0].shape[..]
                 && columns < 100
             {
-                let (narrow, wide) = (vec![0.5; columns], vec![0.5; columns]);
+                let narrow = vec![0.5; columns];
+                let wide = vec![0.5; columns];
                 let shape = &[1, columns];
                 let row = match format {
                     Format::Xgboost => TensorView::F32 { shape, data: &narrow },

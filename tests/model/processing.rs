@@ -131,7 +131,8 @@ fn a_long_text_costs_as_much_as_its_beginning_and_the_tokenizer_counts_in_the_si
 
 #[test]
 fn stray_bytes_between_the_headers_of_a_jpeg_are_skipped() {
-    let (model, whole) = (decoder(CROPPED, Limits::default()).unwrap(), file("images/photo.jpg"));
+    let model = decoder(CROPPED, Limits::default()).unwrap();
+    let whole = file("images/photo.jpg");
     let frame = whole.windows(2).position(|marker| marker == [0xff, 0xc0]).unwrap();
     let padded = [&whole[..frame], &[1; 8][..], &whole[frame..]].concat();
     assert_eq!(decode(&model, padded), Ok(decode(&model, whole).unwrap()));
@@ -170,8 +171,10 @@ fn a_tokenizer_that_does_not_fit_or_is_hostile_is_refused_at_load() {
 
 #[test]
 fn steps_that_do_not_fit_the_graph_are_refused() {
-    let (tokenizer, labels) = (json(WORDPIECE).to_string(), ["a", "b", "c"].map(String::from));
-    let (text, limits) = (text(&tokenizer), Limits::default());
+    let tokenizer = json(WORDPIECE).to_string();
+    let labels = ["a", "b", "c"].map(String::from);
+    let text = text(&tokenizer);
+    let limits = Limits::default();
     let of_texts = Processing { text: Some(text), ..Default::default() };
     let twice = vec![
         ("last_hidden_state", Some(MEAN)),
@@ -244,8 +247,8 @@ fn bombs_and_other_formats_are_refused_before_their_pixels() {
 fn a_truncated_image_is_refused_and_a_damaged_one_never_panics() {
     let model = decoder(CROPPED, Limits { memory: 1 << 20, ..Limits::default() }).unwrap();
     for name in ["palette.png", "photo.jpg", "progressive.jpg"] {
-        let (whole, complete) =
-            (file(&format!("images/{name}")), decode(&model, file(&format!("images/{name}"))));
+        let whole = file(&format!("images/{name}"));
+        let complete = decode(&model, file(&format!("images/{name}")));
         for at in (0..whole.len()).step_by(3) {
             // Only the end marker or a checksum may be missing.
             let truncated = decode(&model, whole[..at].to_vec());

@@ -51,7 +51,8 @@ impl Load {
         let (client, map, loaded) = runtime.block_on(async {
             let client = Client::connect(cluster.addresses.join(",")).await.unwrap();
             client.create_map("rows", None).await.unwrap();
-            let (map, mut loaded) = (client.map("rows").await.unwrap(), 0);
+            let map = client.map("rows").await.unwrap();
+            let mut loaded = 0;
             while mean_memory(&client).await < LIMIT_BYTES * percent / 100 {
                 put(&map, loaded..loaded + BATCH).await;
                 loaded += BATCH;
@@ -79,7 +80,8 @@ impl Load {
             for name in &written.maps {
                 self.client.map(name).await.unwrap();
             }
-            let (rows, maps) = (written.keys.len(), written.maps.len());
+            let rows = written.keys.len();
+            let maps = written.maps.len();
             eprintln!("{} rows were loaded; {rows} rows and {maps} maps were added", self.loaded);
             written.refusals
         })

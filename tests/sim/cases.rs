@@ -88,7 +88,8 @@ pub(crate) fn all(extent: Extent) -> Vec<(&'static str, Case)> {
 
 /// Runs the cases that are wanted; how many failed.
 pub(crate) fn run(arguments: &Arguments) -> usize {
-    let (mut passed, mut failed) = (0, 0);
+    let mut passed = 0;
+    let mut failed = 0;
     let extent = arguments.extent;
 
     // Many cases use one core, so all run concurrently.
@@ -132,7 +133,8 @@ fn the_promises_hold(extent: Extent) -> Verdict {
 fn a_seed_reproduces_its_trace() -> Verdict {
     let trace = |seed| outcome(seed, &alone::Plan::default()).map(|summary| summary.trace);
     for seed in [3, 4] {
-        let (first, second) = (trace(seed)?, trace(seed)?);
+        let first = trace(seed)?;
+        let second = trace(seed)?;
         ensure(first == second, || format!("seed {seed}: {first}, then {second}"))?;
     }
     ensure(trace(3)? != trace(4)?, || "two seeds, one trace".into())
@@ -278,7 +280,8 @@ fn a_seed_of_three_nodes_reproduces_its_trace() -> Verdict {
     let trace = |seed| storm(seed, &Plan::short()).map(|seen| seen.trace);
     let mut traces = Vec::new();
     for seed in 0..3 {
-        let (first, second) = (trace(seed)?, trace(seed)?);
+        let first = trace(seed)?;
+        let second = trace(seed)?;
         ensure(first == second, || format!("seed {seed}: {first:x}, then {second:x}"))?;
         traces.push(first);
     }

@@ -40,7 +40,8 @@ fn plan(flags: &str) -> Plan {
 /// Divides at least `seeds` consecutive seeds among the modes. Returns whether all have passed.
 pub(crate) fn run(arguments: &Arguments, seeds: u64) -> bool {
     let total: u64 = MODES.iter().map(|(_, weight)| weight).sum();
-    let (mut from, mut has_passed) = (arguments.from, true);
+    let mut from = arguments.from;
+    let mut has_passed = true;
     for (flags, weight) in MODES {
         let share = (seeds * weight).div_ceil(total);
         eprintln!("cargo sim --seeds {share} --from {from} {flags}");
@@ -54,7 +55,8 @@ pub(crate) fn run(arguments: &Arguments, seeds: u64) -> bool {
 pub(crate) fn print_traces() -> bool {
     let mut has_passed = true;
     for (index, (flags, _)) in (0..).zip(MODES) {
-        let (plan, from) = (plan(flags), index * TRACED_SEEDS);
+        let plan = plan(flags);
+        let from = index * TRACED_SEEDS;
         for (seed, result) in (from..).zip(storms(from, TRACED_SEEDS, &plan)) {
             has_passed &= result.is_ok();
             let trace = result.map_or("failed".to_owned(), |seen| format!("{:016x}", seen.trace));

@@ -96,7 +96,9 @@ pub(crate) fn run(arguments: &Arguments) -> ExitCode {
     let mut recorded: BTreeMap<String, String> =
         serde_json::from_slice(&std::fs::read(RECORD).unwrap()).unwrap();
     let most = arguments.most.unwrap_or(SEEDS);
-    let (mut passed, mut failed, mut traced) = (0, 0, 0);
+    let mut passed = 0;
+    let mut failed = 0;
+    let mut traced = 0;
     for mutant in chosen {
         let verdict = judge(mutant, recorded.get(&mutant.name()).map(|text| Throw::parse(text)), most);
         println!("{}", describe(mutant, &verdict, arguments.json));
@@ -153,7 +155,8 @@ fn judge(mutant: Mutant, recorded: Option<Throw>, most: u64) -> Result<Caught, S
 
 /// The line of the report for one mutant.
 fn describe(mutant: Mutant, verdict: &Result<Caught, String>, as_json: bool) -> String {
-    let (name, rule) = (mutant.name(), mutant.rule());
+    let name = mutant.name();
+    let rule = mutant.rule();
     match verdict {
         Ok(Caught { seed, message, changes_trace }) if as_json => {
             json!({ "name": name, "caught": true, "seed": seed.seed, "chance": seed.chance, "changes_trace": changes_trace, "message": message }).to_string()
@@ -255,7 +258,8 @@ fn plan(seed: u64) -> Plan {
 
 /// The first of the throws that fails, whichever thread is quicker.
 fn hunt(mutant: Mutant, throws: &[Throw]) -> Option<(Throw, Failure)> {
-    let (next, failed) = (AtomicUsize::new(0), AtomicUsize::new(throws.len()));
+    let next = AtomicUsize::new(0);
+    let failed = AtomicUsize::new(throws.len());
     let work = || {
         loop {
             let at = next.fetch_add(1, Ordering::Relaxed);

@@ -88,7 +88,8 @@ impl Reading {
         if !is_partial {
             row.set(2, Scalar::Timestamp(self.time)).unwrap();
         }
-        let (row, unchanged) = (self.finish(row).into(), Vec::from_iter(is_partial.then_some(2)));
+        let row = self.finish(row).into();
+        let unchanged = Vec::from_iter(is_partial.then_some(2));
         RecordOp::Replace(Box::new(Replacement { row, unchanged, ..Replacement::default() }))
     }
 

@@ -47,9 +47,11 @@ impl Report {
 /// Runs these seeds; true if all passed, and reached what they should.
 pub(crate) fn run(arguments: &Arguments, plan: &Plan, from: u64, asked: u64) -> bool {
     let run_one = if arguments.twice { twice } else { storm };
-    let (mut report, begun) = (Report::default(), clock::now());
+    let mut report = Report::default();
+    let begun = clock::now();
     let required = if arguments.floors { floors::FEWEST_SEEDS } else { 0 };
-    let (mut seeds, mut more) = (0, asked);
+    let mut seeds = 0;
+    let mut more = asked;
     while more > 0 && report.failures.is_empty() {
         for (seed, result) in (from + seeds..).zip(each(from + seeds, more, plan, run_one)) {
             report.add(seed, plan, result);
@@ -141,7 +143,8 @@ pub(crate) fn storm(seed: u64, plan: &Plan) -> Result<Seen, String> {
 
 /// The same seed, twice: it must come to the same trace.
 fn twice(seed: u64, plan: &Plan) -> Result<Seen, String> {
-    let (first, second) = (storm(seed, plan)?, storm(seed, plan)?);
+    let first = storm(seed, plan)?;
+    let second = storm(seed, plan)?;
     match first == second {
         true => Ok(first),
         false => {

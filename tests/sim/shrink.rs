@@ -75,7 +75,8 @@ impl Search {
 
     /// Leaves out one part of the troubles after the other, and smaller parts when nothing more goes.
     fn leave_out(&mut self) {
-        let (mut kept, mut parts) = (self.numbers(), 2);
+        let mut kept = self.numbers();
+        let mut parts = 2;
         while !kept.is_empty() {
             let size = kept.len().div_ceil(parts);
             let without = |at: usize| {
@@ -115,7 +116,8 @@ impl Search {
 
 /// What a failure is about: plain words, none of them from within something that is shown.
 fn words(broken: &str) -> Vec<String> {
-    let (mut depth, mut plain) = (0_usize, String::new());
+    let mut depth = 0_usize;
+    let mut plain = String::new();
     for letter in broken.chars() {
         match letter {
             '(' | '[' | '{' => depth += 1,

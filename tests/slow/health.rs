@@ -102,7 +102,8 @@ async fn the_last_of_three_nodes_says_that_nothing_can_be_read_or_written() {
 }
 
 fn downs(grid: &Grid) -> usize {
-    let (catalog, health) = (grid.catalog(), grid.health());
+    let catalog = grid.catalog();
+    let health = grid.health();
     catalog.members().filter(|member| health.node(member.node.id) == NodeState::Down).count()
 }
 

@@ -132,7 +132,8 @@ async fn a_node_without_a_log_keeps_a_last_copy_until_another_takes_it() {
 async fn a_forgotten_node_that_starts_again_joins_anew_and_gets_what_it_has_missed() {
     let (mut cluster, _client, map) = cluster(options()).await;
     let gone = (0..3).find(|node| cluster.grid(*node).leader() != Some(cluster.grid(*node).me())).unwrap();
-    let (id, client) = (cluster.grid(gone).me(), cluster.client((gone + 1) % 3).await);
+    let id = cluster.grid(gone).me();
+    let client = cluster.client((gone + 1) % 3).await;
     for id in 0..50 {
         set(&map, id).await;
     }

@@ -16,7 +16,8 @@ async fn a_slow_reader_outlasts_two_moves_of_a_partition() {
         Cluster::found_with(3, Options { partition_count: 12, backup_count: 2, ..options() }).await;
     let client = cluster.client(0).await;
     cards(&client, ROWS, &"n".repeat(24_000)).await;
-    let (mut result, mut count) = (client.sql("SELECT note FROM cards").await.unwrap(), 0);
+    let mut result = client.sql("SELECT note FROM cards").await.unwrap();
+    let mut count = 0;
     let mut read_until = async |rows| {
         while count < rows
             && let Some(batch) = soon(result.next_batch()).await.unwrap()

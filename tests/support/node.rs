@@ -118,7 +118,8 @@ impl Running {
 
     /// Stops the node, and starts one of a new cluster at the same address.
     pub(crate) async fn replace(self) -> Self {
-        let (address, limits) = (self.address.clone(), self.limits);
+        let address = self.address.clone();
+        let limits = self.limits;
         let node = Node::start(options()).await.expect("a node starts");
         let old = self.node;
         end(self.stop, self.serving).await;

@@ -71,7 +71,8 @@ pub(crate) async fn found_durable(durability: Durability) -> (Cluster, Map, Time
     let mut options = Options { backup_count: 1, durability, ..options() };
     options.partition.log_entries = 2;
     let cluster = Cluster::found_with(3, options).await;
-    let (client, now) = (cluster.client_of_all().await, cluster.grid(0).time_of_day());
+    let client = cluster.client_of_all().await;
+    let now = cluster.grid(0).time_of_day();
     client.create_map("payments", Some(&schema(""))).await.unwrap();
     (cluster, client.map("payments").await.unwrap(), now)
 }

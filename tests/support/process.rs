@@ -177,7 +177,8 @@ impl Node {
     /// Founds a cluster: `n1`, `n2` and so on.
     pub(crate) fn found(count: usize) -> Vec<Self> {
         let peers: Vec<String> = (0..count).map(|_| free_address()).collect();
-        let (seeds, expect) = (peers.join(","), count.to_string());
+        let seeds = peers.join(",");
+        let expect = count.to_string();
         let start = |(number, peer): (usize, &String)| {
             let mut command = Node::command(&["--peer-listen", peer, "--seeds", &seeds, "--expect", &expect]);
             command.env("EMBERGRID_CLUSTER_SECRET", "a secret of the tests");
@@ -230,7 +231,8 @@ impl Node {
 
     /// The same with more headers, each with its line end.
     pub(crate) fn request_with(&self, headers: &str, method: &str, path: &str, body: &str) -> String {
-        let (mut stream, mut answer) = (TcpStream::connect(&self.address).unwrap(), String::new());
+        let mut stream = TcpStream::connect(&self.address).unwrap();
+        let mut answer = String::new();
         let request = format!(
             "{method} {path} HTTP/1.1\r\nhost: localhost\r\nconnection: close\r\n{headers}content-length: {}\r\n\r\n{body}",
             body.len()

@@ -111,8 +111,8 @@ impl SmallNode {
         if let Some(key) = key {
             request.headers_mut().insert("idempotency-key", key.parse().unwrap());
         }
-        let (mut response, mut text) =
-            (send(self.connect(1 << 20).await, request).await.unwrap(), Vec::new());
+        let mut response = send(self.connect(1 << 20).await, request).await.unwrap();
+        let mut text = Vec::new();
         while let Some(chunk) = next_chunk(&mut response).await {
             text.extend_from_slice(&chunk);
         }
@@ -134,7 +134,8 @@ impl SmallNode {
 
     /// The node takes a new row that is too long for the free allowance, and has never been far beyond its limit.
     pub(crate) async fn assert_healthy(&self, after: &str) {
-        let (peak, limit) = (self.node.running.peak_bytes() >> 20, self.limit >> 20);
+        let peak = self.node.running.peak_bytes() >> 20;
+        let limit = self.limit >> 20;
         assert!(peak <= limit + limit / 2, "{after}: a node of {limit} MiB has taken {peak} MiB");
         let orders = self.client.map("orders").await.unwrap();
 

@@ -53,7 +53,8 @@ impl ConnectionSpec {
 
     /// Checks that a connector of the given kind may use a topic, a table or a path.
     pub(super) fn check_scope(&self, kind: Serves, location: &str) -> Result<()> {
-        let ((serves, entries), key) = (self.scope(), self.location_key());
+        let (serves, entries) = self.scope();
+        let key = self.location_key();
         let refusal = match (serves, kind) {
             _ if serves == kind => None,
             (_, Serves::Backups) => {

@@ -160,7 +160,8 @@ fn check_s3(s3: &S3Connection) -> Checked<()> {
     )?;
     expect("region", s3.region.as_deref().is_none_or(is_host), "a region such as `eu-west-1`")?;
     check_url("endpoint", s3.endpoint.as_deref())?;
-    let (has_id, has_secret) = (s3.access_key_id.is_some(), s3.secret_access_key.is_some());
+    let has_id = s3.access_key_id.is_some();
+    let has_secret = s3.secret_access_key.is_some();
     needs("access_key_id", has_id, "`secret_access_key`", has_secret)?;
     needs("secret_access_key", has_secret, "`access_key_id`", has_id)?;
     check_secret("secret_access_key", s3.secret_access_key.as_ref())?;
@@ -220,7 +221,8 @@ impl SourceSpec {
             self.descriptor.as_deref().is_none_or(is_absolute),
             "an absolute path without `..`",
         )?;
-        let (puts, is_by_time) = (self.write == WriteMode::Put, self.order == Order::Time);
+        let puts = self.write == WriteMode::Put;
+        let is_by_time = self.order == Order::Time;
         needs("order", !is_by_time, "`write = \"put\"`", puts)?;
         needs(
             "idle_wait",

@@ -9,7 +9,8 @@ use embergrid_base::types::Result;
 ///
 /// Arrays are compared as sets: an element is written as `path[] = value`.
 pub fn diff(before: Option<&Json>, after: &Json) -> Result<Vec<String>> {
-    let (before, after) = (before.map(leaves).transpose()?.unwrap_or_default(), leaves(after)?);
+    let before = before.map(leaves).transpose()?.unwrap_or_default();
+    let after = leaves(after)?;
     let only = |sign: char, lines: &[String], others: &[String]| -> Vec<String> {
         let others: BTreeSet<&String> = others.iter().collect();
         lines.iter().filter(|line| !others.contains(line)).map(|line| format!("{sign} {line}")).collect()

@@ -114,7 +114,8 @@ impl FeatureSpec {
         // Each window gets a copy of the expressions, and a spec is checked before the caller's grants are.
         check_expression_length(&of.concat())?;
         self.condition.as_deref().map_or(Ok(()), check_expression_length)?;
-        let (arguments, windows) = (self.arguments(of.len(), keep)?, self.windows()?);
+        let arguments = self.arguments(of.len(), keep)?;
+        let windows = self.windows()?;
         if features.len() + windows.len() > MAX_FEATURES {
             return Err(Error::invalid(format!("a map has at most {MAX_FEATURES} {what}")));
         }

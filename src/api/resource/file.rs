@@ -189,7 +189,8 @@ pub fn declarations<'a>(
     kinds: &[Syntax],
     target: Option<&Target>,
 ) -> Result<Vec<Declaration<'a>>> {
-    let (parser, mut root) = (Parser { document, kinds }, document.root()?);
+    let parser = Parser { document, kinds };
+    let mut root = document.root()?;
     if let Some(format) = root.remove("format") {
         parser.check_format(format)?;
     }
@@ -267,7 +268,9 @@ impl<'a> Parser<'a, '_> {
         if !spec.get_ref().is_table() {
             return Err(self.expected_table(&format!("{}.{name}", syntax.kind), &spec));
         }
-        let (kind, name, document) = (syntax.kind, name.to_owned(), self.document);
+        let kind = syntax.kind;
+        let name = name.to_owned();
+        let document = self.document;
         Ok(Declaration { kind, name, offset, document, spec, is_shorthand: false })
     }
 
@@ -313,7 +316,8 @@ impl<'a> Parser<'a, '_> {
             #[serde(rename = "status")]
             _status: Option<IgnoredAny>,
         }
-        let (offset, spec) = (resource.span().start, resource.get_ref().get("spec").cloned());
+        let offset = resource.span().start;
+        let spec = resource.get_ref().get("spec").cloned();
         let Head { kind, name, .. } = self.read(resource)?;
         let spec = spec.ok_or_else(|| self.at(offset, missing("spec")))?;
         self.declare(self.syntax(&kind, offset)?, &name, offset, spec)
@@ -369,7 +373,8 @@ fn impose(target: &Target, declared: &mut [Declaration<'_>]) -> Result<()> {
     };
     let name = target.name.as_ref().unwrap_or(&one.name);
     if one.kind != target.kind || one.name != *name {
-        let (kind, name) = (shown_name(&target.kind), shown_name(name));
+        let kind = shown_name(&target.kind);
+        let name = shown_name(name);
         return Err(Error::invalid(format!(
             "expected the {kind} `{name}`, got the {} `{}`",
             one.kind, one.name

@@ -289,8 +289,8 @@ impl MapSpec {
     fn feature_schema(&self, key: &str) -> Checked<Schema> {
         let mut data = Vec::new();
         for (at, spec) in self.columns.iter().enumerate().take(MAX_COLUMNS + 1) {
-            let (path, column) =
-                (format!("columns.{at}"), Column::new(&spec.name, spec.kind).range(spec.min, spec.max));
+            let path = format!("columns.{at}");
+            let column = Column::new(&spec.name, spec.kind).range(spec.min, spec.max);
             let times = self.label_times(spec, key).map_err(SpecError::at(&path))?;
             data.push((path.clone(), if spec.nullable { column.nullable() } else { column }));
             data.extend(times.into_iter().map(|time| (path.clone(), time)));

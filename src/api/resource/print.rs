@@ -30,7 +30,8 @@ pub fn toml_section(header: &str, object: &Json) -> Result<String> {
 }
 
 fn section(header: &str, table: &Tree) -> String {
-    let (mut text, mut subsections) = (format!("[{header}]\n"), String::new());
+    let mut text = format!("[{header}]\n");
+    let mut subsections = String::new();
     for (key, value) in table.members() {
         match value {
             Tree::Table(_) if !is_short(value) => {

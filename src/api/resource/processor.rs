@@ -58,7 +58,8 @@ pub fn check_module_size(bytes: usize) -> Result<()> {
 #[inline]
 pub fn check_argument(json: &str) -> Result<()> {
     if json.len() > MAX_VALUE_BYTES {
-        let (bytes, limit) = (json.len(), MAX_VALUE_BYTES);
+        let bytes = json.len();
+        let limit = MAX_VALUE_BYTES;
         return Err(Error::invalid(format!(
             "the argument has {bytes} bytes of JSON, more than the limit of {limit}"
         )));

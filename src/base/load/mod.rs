@@ -225,7 +225,8 @@ impl<T> Load<T> {
 
     /// Begins to write a part of the admitted rows, after the [answers](Self::take_answers) of the previous part were taken.
     pub fn queue<'a>(&mut self, rows: impl ExactSizeIterator<Item = (&'a Key, &'a [u8])>) {
-        let (count, mut bytes) = (rows.len(), 0);
+        let count = rows.len();
+        let mut bytes = 0;
         let rows = rows.inspect(|(_, row)| bytes += row.len());
         let (keys, sorted) = match self.plan.order() {
             Some(order) => {
@@ -297,7 +298,8 @@ impl<T> Load<T> {
     }
 
     fn acknowledge(&mut self, receipt: &Receipt<'_>) {
-        let (counts, (key, row)) = (&mut self.counts, receipt.row);
+        let counts = &mut self.counts;
+        let (key, row) = receipt.row;
         counts.acknowledged += 1;
         counts.scored += u64::from(receipt.has_scores && receipt.unscored.is_none());
         counts.late += u64::from(receipt.too_late);
@@ -332,7 +334,8 @@ impl<T> Load<T> {
         let uncounted = self.uncounted.iter().map(|column| uncounted_warning(column));
         let ignored = self.ignored.iter().map(|column| ignored_warning(column));
         let unordered = self.is_unordered.then(|| UNORDERED_WARNING.to_owned());
-        let (crawling, past) = (self.pace_warning().map(str::to_owned), self.plan.past.warning(map, found));
+        let crawling = self.pace_warning().map(str::to_owned);
+        let past = self.plan.past.warning(map, found);
         let warnings = uncounted.chain(ignored).chain(unordered).chain(crawling).chain(past).collect();
         LoadReport { unscored_reason, warnings, ..self.counts.clone() }.conclude(&self.plan, self.has_gaps)
     }

@@ -70,7 +70,9 @@ impl Pace {
         answers: Vec<Result<T>>,
         random: u64,
     ) -> Option<Duration> {
-        let (sent, mut answered, mut retried) = (batch.len(), 0, None);
+        let sent = batch.len();
+        let mut answered = 0;
+        let mut retried = None;
         for (attempt, answer) in batch.into_iter().zip(answers) {
             match &answer {
                 Err(error) if self.may_retry(error) => {

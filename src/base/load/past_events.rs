@@ -91,7 +91,8 @@ impl PastEvents {
 
     /// The check for rows whose windows may lack an event; none without events.
     pub(super) fn check(&self) -> Option<PastEventsCheck<'_>> {
-        let ((schema, time), (earliest, key)) = (self.rows.as_ref()?, self.earliest.as_ref()?);
+        let (schema, time) = self.rows.as_ref()?;
+        let (earliest, key) = self.earliest.as_ref()?;
         if !self.has_new_history {
             return Some(PastEventsCheck::Rows([key, &self.latest.as_ref()?.1]));
         }
@@ -145,7 +146,8 @@ mod tests {
             row.finish().unwrap()
         };
         for (is_history, is_created) in [(false, false), (false, true), (true, false), (true, true)] {
-            let (rows, until) = (Some((schema.clone(), 0)), Timestamp(10));
+            let rows = Some((schema.clone(), 0));
+            let until = Timestamp(10);
             let mut past = PastEvents { rows, columns: vec![0, 1], is_history, until, ..Default::default() };
             for at in [7, 5, 6] {
                 past.record(&Key::from(at), &labelled(at), is_created);

@@ -184,7 +184,8 @@ impl LoadPlan {
             check_stated(&schema.columns()[column].name, at, self.time_of(row).map(Timestamp), self.started)
         };
         for label in &self.labels {
-            let (stated, listed) = (row.i64(label.time).map(Timestamp), label.listed(row)?);
+            let stated = row.i64(label.time).map(Timestamp);
+            let listed = label.listed(row)?;
             // A live row may change a stored label, which only its partition knows.
             match &listed {
                 _ if self.mode != LoadMode::History => {}
@@ -305,7 +306,8 @@ mod tests {
     }
 
     fn plan_for(mode: LoadMode, delay_ms: Option<u64>, change: fn(&mut LoadTarget<'_>)) -> Result<LoadPlan> {
-        let (schema, labels) = (schema(), ["is_fraud".to_owned()]);
+        let schema = schema();
+        let labels = ["is_fraud".to_owned()];
         let mut target = LoadTarget {
             schema: Some(&schema),
             events: Some((0, Duration::from_millis(LATENESS.unsigned_abs()))),
@@ -335,7 +337,8 @@ mod tests {
 
     #[test]
     fn an_old_load_into_a_map_with_context_must_name_its_mode() {
-        let (recent, old) = (row(NOW - LATENESS, false, None), row(NOW - LATENESS - 1, false, None));
+        let recent = row(NOW - LATENESS, false, None);
+        let old = row(NOW - LATENESS - 1, false, None);
         assert_eq!(plan(LoadMode::Auto, None).check_age(&recent), Ok(()));
         let refusal = plan(LoadMode::Auto, None).check_age(&old).unwrap_err().to_string();
         assert!(refusal.contains("lateness of 1m") && refusal.contains("--history"), "{refusal}");
@@ -392,7 +395,8 @@ mod tests {
 
     #[test]
     fn only_history_brings_the_columns_of_lookups() {
-        let (schema, history) = (schema(), plan(LoadMode::History, None));
+        let schema = schema();
+        let history = plan(LoadMode::History, None);
         assert!(plan(LoadMode::Live, None).writable().is_empty());
         let mut builder = Builder::new(&schema).with_writable(history.writable());
         builder.set(0, Scalar::Timestamp(Timestamp(NOW))).unwrap();

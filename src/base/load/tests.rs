@@ -19,8 +19,10 @@ fn load(mode: LoadMode, skip_errors: Option<bool>) -> Load<()> {
 
 /// Writes rows of 1/8 of a batch each, with retries. Returns the sizes of the batches, and the number of stored rows.
 fn write(rows: i64, answer: fn(batch: usize) -> Result<()>) -> (Vec<usize>, usize) {
-    let (mut load, mut sizes) = (load(LoadMode::Live, None), Vec::new());
-    let (keys, row) = (Vec::from_iter((0..rows).map(Key::from)), vec![0; BATCH_BYTES / 8]);
+    let mut load = load(LoadMode::Live, None);
+    let mut sizes = Vec::new();
+    let keys = Vec::from_iter((0..rows).map(Key::from));
+    let row = vec![0; BATCH_BYTES / 8];
     load.set_retries(true);
     load.queue(keys.iter().map(|key| (key, &row[..])));
     while let Some(batch) = load.next_batch(BATCH_ROWS) {
@@ -39,7 +41,8 @@ fn batches_shrink_until_they_meet_the_deadline() {
 
 #[test]
 fn a_load_warns_once_single_rows_miss_the_deadline() {
-    let (mut load, key) = (load(LoadMode::Live, None), Key::from(1));
+    let mut load = load(LoadMode::Live, None);
+    let key = Key::from(1);
     load.set_retries(true);
     load.queue([(&key, &[][..])].into_iter());
     let warned = [(); 3].map(|()| {

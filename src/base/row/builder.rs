@@ -174,7 +174,8 @@ impl<'s> Builder<'s> {
     /// The packed row with whatever was set: for a reply, not for a map.
     pub fn finish_partial(mut self) -> Result<Vec<u8>> {
         let layout = self.schema.layout();
-        let (mut end, mut is_ordered) = (layout.variable_at, true);
+        let mut end = layout.variable_at;
+        let mut is_ordered = true;
         let offsets = self.row[layout.offsets_at..layout.variable_at].as_chunks_mut().0;
         for (offset, &(from, to)) in offsets.iter_mut().zip(&self.spans) {
             is_ordered &= from == end || from == to;

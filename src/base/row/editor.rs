@@ -59,7 +59,8 @@ impl<'s> Editor<'s> {
         for (at, value) in row.values().enumerate().filter(|(_, value)| !value.is_null()) {
             builder.set(at, value)?;
         }
-        let (bytes, columns) = (builder.finish_partial()?, schema.columns());
+        let bytes = builder.finish_partial()?;
+        let columns = schema.columns();
         let mut editor = Editor { schema, layout: schema.layout(), marks_at: bytes.len(), bytes };
         editor.mark(
             (0..columns.len()).filter(|at| row.is_stale(*at) || (!columns[*at].is_score && row.lacks(*at))),
@@ -93,12 +94,10 @@ impl<'s> Editor<'s> {
 
     #[inline(always)]
     fn store<const N: usize>(&mut self, slot: &Slot, value: [u8; N]) {
-        let (row, start, byte, others) = (
-            &mut self.bytes[..],
-            self.layout.fixed_at + slot.at(),
-            slot.rank() / 8,
-            !(1 << (slot.rank() % 8)),
-        );
+        let row = &mut self.bytes[..];
+        let start = self.layout.fixed_at + slot.at();
+        let byte = slot.rank() / 8;
+        let others = !(1 << (slot.rank() % 8));
         row[start..start + N].copy_from_slice(&value);
         row[HEADER_BYTES + byte] &= others;
         if let Some(marks) = row.get_mut(self.marks_at + byte) {
@@ -184,7 +183,8 @@ impl<'s> Editor<'s> {
 
     /// Copies columns with their marks from a row that the same schema reads. The errors are those of [`set`](Self::set).
     pub fn copy(&mut self, from: RowRef<'_>, columns: impl IntoIterator<Item = usize>) -> Result<()> {
-        let (has_marks, cells) = (has_marks(from), from.cells());
+        let has_marks = has_marks(from);
+        let cells = from.cells();
         columns.into_iter().try_for_each(|at| {
             match self.schema.slots().get(at) {
                 Some(slot @ Slot { kind: Kind::I64 | Kind::F64, is_unconstrained: true, .. })
@@ -246,7 +246,8 @@ pub fn keep_missing(
         return Ok(after);
     }
     let schema = before.schema();
-    let (row, mut editor) = (RowRef::trusted(schema, &after)?, Editor::new(schema, &after)?);
+    let row = RowRef::trusted(schema, &after)?;
+    let mut editor = Editor::new(schema, &after)?;
     editor.mark((0..schema.data_columns()).filter(|at| row.is_null(*at) && takes_missing(*at)));
     editor.finish()
 }
@@ -284,7 +285,8 @@ fn splice(row: &mut Vec<u8>, layout: &Layout, index: usize, value: Scalar<'_>) -
         *end = ((offset(end) + new.len()).checked_sub(old)? as u32).to_le_bytes();
     }
     let at = layout.variable_at + start;
-    let (before, after) = (row.len(), row.len() + new.len() - old);
+    let before = row.len();
+    let after = row.len() + new.len() - old;
     row.extend_from_slice(new);
     if at < before {
         row.copy_within(at + old..before, at + new.len());

@@ -60,7 +60,8 @@ pub fn read_partial_json(
     mut other: impl FnMut(&str, Value) -> bool,
 ) -> Result<(Vec<u8>, Vec<usize>)> {
     let parsed = with_bare_words(text, |text| {
-        let (builder, mut named) = (Builder::new(schema).with_time_unit(time_unit), Vec::new());
+        let builder = Builder::new(schema).with_time_unit(time_unit);
+        let mut named = Vec::new();
         let row = read(builder, text, &mut other, None, Some(&mut named))?;
         Ok(row.map(|row| (row, named)))
     });

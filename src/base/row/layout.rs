@@ -77,7 +77,9 @@ pub(super) enum Span {
 impl Slot {
     /// The slots of columns that are in slot order, each with the layout that ends with it.
     pub(super) fn in_order<'a>(columns: impl Iterator<Item = &'a Column>) -> Vec<(Slot, Layout)> {
-        let (mut fixed, mut variables, mut slots) = (0, 0, Vec::new());
+        let mut fixed = 0;
+        let mut variables = 0;
+        let mut slots = Vec::new();
         for (rank, column) in columns.enumerate() {
             let (end, len) = column.kind.fixed_bytes().map_or((&mut variables, 1), |len| (&mut fixed, len));
             let is_unconstrained =

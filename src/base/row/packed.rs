@@ -143,7 +143,8 @@ impl<'a> RowRef<'a> {
 
     /// The values of all columns but [internal](super::Column::is_internal) ones, in order, with their names.
     pub fn named_values(&self) -> impl Iterator<Item = (&'a str, Scalar<'a>)> + use<'a> {
-        let (row, columns) = (*self, self.schema.columns().iter().enumerate());
+        let row = *self;
+        let columns = self.schema.columns().iter().enumerate();
         columns
             .filter(|(_, column)| !column.is_internal())
             .map(move |(at, column)| (column.name.as_str(), row.value(at)))
@@ -293,8 +294,8 @@ impl<'a> RowRef<'a> {
     /// Whether the slots of these ranks have only zeros in the fixed section, and nothing in the variable one.
     #[inline]
     fn are_empty(&self, ranks: Range<usize>) -> Option<bool> {
-        let ([start, first], [end, last]) =
-            (self.schema.start_of(ranks.start)?, self.schema.start_of(ranks.end)?);
+        let [start, first] = self.schema.start_of(ranks.start)?;
+        let [end, last] = self.schema.start_of(ranks.end)?;
         let offset = |index: usize| index.checked_sub(1).map_or(Some(0), |before| self.end_of(before));
         Some(
             self.cells().fixed.get(start..end)?.iter().fold(0, |bits, byte| bits | byte) == 0

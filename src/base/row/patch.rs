@@ -55,7 +55,8 @@ impl Patch {
     /// `invalid` if a value is out of its column's range, or the row gets too long.
     pub fn apply(&self, row: RowRef<'_>) -> Result<Vec<u8>> {
         let schema = row.schema();
-        let (values, mut builder) = (RowRef::trusted(schema, &self.values)?, Builder::new(schema));
+        let values = RowRef::trusted(schema, &self.values)?;
+        let mut builder = Builder::new(schema);
         for at in 0..schema.data_columns() {
             builder.set(at, if self.assigns(schema, at) { values.value(at) } else { row.value(at) })?;
         }
@@ -136,7 +137,8 @@ impl Patcher {
     /// # Errors
     /// Those of [`Patch::check`] and [`with_affinity`].
     pub fn patch(&self, key: Key, columns: &[usize], values: Vec<u8>) -> Result<(Key, Patch)> {
-        let (schema, affinity) = (&*self.whole, self.whole.affinity());
+        let schema = &*self.whole;
+        let affinity = self.whole.affinity();
         let row = RowRef::trusted(schema, &values)?;
         let key = if affinity.is_some_and(|at| !row.is_null(at)) { with_affinity(key, row)? } else { key };
         let slots = columns.iter().filter(|at| Some(**at) != affinity).filter_map(|at| schema.slot(*at));
@@ -179,8 +181,8 @@ mod tests {
         let mut columns = schema().columns().to_vec();
         columns.insert(1, Column::new("label", Kind::Bool).nullable());
         let later = schema().evolve(SchemaId(2), columns).unwrap();
-        let (mut row, kept) =
-            (Builder::new(&later), [Scalar::Str("c"), Scalar::Bool(true), Scalar::F64(2.0)]);
+        let mut row = Builder::new(&later);
+        let kept = [Scalar::Str("c"), Scalar::Bool(true), Scalar::F64(2.0)];
         kept.into_iter()
             .chain([Scalar::Str("x")])
             .enumerate()

@@ -71,7 +71,8 @@ proptest! {
         let back = read_json(&schema, None, &text, |_, _| false).unwrap();
         let back = RowRef::new(&schema, &back).unwrap();
         for (read, set) in back.values().zip(&values) {
-            let (read_number, set_number) = (read.as_f64(), set.scalar().as_f64());
+            let read_number = read.as_f64();
+            let set_number = set.scalar().as_f64();
             let nan = read_number.is_some_and(f64::is_nan) && set_number.is_some_and(f64::is_nan);
             let vector = matches!(read, Scalar::Vector(_));
             prop_assert!(nan || vector || same(read, set.scalar()), "{read:?} {set:?}");

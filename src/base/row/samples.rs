@@ -73,7 +73,8 @@ impl Owned {
 
 /// Any value that the column can hold, as the grid may write it.
 fn value(column: &Column) -> BoxedStrategy<Owned> {
-    let (min, max) = (column.min.unwrap_or(f64::NEG_INFINITY), column.max.unwrap_or(f64::INFINITY));
+    let min = column.min.unwrap_or(f64::NEG_INFINITY);
+    let max = column.max.unwrap_or(f64::INFINITY);
     let some = match column.kind {
         Kind::Bool => any::<bool>().prop_map(Owned::Bool).boxed(),
         Kind::I32 => {

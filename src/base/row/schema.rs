@@ -266,7 +266,8 @@ impl Schema {
             let members = columns.iter().zip(&slots).filter(|(column, _)| member(column));
             SlotSet::of(slots.len(), members.map(|(_, slot)| slot.rank()))
         };
-        let (required, generated) = (set(|column| !column.nullable), set(Column::is_generated));
+        let required = set(|column| !column.nullable);
+        let generated = set(Column::is_generated);
         let affinity = columns.iter().position(|column| column.is_affinity);
         let ranged = listed(&columns, |column| column.min.is_some() || column.max.is_some());
         let derived = set(|column| column.is_derived && !column.is_hidden());
@@ -486,9 +487,11 @@ mod tests {
 
     #[test]
     fn an_evolved_schema_reads_old_rows() {
-        let (old, new) = (samples::schema(), evolved());
+        let old = samples::schema();
+        let new = evolved();
         let bytes = samples::row(&old);
-        let (before, after) = (RowRef::new(&old, &bytes).unwrap(), RowRef::new(&new, &bytes).unwrap());
+        let before = RowRef::new(&old, &bytes).unwrap();
+        let after = RowRef::new(&new, &bytes).unwrap();
         assert_eq!(after.schema_id(), SchemaId(7));
         for (i, column) in new.columns().iter().enumerate() {
             let expected = old.column(&column.name).map_or(Scalar::Null, |i| before.value(i));
@@ -514,7 +517,8 @@ mod tests {
         columns.insert(1, Column::new("extra", Kind::I64).nullable());
         let new = old.evolve(SchemaId(9), columns).unwrap();
         let bytes = samples::row(&old);
-        let (before, after) = (RowRef::new(&old, &bytes).unwrap(), RowRef::new(&new, &bytes).unwrap());
+        let before = RowRef::new(&old, &bytes).unwrap();
+        let after = RowRef::new(&new, &bytes).unwrap();
         for (i, column) in old.columns().iter().enumerate() {
             assert_eq!(after.value(new.column(&column.name).unwrap()), before.value(i), "{}", column.name);
         }
@@ -522,7 +526,8 @@ mod tests {
 
     #[test]
     fn scoring_an_old_row_brings_it_to_the_new_schema() {
-        let (old, new) = (samples::schema(), evolved());
+        let old = samples::schema();
+        let new = evolved();
         let second = new.column("second").unwrap();
         let bytes =
             crate::row::with_scores(&new, &samples::row(&old), &[(second, Scalar::F64(0.25))]).unwrap();

@@ -115,7 +115,8 @@ impl<O: Operation> Session<O> {
 
     /// Queues an operation for sending. Refuses one that exceeds the frame size.
     pub fn submit(&mut self, op: O, caller: Caller, deadline_us: u64) -> Result<(), Error> {
-        let (bytes, max) = (op.bytes(), self.limits.max_frame_bytes);
+        let bytes = op.bytes();
+        let max = self.limits.max_frame_bytes;
         if bytes > max {
             return Err(Error::invalid(format!(
                 "the operation has {bytes} bytes, more than the {max} of a frame"
@@ -150,7 +151,8 @@ impl<O: Operation> Session<O> {
     /// watermark, below which every request number is settled; `None` if there is nothing to send.
     pub fn frame(&mut self, link: LinkId, now_us: u64, mut put: impl FnMut(&O, u32, u64)) -> Option<u64> {
         let Link { queue, window, .. } = self.links.get_mut(link.0).filter(|link| link.is_open)?;
-        let (mut count, mut bytes) = (0, 0);
+        let mut count = 0;
+        let mut bytes = 0;
         while let Some((tag, pending)) =
             queue.front().and_then(|tag| Some((*tag, self.pending.get_mut(*tag as usize)?)))
         {

@@ -19,7 +19,8 @@ pub(crate) fn describe(before: &Map, after: &Map) -> Vec<String> {
         let has_quantile = before.features().any(|feature| feature.aggregate == Aggregate::Quantile);
         changes.extend([lateness(old, new), keep(old, new, has_quantile), future(old, new)]);
     }
-    let (old, new) = (&before.enrichment, &after.enrichment);
+    let old = &before.enrichment;
+    let new = &after.enrichment;
     changes.extend([labels(old, new), deadline(old, new), retired(before, after), added(before, after)]);
     changes.extend(new.lookups().flat_map(|lookup| [is_static(old, lookup), copies(before, lookup)]));
     changes.extend([computed(before, after), replay(before, after)]);
@@ -27,7 +28,8 @@ pub(crate) fn describe(before: &Map, after: &Map) -> Vec<String> {
 }
 
 fn columns(before: &Map, after: &Map) -> Option<String> {
-    let (old, new) = (before.schema()?, after.schema()?);
+    let old = before.schema()?;
+    let new = after.schema()?;
     let is_added = |column: &&Column| !column.is_derived && old.column(&column.name).is_none();
     let names = names(new.columns().iter().filter(is_added).map(|column| &column.name))?;
     Some(format!("added {names}: stored rows have null there"))
@@ -120,7 +122,8 @@ fn labels(old: &Enrichment, new: &Enrichment) -> Option<String> {
 }
 
 fn deadline(old: &Enrichment, new: &Enrichment) -> Option<String> {
-    let (old, new) = (old.deadline_ms.to_string(), new.deadline_ms.to_string());
+    let old = old.deadline_ms.to_string();
+    let new = new.deadline_ms.to_string();
     setting("deadline_ms", old, new, "it holds for writes from now on; reads that were missed stay null")
 }
 
@@ -158,7 +161,8 @@ fn replay(before: &Map, after: &Map) -> Option<String> {
 }
 
 fn retired(before: &Map, after: &Map) -> Option<String> {
-    let (old, new) = (before.active_columns(), after.active_columns());
+    let old = before.active_columns();
+    let new = after.active_columns();
     let columns = before.schema()?.columns().iter().map(|column| &column.name);
     let names = names(columns.filter(|name| old.contains(*name) && !new.contains(*name)))?;
     Some(format!(
@@ -171,7 +175,8 @@ fn added(before: &Map, after: &Map) -> Option<String> {
     let added = after.features_added(Some(before));
     let features = || after.features().filter(|feature| added.contains(&feature.name));
     let window_ms = features().map(|feature| feature.window_ms).max()?;
-    let (names, window) = (names(features().map(|feature| &feature.name))?, duration::format(window_ms));
+    let names = names(features().map(|feature| &feature.name))?;
+    let window = duration::format(window_ms);
     let lifetimes = [before.expiry.ttl_ms, before.expiry.max_idle_ms].into_iter().flatten();
     let gap = if lifetimes.min().is_some_and(|ms| ms.cast_signed() < window_ms) {
         format!(

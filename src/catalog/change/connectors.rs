@@ -56,7 +56,8 @@ impl Entry {
     }
 
     fn store(self, catalog: &mut Catalog) {
-        let (all, name) = (&mut catalog.stored.connectors, self.connector().name.clone());
+        let all = &mut catalog.stored.connectors;
+        let name = self.connector().name.clone();
         match self {
             Entry::Source(source) => drop(all.sources.insert(name, Arc::new(source))),
             Entry::Sink(sink) => drop(all.sinks.insert(name, Arc::new(sink))),
@@ -194,7 +195,8 @@ fn set_filled_columns(catalog: &mut Catalog, source: Source, filled_columns: usi
 
 fn change_splits(catalog: &mut Catalog, task: TaskId, change: &SplitChange) -> Change {
     let before = source_of_task(catalog, task)?;
-    let (mut source, mut last_id) = (before.clone(), catalog.stored.connectors.last_id);
+    let mut source = before.clone();
+    let mut last_id = catalog.stored.connectors.last_id;
     open_and_close(&mut source, change, &mut last_id)?;
     remember_files(&mut source, &change.forget, &change.finish)?;
     if source.seek.take().is_some() {

@@ -140,7 +140,8 @@ pub(super) fn check_labels_not_copied(catalog: &Catalog, map: &Map) -> Result<()
 
 /// Refuses lookups that lead back to the map: such maps could be neither created from one file nor deleted.
 pub(super) fn check_no_cycle(catalog: &Catalog, map: &Map) -> Result<()> {
-    let (mut seen, mut open) = (BTreeSet::new(), vec![map]);
+    let mut seen = BTreeSet::new();
+    let mut open = vec![map];
     while let Some(next) = open.pop() {
         if next.latest_of == Some(map.id) {
             return Err(Error::conflict("its lookups lead to its own latest map")

@@ -29,8 +29,10 @@ pub(super) enum Cause<'a> {
 pub(super) fn fail_over(catalog: &mut Catalog, node: NodeId, cause: Cause<'_>) {
     let is_durable = catalog.member(node).is_some_and(Member::is_durable);
     let min_in_sync = usize::from(catalog.min_in_sync);
-    let (up, staying) = (catalog.up(), catalog.staying());
-    let (mut orphaned, mut candidates) = (Vec::new(), Vec::new());
+    let up = catalog.up();
+    let staying = catalog.staying();
+    let mut orphaned = Vec::new();
+    let mut candidates = Vec::new();
     let mut primaries: BTreeMap<NodeId, usize> = BTreeMap::new();
     let configurations = Arc::make_mut(&mut catalog.configurations);
     for (partition, configuration) in configurations.iter_mut().enumerate() {

@@ -84,7 +84,8 @@ fn check_limits(catalog: &Catalog, new: &NewJob) -> Result<()> {
 fn add(catalog: &mut Catalog, new: NewJob, stages: &[JobStage], binding: Option<BindingId>) -> Change {
     check_limits(catalog, &new)
         .map_err(|error| error.hint("wait for one, or cancel it: see `embergrid job list`"))?;
-    let (id, map) = (JobId(take(&mut catalog.next.job, "job")?), catalog.map(&new.map)?);
+    let id = JobId(take(&mut catalog.next.job, "job")?);
+    let map = catalog.map(&new.map)?;
     let job = Job {
         id,
         map: map.id,

@@ -166,11 +166,15 @@ fn progress(catalog: &mut Catalog, id: JobId, round: u32, parts: &[JobPart], at:
             job.reason = job.reason.take().or_else(|| part.failure.as_deref().map(JobPart::truncated));
         }
     }
-    let (map, level, stage, tally) = (job.map, job.level, job.stage, job.tally);
+    let map = job.map;
+    let level = job.level;
+    let stage = job.stage;
+    let tally = job.tally;
     if job.finished.len() == partitions || job.reason.is_some() {
         end_stage(job, at);
     }
-    let (state, is_seeded) = (job.state, stage == JobStage::Seed && job.stage != stage);
+    let state = job.state;
+    let is_seeded = stage == JobStage::Seed && job.stage != stage;
     if job.erasure().is_some() && job.stage != stage {
         return Ok((Response::Job { id, state }, super::erasures::end_stage(catalog, id, stage, tally, at)?));
     }

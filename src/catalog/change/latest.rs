@@ -93,7 +93,8 @@ fn copied_kind(parent: &Map, schema: &Schema, name: &str) -> Result<Kind> {
 
 /// Accepts a definition of a latest map that adds nothing to it, so that the output of `embergrid get` can be applied.
 pub(super) fn check_restated(map: &Map, file: &MapFile) -> Result<()> {
-    let (key_name, key_kind) = (map.key_name.clone(), map.key_kind);
+    let key_name = map.key_name.clone();
+    let key_kind = map.key_kind;
     let bare = MapFile { key_name, key_kind, schema: file.schema.clone(), ..MapFile::plain(&map.name) };
     let is_present = |asked: &Column| {
         let present = map.schema().and_then(|schema| schema.named(&asked.name));
@@ -116,7 +117,8 @@ pub(super) fn undeclare(catalog: &mut Catalog, dropped: &Map) {
 
 /// One sentence on the latest map of a parent that was created or changed; none if that map is as it was.
 pub(crate) fn describe(before: Option<&Map>, after: &Map) -> Option<String> {
-    let (old, new) = (before.and_then(Map::latest), after.latest()?);
+    let old = before.and_then(Map::latest);
+    let new = after.latest()?;
     let effect = match old {
         None => "was created: an entity gets its row there with its next event",
         Some(old) if old == new => return None,

@@ -18,7 +18,8 @@ pub(super) fn begin(
     ready_series: &BTreeMap<MapId, usize>,
 ) -> Result<()> {
     check_names(catalog, part)?;
-    let (mut next, stored) = (catalog.clone(), &part.metadata.stored);
+    let mut next = catalog.clone();
+    let stored = &part.metadata.stored;
     let restored = take_ids(&mut next, part)?;
     for (name, model) in &stored.models {
         add_versions(&mut next, name, model)?;
@@ -61,7 +62,8 @@ fn check_names(catalog: &Catalog, part: &MapMetadata) -> Result<()> {
 
 /// Maps and bindings get new ids. Those of schemas and jobs are compared only within one map, so rows keep them, and later ones are higher.
 fn take_ids(catalog: &mut Catalog, part: &MapMetadata) -> Result<RestoredMap> {
-    let (next, metadata) = (&mut catalog.next, &part.metadata);
+    let next = &mut catalog.next;
+    let metadata = &part.metadata;
     next.schema = next.schema.max(metadata.next_schema);
     next.job = next.job.max(metadata.next_job);
     let maps = metadata.stored.maps.values().map(|map| Ok((map.id, MapId(take(&mut next.map, "map")?))));

@@ -84,7 +84,8 @@ impl Rollout<'_> {
             Some(present) if present.binding.spec == binding.spec => Ok(()),
             Some(present) => Err(bindings::in_rollout(present, "a map has one candidate at a time")),
             None => {
-                let (percent, abolished) = (Percent::ZERO, &self.stable.outcomes() - &binding.outcomes());
+                let percent = Percent::ZERO;
+                let abolished = &self.stable.outcomes() - &binding.outcomes();
                 self.begin_step(
                     Candidate { binding, abolished, step: 0, percent, by: None, plan: None, since: self.at },
                     "",

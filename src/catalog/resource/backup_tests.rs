@@ -52,7 +52,8 @@ fn no_connector_reaches_the_backups_and_no_two_schedules_share_a_directory() {
 
 #[test]
 fn a_failed_backup_stays_due_and_the_last_complete_one_stays_known() {
-    let (mut catalog, at) = (scheduled(), Timestamp(100 * HOUR_MS + 5));
+    let mut catalog = scheduled();
+    let at = Timestamp(100 * HOUR_MS + 5);
     let complete = CompleteBackup { location: "first".into(), at, bytes: 1 };
     let overtaken = CompleteBackup { at: Timestamp(at.0 - 9), ..complete.clone() };
     for outcome in [Ok(complete.clone()), Ok(overtaken), Err("the disk is full".to_owned())] {
@@ -67,7 +68,8 @@ fn a_failed_backup_stays_due_and_the_last_complete_one_stays_known() {
 
 #[test]
 fn a_restored_cluster_does_not_write_among_the_backups_of_the_original() {
-    let (mut catalog, metadata) = (founded(1), Box::new(scheduled().metadata()));
+    let mut catalog = founded(1);
+    let metadata = Box::new(scheduled().metadata());
     catalog
         .apply(&Command::Restore(RestoreStep::Begin { backup: 1, metadata, ready_series: [].into() }))
         .unwrap();
@@ -85,7 +87,8 @@ fn an_apply_during_the_restore_of_a_map_does_not_replace_the_event_of_its_revisi
         [binding.b]
         map = 'm'
         decision = { column = 'outcome', rules = [{ name = 'big', when = 'x > 1', then = 'no' }], otherwise = 'ok', fallback = 'no' }";
-    let (mut original, mut catalog) = (founded(1), founded(1));
+    let mut original = founded(1);
+    let mut catalog = founded(1);
     apply(&mut original, RULES).unwrap();
     let target = MapTarget { map: "m".into(), name: "m".into() };
     let mut map = Box::new(original.metadata().of_map(target).unwrap());

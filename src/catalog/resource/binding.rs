@@ -185,7 +185,8 @@ fn differences(stable: &Binding, candidate: &Binding) -> Vec<String> {
     }
     let mut lines = diff(Some(&Json::of(&pinned)), &Json::of(&candidate.spec)).unwrap_or_default();
     lines.extend(candidate.quantities.iter().filter_map(|(column, new)| {
-        let (old, new) = (stable.quantities.get(column)?.to_string(), new.to_string());
+        let old = stable.quantities.get(column)?.to_string();
+        let new = new.to_string();
         (old != new).then(|| format!("it fills `{column}` with `{new}`, the stable revision with `{old}`"))
     }));
     lines

@@ -97,7 +97,8 @@ impl ChangeSet {
         let documents = documents.collect::<Result<Vec<_>>>()?;
         let syntaxes: Vec<Syntax> = kinds().iter().map(|kind| kind.syntax()).collect();
 
-        let (mut found, mut checked_bytes) = (BTreeMap::new(), 0);
+        let mut found = BTreeMap::new();
+        let mut checked_bytes = 0;
         for document in &documents {
             for declared in declarations(document, &syntaxes, target)? {
                 check_bound("resources", found.len() + 1, MAX_APPLIED_RESOURCES)?;
@@ -159,7 +160,8 @@ impl ChangeSet {
 
     /// Applies the set to a copy of the catalog, which replaces it on success.
     pub(crate) fn apply(&self, catalog: &mut Catalog) -> Result<Vec<Outcome>> {
-        let (entries, mut next) = (self.entries()?, catalog.clone());
+        let entries = self.entries()?;
+        let mut next = catalog.clone();
         for (kind, definition @ Definition { name, .. }) in &entries {
             check_name(kind.name(), name)?;
             if self.create_only && kind.exists(catalog, name) {

@@ -68,7 +68,8 @@ fn check_loop<'a>(
 
 /// The maps that updates of these maps reach through sinks and sources.
 fn downstream_maps<'a>(catalog: &'a Catalog, maps: &[&'a str]) -> BTreeSet<&'a str> {
-    let (mut reached, mut pending) = (BTreeSet::from_iter(maps.iter().copied()), maps.to_vec());
+    let mut reached = BTreeSet::from_iter(maps.iter().copied());
+    let mut pending = maps.to_vec();
     while let Some(map) = pending.pop() {
         let sinks = catalog.sinks().values().map(|sink| &sink.spec);
         for sink in sinks.filter(|sink| sink.map == map && sink.updates == Updates::Send) {

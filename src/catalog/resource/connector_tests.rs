@@ -39,7 +39,9 @@ topic = 'alerts'
 
 fn node() -> Node {
     let connectors = ConnectorSupport { is_enabled: true, features: vec!["kafka".into()] };
-    let (name, address, durability) = ("n1".into(), "a:1".into(), Durability::Async);
+    let name = "n1".into();
+    let address = "a:1".into();
+    let durability = Durability::Async;
     Node { id: NodeId(1), name, address, connectors, durability, ..Node::default() }
 }
 
@@ -123,8 +125,8 @@ fn the_second_of_two_applies_that_passed_their_probes_cannot_close_a_loop_or_sha
         format!("[sink.{name}]\nconnection = '{connection}'\nmap = 'pay'\npath = '{path}'\n")
     };
     let source = "[source.back]\nconnection = 'root'\nmap = 'pay'\npath = '**/*'\nencoding = 'parquet'\nstart = 'latest'\n";
-    let (lake, connections) =
-        (sink("files", "lake", "out"), directory("root", "/data") + &directory("lake", "/data/lake"));
+    let lake = sink("files", "lake", "out");
+    let connections = directory("root", "/data") + &directory("lake", "/data/lake");
     for (first, second, expected) in [
         (&*lake, source, "without end"),
         (source, &*lake, "without end"),
@@ -145,7 +147,9 @@ fn the_output_of_get_applies_here_and_elsewhere() {
         kinds().iter().flat_map(|kind| kind.names(&catalog).into_iter().map(move |name| (kind, name)));
     let resources: Vec<_> =
         named.map(|(kind, name)| kind.get(&catalog, name, Timestamp(0)).unwrap()).collect();
-    let (text, mut same, mut empty) = (toml_file(&resources).unwrap(), catalog.clone(), founded(1));
+    let text = toml_file(&resources).unwrap();
+    let mut same = catalog.clone();
+    let mut empty = founded(1);
     apply(&mut same, &text).unwrap();
     assert_eq!(same, catalog);
     apply(&mut empty, &text).unwrap();
@@ -215,7 +219,8 @@ fn splits_are_idempotent_bounded_and_fenced() {
 
 #[test]
 fn the_progress_of_a_sink_causes_no_cut_over_and_fails_no_backup() {
-    let (before, mut catalog) = (defined(), defined());
+    let before = defined();
+    let mut catalog = defined();
     let home = task(&catalog, "out");
     run(&mut catalog, ConnectorCommand::SinkStarted(home, "first".into())).unwrap();
     for sequence in [2, 1] {
@@ -262,7 +267,8 @@ fn finished_files_are_restored_in_small_steps_that_may_repeat() {
         (0..MAX_FINISHED_FILES as u64).map(|file| (u64::MAX - file, "m".repeat(51).into())).collect();
     let source = task(&original, "in");
     run(&mut original, ConnectorCommand::Splits(source, SplitChange { finish, ..opening(1) })).unwrap();
-    let (mut catalog, mut metadata) = (founded(1), Box::new(original.metadata()));
+    let mut catalog = founded(1);
+    let mut metadata = Box::new(original.metadata());
     let files = metadata.split_off_finished_files(1);
     let begin = RestoreStep::Begin { backup: 1, metadata, ready_series: BTreeMap::new() };
     for step in [&begin].into_iter().chain(&files).chain(&files) {
@@ -277,10 +283,12 @@ fn finished_files_are_restored_in_small_steps_that_may_repeat() {
 #[test]
 fn restored_connectors_are_paused_and_resume_only_with_a_valid_position() {
     let mut original = defined();
-    let (source, sink) = (task(&original, "in"), task(&original, "out"));
+    let source = task(&original, "in");
+    let sink = task(&original, "out");
     run(&mut original, ConnectorCommand::Splits(source, opening(1))).unwrap();
     for partitions in [1, 2] {
-        let (mut catalog, metadata) = (founded(partitions), Box::new(original.metadata()));
+        let mut catalog = founded(partitions);
+        let metadata = Box::new(original.metadata());
         catalog
             .apply(&Command::Restore(RestoreStep::Begin {
                 backup: 1,

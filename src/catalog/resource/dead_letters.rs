@@ -53,7 +53,8 @@ fn spec() -> MapSpec {
 
 /// Whether a map is defined as [`spec`], apart from its expiry and the order of its columns.
 pub(super) fn has_shape(map: &Map) -> bool {
-    let (found, wanted) = (<MapSpec as Kind>::spec(map), spec());
+    let found = <MapSpec as Kind>::spec(map);
+    let wanted = spec();
     let has_columns = found.columns.len() == wanted.columns.len()
         && wanted.columns.iter().all(|column| found.columns.contains(column));
     let rest = |spec: MapSpec| MapSpec { columns: Vec::new(), ttl: None, max_idle: None, ..spec };

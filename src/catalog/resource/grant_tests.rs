@@ -150,7 +150,8 @@ fn every_field_of_every_kind_declares_its_grants() {
         PLAIN.iter().flat_map(|(table, keys)| keys.split(' ').map(move |key| format!("{table}.{key}")));
     let guarded =
         EXPRESSIONS.iter().chain(REFERENCES).flat_map(|(fields, ..)| fields.split(' ').map(str::to_owned));
-    let (declared, mut found) = (BTreeSet::from_iter(plain.chain(guarded)), BTreeSet::new());
+    let declared = BTreeSet::from_iter(plain.chain(guarded));
+    let mut found = BTreeSet::new();
     for kind in kinds() {
         assert!(
             REFERENCES.iter().any(|(fields, ..)| fields.starts_with(kind.name())),
@@ -196,7 +197,8 @@ fn an_apply_needs_each_grant_of_its_fields() {
 #[test]
 fn only_a_reader_sees_or_replaces_an_expression() {
     for (field, resource, lines, _) in EXPRESSIONS {
-        let (mut catalog, text) = (catalog(), format!("{resource}{lines}"));
+        let mut catalog = catalog();
+        let text = format!("{resource}{lines}");
         apply(&mut catalog, &text).unwrap();
         let definition = parse(&text).unwrap().definitions.remove(0);
         let kind = kind_named(&definition.kind).unwrap();

@@ -253,7 +253,8 @@ pub trait ResourceKind: Sync {
 
     /// The effect of a command on a resource that exists after it, without a token.
     fn report(&self, before: &Catalog, after: &Catalog, name: &str, now: Timestamp) -> Result<Applied> {
-        let (old, resource) = (self.get(before, name, now).ok(), self.get(after, name, now)?);
+        let old = self.get(before, name, now).ok();
+        let resource = self.get(after, name, now)?;
         Ok(Applied {
             outcome: self.outcome(before, after, name),
             diff: diff(old.as_ref().map(|old| &old.spec), &resource.spec)?,
@@ -289,7 +290,8 @@ impl<K: Kind> ResourceKind for Erased<K> {
 
     fn get(&self, catalog: &Catalog, name: &str, now: Timestamp) -> Result<Resource> {
         let entry = K::entry(catalog, name).ok_or_else(|| unknown(K::KIND, name))?;
-        let (spec, status) = (Json::of(&K::spec(entry)), Json::of(&K::status(catalog, entry, now)));
+        let spec = Json::of(&K::spec(entry));
+        let status = Json::of(&K::status(catalog, entry, now));
         Ok(Resource { kind: K::KIND.to_owned(), name: name.to_owned(), spec, status })
     }
 

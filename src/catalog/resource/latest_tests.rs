@@ -55,7 +55,8 @@ fn it_is_created_before_the_maps_that_look_it_up_and_gains_columns() {
 
 #[test]
 fn the_printed_definitions_apply_here_and_in_a_new_cluster() {
-    let (catalog, kind) = (defined(), kind_named("map").unwrap());
+    let catalog = defined();
+    let kind = kind_named("map").unwrap();
     let printed = ["devices", "readings"].map(|name| kind.get(&catalog, name, Timestamp(0)).unwrap());
     for mut other in [catalog.clone(), founded()] {
         apply(&mut other, &toml_file(&printed).unwrap()).unwrap();

@@ -89,7 +89,8 @@ fn check_authors_of(Connector { id, name, .. }: &Connector, before: &Catalog, af
         if let Some(author) = authors.iter().find(|author| !author.may(action))
             && !known.contains(&neighbour)
         {
-            let (user, grant) = (&author.name, action.grants());
+            let user = &author.name;
+            let grant = action.grants();
             let message = format!(
                 "`{other}` would share a topic, a table or files with the connector `{name}`, \
                  whose author `{user}` may not {action}"

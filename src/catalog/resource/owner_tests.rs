@@ -56,7 +56,8 @@ fn leftovers(catalog: &Catalog, name: &str) -> Vec<String> {
 #[test]
 fn a_removal_pauses_jobs_and_lists_connectors_and_a_namesake_inherits_neither() {
     let mut catalog = busy();
-    let (ann, sinks) = (catalog.users["ann"].id, catalog.sinks().clone());
+    let ann = catalog.users["ann"].id;
+    let sinks = catalog.sinks().clone();
     assert_eq!(leftovers(&catalog, "ann"), ["its job 1 is paused", "its sink `ann` goes on"]);
     catalog.apply(&Command::delete("user", "ann")).unwrap();
     let namesake = add(&mut catalog, "ann");
@@ -118,7 +119,8 @@ fn a_connector_without_authors_is_adopted_with_the_grants_for_its_neighbours() {
     };
     catalog.apply(&Command::delete("user", "ann")).unwrap();
     assert!(needs_grants(&catalog));
-    let (id, adopter) = (catalog.connector("ann").unwrap().id, Some(catalog.users["bob"].id));
+    let id = catalog.connector("ann").unwrap().id;
+    let adopter = Some(catalog.users["bob"].id);
     let adoption = ConnectorCommand::Resume { id, skip: false, adopter };
     catalog.apply(&Command::Connector(adoption)).unwrap();
     assert!(!needs_grants(&catalog) && leftovers(&catalog, "bob").contains(&"its sink `ann` goes on".into()));

@@ -86,7 +86,8 @@ impl<'a> Page<'a> {
                     Value::Null => String::new(),
                     value => format!("`{value}`"),
                 };
-                let (kind, meaning) = (self.type_name(field), self.meaning(field));
+                let kind = self.type_name(field);
+                let meaning = self.meaning(field);
                 writeln!(self.text, "| `{prefix}{key}` | {kind} | {default} | {meaning} |").unwrap();
                 for one in self.alternatives(field) {
                     let nested = [(".", one), ("[].", self.resolve(&one["items"]))].into_iter();
@@ -108,7 +109,8 @@ fn reference_of_resources() {
     let schemas: Vec<_> = kinds().iter().map(|kind| (kind, kind.schemas(&mut generator))).collect();
     let mut page = Page { text: HEAD.to_owned(), definitions: generator.definitions() };
     for (kind, (spec, status)) in &schemas {
-        let (about, info) = (description(page.resolve(spec.as_value())), kind.info());
+        let about = description(page.resolve(spec.as_value()));
+        let info = kind.info();
         write!(page.text, "\n## {}\n\n{about}\n\n{}\n", kind.name(), info.grants).unwrap();
         page.spec(spec.as_value());
         page.table("status", status.as_value());

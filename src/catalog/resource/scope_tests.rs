@@ -102,7 +102,8 @@ fn a_connector_needs_a_grant_for_the_maps_of_its_neighbours() {
         (FILES, "sink path out", "sink path out/00000000000000000002.parquet", "admin:theirs"),
         (FILES, "sink path out", "sink path outer", ""),
     ] {
-        let (mut catalog, text) = (founded(), connector("own", own));
+        let mut catalog = founded();
+        let text = connector("own", own);
         apply(
             &mut catalog,
             &(team("own", connection) + &team("theirs", connection) + &connector("theirs", theirs)),

@@ -173,7 +173,8 @@ pub(super) fn check(catalog: &Catalog, sink: &Sink) -> Result<()> {
 
 /// A mirror's key has only columns that never change in a row, or a removal would miss what was written under an earlier key.
 fn check_key(spec: &SinkSpec, key: &[String], map: &Map) -> Result<()> {
-    let (own, is_mirror) = (map.key_name.as_deref().unwrap_or("__key"), spec.removals == Removals::Delete);
+    let own = map.key_name.as_deref().unwrap_or("__key");
+    let is_mirror = spec.removals == Removals::Delete;
     for name in key.iter().filter(|name| *name != own) {
         let Some(column) =
             map.schema().and_then(|schema| schema.named(name)).filter(|column| !column.is_internal())

@@ -155,7 +155,8 @@ impl Kind for SourceSpec {
 
     /// A map that is as new as its source has seen none of the records.
     fn check_creation(before: &Catalog, after: &Catalog, source: &Source, force: bool) -> Result<()> {
-        let (rules, start) = (after.reread_rules(&source.spec)?, source.spec.start);
+        let rules = after.reread_rules(&source.spec)?;
+        let start = source.spec.start;
         rules.check_live(start)?;
         if force || before.map_by_id(source.connector.map).is_none() {
             return Ok(());

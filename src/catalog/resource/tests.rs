@@ -74,7 +74,8 @@ fn apply(catalog: &mut Catalog, text: &str) -> Result<Vec<String>> {
     for definition in &mut set.definitions {
         definition.token = Some(Digest::of(definition.name.as_bytes()));
     }
-    let (before, command) = (catalog.clone(), Command::Apply(set.clone()));
+    let before = catalog.clone();
+    let command = Command::Apply(set.clone());
     catalog.apply(&command)?;
     let report = set.report(&before, catalog, Timestamp(0))?;
     Ok(report.iter().map(|one| format!("{} {}", one.resource.name, one.outcome.name())).collect())
@@ -114,7 +115,9 @@ fn a_set_with_one_error_changes_nothing() {
 
 #[test]
 fn the_hint_for_an_ended_backfill_names_its_command() {
-    let (mut catalog, job, at) = (defined(), JobId(1), embergrid_base::types::Timestamp(0));
+    let mut catalog = defined();
+    let job = JobId(1);
+    let at = embergrid_base::types::Timestamp(0);
     apply(&mut catalog, &ALL.replace("['1h', '7d']", "['7d', '2w']")).unwrap();
     catalog.apply(&Command::Job(job, JobChange::Cancel(None), at)).unwrap();
     let error = catalog.apply(&Command::Job(job, JobChange::Resume(None), at)).unwrap_err();
@@ -123,7 +126,8 @@ fn the_hint_for_an_ended_backfill_names_its_command() {
 
 #[test]
 fn a_request_to_join_a_backfill_that_has_just_ended_starts_another() {
-    let (mut catalog, at) = (defined(), embergrid_base::types::Timestamp(0));
+    let mut catalog = defined();
+    let at = embergrid_base::types::Timestamp(0);
     apply(&mut catalog, &ALL.replace("['1h', '7d']", "['7d', '2w']")).unwrap();
     catalog.apply(&Command::Job(JobId(1), JobChange::Cancel(None), at)).unwrap();
     let join = NewJob::new("screening", JobTask::Backfill { features: Vec::new(), recompute: false }, at);
@@ -149,7 +153,8 @@ fn the_output_of_get_is_unchanged_by_apply_and_recreates_the_specs() {
     let specs = |catalog: &Catalog| resources(catalog).into_iter().map(|one| one.spec).collect::<Vec<_>>();
     let list = format!(r#"{{"resources": {}}}"#, Json::of(&resources(&catalog)));
     for text in [toml_file(&resources(&catalog)).unwrap(), list] {
-        let (mut same, mut empty) = (catalog.clone(), deployed());
+        let mut same = catalog.clone();
+        let mut empty = deployed();
         apply(&mut same, &text).unwrap();
         assert_eq!(same, catalog, "{text}");
         apply(&mut empty, &text).unwrap();
@@ -217,7 +222,8 @@ fn a_binding_that_appears_after_the_check_of_grants_is_not_taken_from_its_map() 
 
 #[test]
 fn only_a_change_of_its_own_resources_outdates_a_preview() {
-    let (before, mut catalog) = (defined(), defined());
+    let before = defined();
+    let mut catalog = defined();
     let cache =
         |key: &str| previewed(&format!("[map.cache]\nkind = 'plain'\nwhen_full = 'evict'\n{key}"), &before);
     apply(&mut catalog, "[map.other]\nkind = 'plain'").unwrap();
@@ -229,7 +235,8 @@ fn only_a_change_of_its_own_resources_outdates_a_preview() {
 
 #[test]
 fn a_change_is_reported_with_its_diff_and_its_consequences() {
-    let (before, mut after) = (defined(), defined());
+    let before = defined();
+    let mut after = defined();
     let set = parse(&["map = 'cache'\nkind = 'plain'\nwhen_full = 'evict'\nttl = '60m'"], None).unwrap();
     after.apply(&Command::Apply(set.clone())).unwrap();
     let applied = set.report(&before, &after, Timestamp(0)).unwrap().remove(0);

@@ -148,8 +148,10 @@ impl Guard {
     /// Both use the conditional test for two rates (Przyborowski and Wilenski, Biometrika 31, 1940): at a ratio of `r`, the first
     /// count is binomial in the sum of both, with `p = r / (r + 1)`.
     fn outcome(name: &str, rows: OutcomeCounts, compared: u64, plan: &RolloutSpec) -> Self {
-        let (ratio, [stable, candidate]) = (f64::from(plan.max_ratio), rows.totals());
-        let (limit, larger) = (ratio / (ratio + 1.0), stable.max(candidate));
+        let ratio = f64::from(plan.max_ratio);
+        let [stable, candidate] = rows.totals();
+        let limit = ratio / (ratio + 1.0);
+        let larger = stable.max(candidate);
         let multiples = compared / plan.min_rows.max(1);
         let finding = match Finding::of(larger, stable + candidate, limit)
             .max(Finding::of(rows.lost, stable, limit))
@@ -186,7 +188,8 @@ impl fmt::Display for Guard {
 
 /// The lower end of the score interval of a binomial proportion (Wilson, JASA 22, 1927).
 fn wilson_lower_bound(hits: u64, rows: u64) -> f64 {
-    let (hits, rows) = (hits as f64, rows as f64);
+    let hits = hits as f64;
+    let rows = rows as f64;
     let radius = Z * (hits * (rows - hits) / rows + Z * Z / 4.0).sqrt();
     (hits + Z * Z / 2.0 - radius) / (rows + Z * Z)
 }

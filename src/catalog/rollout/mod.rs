@@ -134,7 +134,8 @@ impl Binding {
 
     /// Like [`command`](Self::command), with a value for [`force`](RolloutCommand::force).
     pub fn command_with(&self, action: RolloutAction, at: Timestamp, force: bool) -> Command {
-        let (binding, revision) = (self.name.clone(), self.newest_revision());
+        let binding = self.name.clone();
+        let revision = self.newest_revision();
         Command::Rollout(RolloutCommand {
             binding,
             revision,

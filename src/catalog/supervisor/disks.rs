@@ -10,7 +10,8 @@ pub(super) fn due(env: &LeaderEnv<'_>) -> Option<Command> {
 }
 
 fn due_for(env: &LeaderEnv<'_>, member: &Member) -> Option<Command> {
-    let (node, incarnation) = (member.node.id, member.incarnation);
+    let node = member.node.id;
+    let incarnation = member.incarnation;
     let (disk, for_us) = env.detector.disk(env.now_us, member)?;
     if !disk.is_full {
         let is_due = member.has_disk_fault && for_us >= env.settings.disk_recovery_us;

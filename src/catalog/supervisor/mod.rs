@@ -87,7 +87,8 @@ struct LeaderEnv<'a> {
 impl Supervisor {
     /// A supervisor that has heard from no node yet.
     pub fn new(me: NodeId, settings: Settings) -> Self {
-        let (detector, placement) = (FailureDetector::new(&settings), PlacementIndex::default());
+        let detector = FailureDetector::new(&settings);
+        let placement = PlacementIndex::default();
         Supervisor {
             me,
             settings,
@@ -170,7 +171,8 @@ impl Supervisor {
 
     /// When a tick is due, unless another input comes first.
     pub fn next_deadline(&self) -> u64 {
-        let (detector, placement) = (&self.detector, &self.placement);
+        let detector = &self.detector;
+        let placement = &self.placement;
         let due = detector.last_input_us().saturating_add(self.settings.tick_us);
         match &self.leadership {
             Some(leadership) => placement
@@ -223,7 +225,9 @@ impl Supervisor {
         if !self.placement.catalog().is_founded() {
             return;
         }
-        let (detector, placement, since_us) = (&self.detector, &self.placement, leadership.since_us());
+        let detector = &self.detector;
+        let placement = &self.placement;
+        let since_us = leadership.since_us();
         let is_heard =
             |member: &&Member| now_us < detector.silent_at(member, placement.is_needed(member), since_us);
         let heard = placement.others_up(self.me).filter(is_heard);

@@ -59,7 +59,8 @@ impl PlacementIndex {
                 && !held.in_sync.iter().any(|replica| catalog.is_up(replica.node))
                 && held.eligible.iter().any(|replica| catalog.is_up(replica.node))
         });
-        let (crowded, moves) = (BTreeSet::new(), OnceLock::new());
+        let crowded = BTreeSet::new();
+        let moves = OnceLock::new();
         let returning = held()
             .filter_map(|(partition, held)| Some((partition, returns::candidate(&catalog, held)?)))
             .collect();

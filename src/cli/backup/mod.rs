@@ -39,8 +39,8 @@ impl Backup {
         if let Some(Command::Verify(command)) = self.command {
             return command.run(env).await;
         }
-        let (client, store) =
-            (env.connect().await?, Location::create(&self.location.unwrap_or_default()).await?);
+        let client = env.connect().await?;
+        let store = Location::create(&self.location.unwrap_or_default()).await?;
         let bar = env.output.progress(None, "bytes");
         let written = client.backup_to(&store, self.skip_lost, |bytes| bar.inc(bytes)).await;
         let total = bar.position();

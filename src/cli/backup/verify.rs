@@ -20,8 +20,10 @@ pub(super) struct Verify {
 
 impl Verify {
     pub(super) async fn run(self, env: &CommandEnv) -> Result {
-        let (backup, mut verification) = (Location::open(&self.location).await?, Verification::default());
-        let (bar, mut total) = (env.output.progress(None, "bytes"), 0);
+        let backup = Location::open(&self.location).await?;
+        let mut verification = Verification::default();
+        let bar = env.output.progress(None, "bytes");
+        let mut total = 0;
         for name in backup.names() {
             let content = backup.read(name).await?;
             total += content.len() as u64;

@@ -134,7 +134,8 @@ pub(super) async fn drive<W: Work>(
 ) -> Measured {
     let tickets =
         Arc::new(Tickets { next: AtomicU64::new(0), rows: load.requests, batch: load.batch as u64 });
-    let (start, cpu_before) = (now(), cpu_us());
+    let start = now();
+    let cpu_before = cpu_us();
     let pace = load.rate.map(|rows_per_s| Arc::new(Pace { start, rows_per_s, due: Semaphore::new(0) }));
     if let Some(pace) = pace.clone() {
         let tickets = Arc::clone(&tickets);
@@ -192,7 +193,8 @@ impl<W: Work> Caller<W> {
             }
             let Some(rows) = self.tickets.take() else { return tally };
             let due = self.pace.as_ref().map_or_else(now, |pace| pace.at(rows.start));
-            let (asked, last) = (rows.end - rows.start, rows.end == self.tickets.rows);
+            let asked = rows.end - rows.start;
+            let last = rows.end == self.tickets.rows;
             let answer = self.work.call(rows).await;
             tally.add(asked, due.elapsed(), answer);
             self.progress.inc(asked);

@@ -36,7 +36,8 @@ impl Apply {
         let object =
             json!({ "resource": binding, "unscored": unscored, "job": job, "changes": applied.changes });
         let scores = spec.model_name().zip(status.model_version).map(|(model, version)| {
-            let (map, unscored) = (&spec.map, count(unscored));
+            let map = &spec.map;
+            let unscored = count(unscored);
             format!("{name} scores {map} with {model} version {version}; stored rows without its score: {unscored}")
         });
         let decides = spec.decision.as_ref().map(|decision| {

@@ -98,7 +98,8 @@ impl Backtest {
             threshold,
             sum,
         };
-        let (interrupt, client) = (Interrupt::listen()?, env.connect().await?);
+        let interrupt = Interrupt::listen()?;
+        let client = env.connect().await?;
         let job = client.call(request).await?;
         if detach {
             return watch(env, client, job, None).await;

@@ -31,8 +31,10 @@ pub(super) struct ForceNew {
 impl ForceNew {
     pub(super) async fn run(self, env: &CommandEnv) -> Result {
         let survivor = Survivor::open(&self.data_dir).await?;
-        let (old, new) = (survivor.old_catalog(), survivor.new_catalog());
-        let (old_id, new_id) = (format!("{:016x}", old.cluster), format!("{:016x}", new.cluster));
+        let old = survivor.old_catalog();
+        let new = survivor.new_catalog();
+        let old_id = format!("{:016x}", old.cluster);
+        let new_id = format!("{:016x}", new.cluster);
         let total = new.configurations().len();
         let lost = new.configurations().iter().filter(|held| held.is_lost()).count();
         let rows = format!("this directory has a current replica of {} of {total} partitions", total - lost);

@@ -271,7 +271,8 @@ fn memory_notices(status: &ClusterStatus, under_replicated: u32) -> String {
         let names: Vec<&str> = status.nodes.iter().filter(is_listed).map(|node| node.name.as_str()).collect();
         names.join(", ")
     };
-    let (full, nearly_full) = (nodes_with(&["nothing"]), nodes_with(&["nothing", "rows"]));
+    let full = nodes_with(&["nothing"]);
+    let nearly_full = nodes_with(&["nothing", "rows"]);
     let mut text = String::new();
     if !full.is_empty() {
         text.push_str(&format!(

@@ -33,7 +33,8 @@ struct Field {
 fn fields(of: &str) -> Vec<Field> {
     let head = format!("pub struct {of} {{");
     let (_, body) = SOURCE.split_once(&head).unwrap();
-    let (mut fields, mut says) = (Vec::new(), Vec::new());
+    let mut fields = Vec::new();
+    let mut says = Vec::new();
     for line in body.lines().map(str::trim).take_while(|line| *line != "}") {
         if let Some(text) = line.strip_prefix("/// ") {
             says.push(text);
@@ -61,7 +62,8 @@ fn shown(name: &str, value: &Value) -> String {
 #[test]
 fn reference_of_settings() {
     let config = Config::default();
-    let (defaults, ranges) = (Table::try_from(&config).unwrap(), ranges(&config));
+    let defaults = Table::try_from(&config).unwrap();
+    let ranges = ranges(&config);
     let mut page = HEAD.to_owned();
     for Field { name: section, kind, says } in fields("Config") {
         write!(page, "\n## `[{section}]`\n\n{says}\n\n| | default | range | |\n|---|---|---|---|\n").unwrap();

@@ -261,7 +261,8 @@ fn a_node_that_others_reach_asks_for_users() {
 #[test]
 fn tls_is_required_where_clients_come_from_other_machines() {
     let load = |listen: &str, flags: Flags| {
-        let (listen, advertise) = (Some(listen.into()), Some("10.0.0.1:7700".into()));
+        let listen = Some(listen.into());
+        let advertise = Some("10.0.0.1:7700".into());
         load(None, &[SECRET], Flags { listen, advertise, ..flags })
     };
     let requires = |listen: &str, flags: Flags| load(listen, flags).unwrap().tls.is_required;
@@ -281,7 +282,8 @@ fn the_first_administrator_has_the_token_that_is_given_or_a_new_one() {
     let file = directory.path().join("token");
     let variable = ("EMBERGRID_ADMIN_TOKEN_FILE", file.to_str().unwrap());
     let administrator = |listen: &str, variables: &[(&str, &str)]| {
-        let (listen, advertise) = (Some(listen.into()), Some("10.0.0.1:7700".into()));
+        let listen = Some(listen.into());
+        let advertise = Some("10.0.0.1:7700".into());
         let flags = Flags { listen, advertise, ..Flags::default() };
         load(None, &[&[SECRET], variables].concat(), flags).map(|settings| settings.node.administrator)
     };

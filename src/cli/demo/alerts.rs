@@ -80,7 +80,8 @@ impl Alerts {
     /// Waits until `expected` alerts have arrived, or until none has arrived for three seconds.
     pub(super) async fn settle(&self, expected: u64) {
         const IDLE_TIMEOUT: Duration = Duration::from_secs(3);
-        let (mut seen, mut since) = (self.seen.count(), now());
+        let mut seen = self.seen.count();
+        let mut since = now();
         while seen < expected && since.elapsed() < IDLE_TIMEOUT {
             tokio::time::sleep(Duration::from_millis(20)).await;
             let fresh = self.seen.count();
@@ -102,7 +103,9 @@ fn describe(row: &Row) -> Option<[String; 2]> {
         large => whole(large),
     };
     let percent = 100.0 * number(SCORE)?;
-    let (card, country, rule) = (text("card")?, text("country")?, wording::matched_rule(text(RULE)?)?);
+    let card = text("card")?;
+    let country = text("country")?;
+    let rule = wording::matched_rule(text(RULE)?)?;
     Some([
         format!("{card} pays {amount} in {country}, {percent:.0} % fraud (rule {rule})"),
         wording::sentence(text(DECISION)?, &serde_json::from_str(text(WHY)?).ok()?),

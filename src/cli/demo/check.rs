@@ -177,7 +177,8 @@ fn by_card(payments: Simulator, sent: &Marks) -> BTreeMap<String, Vec<Payment>> 
 
 /// Reads the rows of `payments`, and retries until all have their scores and reasons, or `timeout` has elapsed.
 async fn read_back(map: &Map, payments: &[Payment], timeout: Duration) -> Result<Vec<Option<Row>>> {
-    let (keys, start) = (payments.iter().map(Payment::key).collect::<Result<Vec<_>>>()?, now());
+    let keys = payments.iter().map(Payment::key).collect::<Result<Vec<_>>>()?;
+    let start = now();
     let is_incomplete = |row: &Row| {
         row.columns().is_ok_and(|row| {
             value(row, bundle::SCORE).is_null() || (is_alert(row) && value(row, bundle::WHY).is_null())
@@ -219,7 +220,8 @@ fn wrong_features(card: &mut [Stored<'_>]) -> u64 {
     card.sort_by_cached_key(|one| {
         one.row.schema().column("__created").and_then(|column| one.row.i64(column))
     });
-    let (mut ledger, mut wrong) = (Ledger::default(), 0);
+    let mut ledger = Ledger::default();
+    let mut wrong = 0;
     for &mut Stored { payment, row } in card {
         wrong += u64::from(!ledger.allows(payment, |name| value(row, name)));
         ledger.add(payment.clone());
@@ -273,7 +275,8 @@ mod tests {
         let nodes = Nodes::start(1, 0).await.unwrap();
         let map = bundle::deploy(&Client::connect(&nodes.addresses()).await.unwrap()).await.unwrap();
         let alerts = Alerts::listen(&map, Live::new(Output::new(true))).await.unwrap();
-        let (stream, description) = (Stream::new(map.clone(), Simulator::new(SEED)), map.description());
+        let stream = Stream::new(map.clone(), Simulator::new(SEED));
+        let description = map.description();
         let card = Simulator::new(SEED).next().unwrap().card;
         let payments: Vec<_> = Simulator::new(SEED).filter(|payment| payment.card == card).take(3).collect();
         for payment in &payments {

@@ -43,7 +43,8 @@ impl Served {
 
 /// By the hour: a tenth of the third week's payments, and all of the fourth. The first two weeks fill the cards' windows.
 fn two_weeks() -> Vec<Vec<Served>> {
-    let (mut ledgers, mut hours) = (HashMap::<String, Ledger>::new(), vec![Vec::new(); 4 * WEEK]);
+    let mut ledgers = HashMap::<String, Ledger>::new();
+    let mut hours = vec![Vec::new(); 4 * WEEK];
     let mut start = None;
     for payment in Simulator::new(1) {
         let hour = ((payment.time - *start.get_or_insert(payment.time)) / HOUR_MS) as usize;
@@ -73,7 +74,8 @@ struct Monitor {
 
 impl Monitor {
     fn new(map: &MapView, rows: &[&Served]) -> Self {
-        let (binding, times) = (&map.bindings[0], map.periodicity(map.map.schema().unwrap()));
+        let binding = &map.bindings[0];
+        let times = map.periodicity(map.map.schema().unwrap());
         let observations: Vec<_> = rows.iter().map(|row| row.observations.clone()).collect();
         let histograms = Reference::fit(binding, &observations, None);
         let plan = SharePlan::new(&map.map, map.deciders.first(), &times);
@@ -118,7 +120,8 @@ fn count(plan: &SharePlan, rows: &[&Served]) -> ShareCounts {
 async fn an_ordinary_week_raises_no_alert_but_no_or_tenfold_declines_do() {
     let nodes = Nodes::start(1, 0).await.unwrap();
     bundle::deploy(&Client::connect(&nodes.addresses()).await.unwrap()).await.unwrap();
-    let (view, hours) = (nodes.first().view(), two_weeks());
+    let view = nodes.first().view();
+    let hours = two_weeks();
     let (reference, week) = hours.split_at(WEEK);
     assert!(week.iter().flatten().count() > 90_000);
     let mut monitor =
@@ -161,7 +164,8 @@ async fn the_payments_of_a_serving_demo_raise_no_alert_at_first_or_weeks_later()
     let mut served = inputs
         .iter()
         .map(|inputs| Vec::from_iter(inputs.iter().zip(scorer.score(inputs).unwrap()).map(Served::new)));
-    let (view, reference) = (nodes.first().view(), served.next().unwrap());
+    let view = nodes.first().view();
+    let reference = served.next().unwrap();
     let mut monitor = Monitor::new(view.maps.values().next().unwrap(), &Vec::from_iter(&reference));
     for (at, period) in served.enumerate() {
         monitor.add(&period, 1);

@@ -127,7 +127,8 @@ impl Demo {
         let shown = file.display();
         OutputFile::create(file)
             .and_then(|output| {
-                let (rows, out) = (self.rows as usize, BufWriter::new(output.file()));
+                let rows = self.rows as usize;
+                let out = BufWriter::new(output.file());
                 if self.chargebacks {
                     Chargebacks::new(self.seed, self.cards as usize).write_csv(rows, out)?;
                 } else if self.precomputed {

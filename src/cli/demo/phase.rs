@@ -138,7 +138,8 @@ mod tests {
     #[test]
     fn a_failover_is_the_longest_pause_of_the_partitions_of_the_dead_node() {
         let start = now();
-        let (hit, spared) = (1, (2..).find(|key| partition(*key) != partition(1)).unwrap());
+        let hit = 1;
+        let spared = (2..).find(|key| partition(*key) != partition(1)).unwrap();
         let outage = Outage {
             node: "node-1".into(),
             since: start + Duration::from_millis(100),

@@ -100,9 +100,11 @@ impl Stream {
         end: impl Future<Output = ()>,
     ) -> Result<Phase> {
         let schema = self.map.description().require_schema()?.clone();
-        let (start, is_over) = (now(), Arc::new(AtomicBool::new(false)));
+        let start = now();
+        let is_over = Arc::new(AtomicBool::new(false));
         let (sender, payments) = mpsc::channel(IN_FLIGHT);
-        let (simulator, told) = (Arc::clone(&self.simulator), Arc::clone(&is_over));
+        let simulator = Arc::clone(&self.simulator);
+        let told = Arc::clone(&is_over);
         let simulation = tokio::task::spawn_blocking(move || {
             let mut simulator = simulator.lock();
             simulate((&mut *simulator).take(limit as usize), &schema, arrivals, start, &told, &sender)
@@ -155,7 +157,9 @@ fn simulate(
     for (number, payment) in
         (0..).zip(payments.take_while(|payment| payment.id.unsigned_abs() <= MAX_PAYMENTS))
     {
-        let (id, key, row) = (payment.id, payment.key()?, Bytes::from(payment.pack(schema)?));
+        let id = payment.id;
+        let key = payment.key()?;
+        let row = Bytes::from(payment.pack(schema)?);
         let due = arrivals.due(start, number);
         std::thread::sleep(due.saturating_duration_since(now()));
         if sender.blocking_send(Payment { id, key, row, due }).is_err() || is_over.load(Relaxed) {

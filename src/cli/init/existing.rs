@@ -60,7 +60,8 @@ pub(super) struct Document {
 impl Existing {
     /// Reads the latest schema and binding of a map from the output directory.
     pub(super) fn of_map(out: &Path, map: &str) -> Result<Self> {
-        let (schema, binding) = (latest(out, map, "schema.toml")?, latest(out, map, "binding.toml")?);
+        let schema = latest(out, map, "schema.toml")?;
+        let binding = latest(out, map, "binding.toml")?;
         let map = schema
             .as_ref()
             .map(|file| MapSpec::parse_file(&file.path.to_string_lossy(), &file.text))

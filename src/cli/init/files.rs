@@ -69,7 +69,8 @@ impl Sketch<'_> {
     }
 
     fn key_line(&self) -> String {
-        let (map, table) = (self.existing.map.as_ref(), self.table);
+        let map = self.existing.map.as_ref();
+        let table = self.table;
         let kind = match map.and_then(|map| map.key_kind).unwrap_or(table.key.kind()) {
             KeyKind::I64 => "i64",
             KeyKind::Str => "str",
@@ -84,7 +85,8 @@ impl Sketch<'_> {
     }
 
     fn schema_text(&self, scores: &[Score]) -> String {
-        let (map, spec) = (self.existing.map.as_ref(), self.existing.spec.as_ref());
+        let map = self.existing.map.as_ref();
+        let spec = self.existing.spec.as_ref();
         let table = self.table;
         let mut text = format!(
             "# The map `{}`, inferred from {} rows of {}. A schema can later gain nullable columns, nothing else.\n\

@@ -130,7 +130,8 @@ impl Init {
         };
         let signature = Signature::of(&model, Some(&manifest))?;
         isolate_rows(&mut model, &signature.inputs);
-        let (loaded, start) = (Loaded::new(model), now());
+        let loaded = Loaded::new(model);
+        let start = now();
         loaded.measure(&signature.inputs, || start.elapsed().as_micros() as u64)?;
         let scores = Scores::choose(&table, &signature.outputs)?;
         let held = scores.held(&existing).filter(|_| existing.binding.is_none());
@@ -174,7 +175,8 @@ impl Init {
             if self.features.is_empty() {
                 self.features = manifest.features().cloned().collect();
             }
-            let (format, training) = (format_of(manifest.kind), manifest.training);
+            let format = format_of(manifest.kind);
+            let training = manifest.training;
             return Ok(Source { bytes, format, training, pretrained: None });
         }
         let is_dir = self.model.is_dir();
@@ -242,7 +244,8 @@ impl Init {
 
 /// Writes the files and prints the next commands. A failed `--expect` is reported last, so that the manifest exists and can be corrected.
 fn finish(env: &CommandEnv, dir: &OutputDir<'_>, outcome: &Outcome) -> Result {
-    let (written, commands) = (dir.write()?, dir.commands(outcome));
+    let written = dir.write()?;
+    let commands = dir.commands(outcome);
     let mut text = String::new();
     for path in &written {
         let _ = writeln!(text, "wrote {}", path.display());
@@ -316,7 +319,8 @@ fn notes(dir: &OutputDir<'_>, outcome: &Outcome) -> Vec<String> {
     }
     let texts = table.columns.iter().filter(|column| features.kind_of(column) == Kind::Str);
     for column in texts.filter(|column| column.words > 0 && !table.dialect.verbatim.contains(&column.name)) {
-        let (words, name) = (table.dialect.nulls.join("`, `"), &column.name);
+        let words = table.dialect.nulls.join("`, `");
+        let name = &column.name;
         notes.push(format!(
             "`{words}` without quotes is also null in the text column `{name}`: `--verbatim` would keep it."
         ));
@@ -329,7 +333,8 @@ fn notes(dir: &OutputDir<'_>, outcome: &Outcome) -> Vec<String> {
     }
     if outcome.refused.rows > 0 {
         let reasons: String = outcome.refused.reasons.iter().map(|reason| format!("\n  {reason}")).collect();
-        let (refused, rows) = (count(outcome.refused.rows), count(outcome.rows));
+        let refused = count(outcome.refused.rows);
+        let rows = count(outcome.rows);
         notes.push(format!("{refused} of {rows} rows cannot be scored, among them:{reasons}"));
     }
     notes.extend(outcome.report.iter().map(|report| report.text()));
@@ -345,7 +350,9 @@ fn pretrained_notes(sketch: &Sketch<'_>, pretrained: &Pretrained) -> Vec<String>
     }
     let Some(score) = scores.columns.iter().find(|score| score.stored) else { return notes };
     let sql = |statement: String| format!("\n  embergrid sql \"{}\"", statement.replace('"', "\\\""));
-    let (map, column, output) = (identifier(map), identifier(&score.name), &score.element);
+    let map = identifier(map);
+    let column = identifier(&score.name);
+    let output = &score.element;
     let unscored = sql(format!("SELECT count(*) FROM {map} WHERE {column} IS NULL"));
     notes.push(format!(
         "Scores follow the load. This counts the rows that still lack one, or were refused:{unscored}"

@@ -71,7 +71,9 @@ impl<'a> OutputDir<'a> {
 
     /// Writes all new files, or none if one of them exists.
     pub(super) fn write(&self) -> Result<Vec<PathBuf>> {
-        let (sketch, version, manifest) = (&self.sketch, self.version_path(), self.sketch.manifest());
+        let sketch = &self.sketch;
+        let version = self.version_path();
+        let manifest = self.sketch.manifest();
         let mut files: Vec<(PathBuf, Box<dyn Read + '_>)> = Vec::new();
         for (is_new, path, bytes) in [
             (self.schema.is_new, self.schema.path.clone(), self.schema.text.as_bytes()),

@@ -48,7 +48,8 @@ impl Scores {
             outputs.iter().partition(|output| output.name == EMBEDDING && is_number(output));
         few.retain(|output| (1..=MAX_ELEMENTS).contains(&output.elements.len()));
         for OutputSignature { name, elements, .. } in vectors {
-            let (column, kind) = (scores.free_name(table, name.clone()), Kind::Vector(elements.len() as u32));
+            let column = scores.free_name(table, name.clone());
+            let kind = Kind::Vector(elements.len() as u32);
             scores.columns.push(Score { name: column, kind, element: name.clone(), stored: true });
         }
         let has_numbers = few.iter().any(|output| is_number(output));
@@ -95,7 +96,8 @@ impl Scores {
         // A class without an element gets a column only if it is stored, and can be computed.
         let is_implied = output.negative_class.is_some() && stored == Stored::Positive(1);
         let first = usize::from(is_implied || output.lacks_complement(outputs));
-        let (of, elements) = (&output.name, Vec::from_iter(output.labels().skip(first)));
+        let of = &output.name;
+        let elements = Vec::from_iter(output.labels().skip(first));
         for (at, word) in label_words(&elements).into_iter().enumerate() {
             let name = match elements[at].starts_with(char::is_alphabetic) {
                 _ if is_implied || output.labels().count() == 1 => plain(single_name(of)),

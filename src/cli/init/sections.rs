@@ -18,7 +18,8 @@ const GENERATED: [&str; 2] = ["features", "outputs"];
 /// Appends the sections that a binding file lacks, from the latest file or else from the cluster. The result is then a new file.
 pub(super) fn carry_over(sketch: &Sketch<'_>, binding: Document) -> Result<Document> {
     let parse = |file: &Document| BindingFile::parse(&file.path.to_string_lossy(), &file.text);
-    let (own, latest) = (parse(&binding)?, sketch.existing.binding.as_ref().map(parse).transpose()?);
+    let own = parse(&binding)?;
+    let latest = sketch.existing.binding.as_ref().map(parse).transpose()?;
     let mut lacking = BTreeMap::new();
     for earlier in
         sketch.existing.applied.get(&own.name).into_iter().chain(latest.as_ref().map(|file| &file.spec))

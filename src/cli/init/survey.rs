@@ -55,7 +55,8 @@ impl Column {
 /// Completes the `given` dialect with the settings that the cells determine.
 pub(super) fn dialect(source: impl Read + Send, given: &Dialect) -> Result<Dialect> {
     let records = Records::open(Box::new(source), given)?;
-    let (names, delimiter) = (records.header.clone(), records.delimiter);
+    let names = records.header.clone();
+    let delimiter = records.delimiter;
     let mut columns: Vec<Column> = names.iter().map(|_| Column::default()).collect();
     for record in records {
         columns.iter_mut().zip(record?.cells()).for_each(|(column, cell)| column.see(cell.text.trim()));

@@ -119,7 +119,8 @@ impl Table {
         key: Option<&str>,
         dialect: Dialect,
     ) -> Result<Table> {
-        let (records, cells) = (Records::open(Box::new(source), &dialect)?, dialect.cells()?);
+        let records = Records::open(Box::new(source), &dialect)?;
+        let cells = dialect.cells()?;
         let header = &records.header;
         if let Some(key) = key
             && header.iter().all(|name| name != key)
@@ -133,7 +134,8 @@ impl Table {
         let may_be_key = |name: &str| key.map_or(rank(name, map).is_some(), |key| key == name);
         let mut columns: Vec<ColumnStats> =
             header.iter().map(|name| ColumnStats::new(name, may_be_key(name))).collect();
-        let (mut rows, mut blank) = (0, 0);
+        let mut rows = 0;
+        let mut blank = 0;
         for record in records {
             let record = record?;
             if record.is_blank() {
@@ -218,7 +220,8 @@ fn generated(columns: &[ColumnStats]) -> Key {
 
 /// Ranks a column name as a key candidate; 0 is the most likely.
 fn rank(name: &str, map: &str) -> Option<usize> {
-    let (name, map) = (name.to_lowercase(), map.to_lowercase());
+    let name = name.to_lowercase();
+    let map = map.to_lowercase();
     let singular = map.strip_suffix('s').unwrap_or(&map);
     match name.as_str() {
         "id" => Some(0),
@@ -234,7 +237,9 @@ fn rank(name: &str, map: &str) -> Option<usize> {
 
 /// Splits the columns into data columns, the key, and those with invalid names.
 fn usable(columns: Vec<ColumnStats>, key: &str) -> (Vec<ColumnStats>, Option<ColumnStats>, Vec<String>) {
-    let (mut taken, mut of_key, mut ignored) = (Vec::new(), None, Vec::new());
+    let mut taken = Vec::new();
+    let mut of_key = None;
+    let mut ignored = Vec::new();
     for column in columns {
         let fits = check_column(&Column::new(column.name.clone(), Kind::F64)).is_ok();
         match column.name == key {

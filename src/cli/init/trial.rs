@@ -158,7 +158,8 @@ impl Trial {
         let max_rows =
             if dir.sketch.pretrained.is_some() && expect.is_empty() { SLOW_ROWS } else { usize::MAX };
         let mut lines = rows::read(Box::new(file), Format::Csv, &self.shape)?.take(max_rows).peekable();
-        let (mut not_numbers, mut refused) = (0, Refused::default());
+        let mut not_numbers = 0;
+        let mut refused = Refused::default();
         while lines.peek().is_some() {
             for line in self.score(&models, lines.by_ref().take(BATCH_ROWS))? {
                 let Some((line, scores)) = line.map_err(|reason| refused.add(reason)).ok() else { continue };

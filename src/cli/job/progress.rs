@@ -76,7 +76,8 @@ pub(crate) async fn follow(
     mut interrupt: Interrupt,
 ) -> Result<Job> {
     let progress = env.output.progress(job.total, "rows");
-    let (mut failed_polls, mut reported) = (0, None);
+    let mut failed_polls = 0;
+    let mut reported = None;
     let was_running = job.state == JobState::Running;
     while was_running && is_active(&job) {
         let processed = job.done.unwrap_or(0) + job.refused.unwrap_or(0);

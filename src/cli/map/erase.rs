@@ -61,7 +61,8 @@ impl Erase {
         confirm(env.output, self.yes, &loss)?;
         let mut also = BTreeMap::<_, Vec<_>>::new();
         self.also.into_iter().for_each(|(entity, value)| also.entry(entity).or_default().push(value));
-        let (interrupt, expected) = (Interrupt::listen()?, Some((map.cluster, map.id.0)));
+        let interrupt = Interrupt::listen()?;
+        let expected = Some((map.cluster, map.id.0));
         let started = client
             .call(StartErasure { map: self.map, values: self.values, entity: self.entity, also, expected })
             .await?;

@@ -155,7 +155,8 @@ async fn write(
         writeln!(out, "{}", visible(&line))
     };
     emit(exporter.header())?;
-    let (mut written, mut events) = (Summary::default(), Vec::new());
+    let mut written = Summary::default();
+    let mut events = Vec::new();
     while let Some((key, row)) = rows.next().await? {
         written.add(&row);
         match created(&row) {

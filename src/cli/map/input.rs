@@ -33,14 +33,17 @@ pub(super) struct Input {
 impl Input {
     /// Reads the file from its start: as whole rows, or as the updates that the plan is for.
     pub(super) fn open(&self, map: &Description, plan: &LoadPlan) -> Result<Lines> {
-        let (file, shape, format) = (&self.file, self.shape(map, plan)?, self.format()?);
+        let file = &self.file;
+        let shape = self.shape(map, plan)?;
+        let format = self.format()?;
         if !plan.mode().takes_patches() {
             return match rows::is_stdin(file) {
                 true => rows::read(Box::new(io::stdin()), format, &shape),
                 false => rows::read_path(file, format, &shape),
             };
         }
-        let (patcher, affinity) = (Patcher::new(shape.schema.clone())?, shape.schema.affinity());
+        let patcher = Patcher::new(shape.schema.clone())?;
+        let affinity = shape.schema.affinity();
         let shape = Shape { schema: patcher.schema().clone(), model_inputs: Vec::new(), ..shape };
         match rows::is_stdin(file) {
             true => rows::read_patches(Box::new(io::stdin()), format, &shape, patcher, affinity),

@@ -41,15 +41,15 @@ fn parse_value(text: String, is_text: bool) -> Parameter {
 impl Label {
     pub(super) async fn run(self, env: &CommandEnv) -> Result {
         let Label { map, key, label, value, affinity, previous } = self;
-        let (set, unchanged) =
-            (format!("set {label} of {key}"), format!("{label} of {key} has that value already"));
+        let set = format!("set {label} of {key}");
+        let unchanged = format!("{label} of {key} has that value already");
         let client = env.connect().await?;
         let schema = client.map(&map).await?.description().schema.clone();
         let is_text = schema.is_some_and(|schema| {
             schema.named(&label).is_some_and(|it| matches!(it.kind, Kind::Str | Kind::Bytes))
         });
-        let (value, previous) =
-            (parse_value(value, is_text), previous.map(|text| parse_value(text, is_text)));
+        let value = parse_value(value, is_text);
+        let previous = previous.map(|text| parse_value(text, is_text));
         let reply = client.call(SetLabel { map, key, affinity, label, value, previous }).await?;
         Ok(env.output.answer(&reply, if reply.changed { set } else { unchanged })?)
     }

@@ -55,7 +55,8 @@ pub(super) struct Load {
 
 impl Load {
     pub(super) async fn run(self, env: &CommandEnv) -> Result {
-        let (interrupt, options) = (Interrupt::listen()?, self.history.options(self.skip_errors));
+        let interrupt = Interrupt::listen()?;
+        let options = self.history.options(self.skip_errors);
         let map = env.map(&self.map).await?;
         let mut sending = Sending::open(&map, &self.input, options, env.output, &interrupt).await?;
         let started = now();

@@ -72,7 +72,8 @@ impl Remove {
 
 /// Counts the matching rows and asks the user to confirm their removal. Returns false if there are none.
 async fn ask(env: &CommandEnv, map: &Map, predicate: Sql) -> Result<bool> {
-    let (mut rows, mut matching) = (map.query(predicate, None).await?, 0_u64);
+    let mut rows = map.query(predicate, None).await?;
+    let mut matching = 0_u64;
     while rows.next().await?.is_some() {
         matching += 1;
     }

@@ -66,7 +66,9 @@ impl Sending {
 
     /// Sends all lines, and prints the warnings. Returns the report, and the error that has stopped the load.
     pub(super) async fn run(&mut self) -> (LoadReport, Result<()>) {
-        let (warning, progress, output) = (self.loader.pace_warning(), self.progress.clone(), self.output);
+        let warning = self.loader.pace_warning();
+        let progress = self.progress.clone();
+        let output = self.output;
         tokio::spawn(async move {
             let Some(warning) = warning.await else { return };
             progress.suspend(|| output.note(format_args!("warning: {warning}")));
@@ -172,7 +174,8 @@ async fn validate(
     let mut lines = ReadAhead::start(input.open(map, plan)?, interrupt);
     let mut load = Load::<()>::new(plan.clone(), LoadInput::File, 0);
     let check = |order| OrderCheck::new(order, map.has_context && plan.has_live_events());
-    let (mut order, mut total) = (plan.order().cloned().map(check), 0);
+    let mut order = plan.order().cloned().map(check);
+    let mut total = 0;
     while let Some(part) = lines.next().await? {
         for line in part {
             let admitted = line.and_then(|line| {

@@ -36,7 +36,8 @@ pub(super) struct Update {
 
 impl Update {
     pub(super) async fn run(self, env: &CommandEnv) -> Result {
-        let (interrupt, skip_errors) = (Interrupt::listen()?, Some(self.skip_errors));
+        let interrupt = Interrupt::listen()?;
+        let skip_errors = Some(self.skip_errors);
         let options = LoadOptions { mode: LoadMode::Update, label_delay: None, skip_errors };
         let map = env.map(&self.map).await?;
         let mut sending = Sending::open(&map, &self.input, options, env.output, &interrupt).await?;

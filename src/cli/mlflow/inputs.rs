@@ -28,7 +28,8 @@ pub(super) fn describe(model: &Contents, columns: &[String]) -> Result<Vec<Input
 
 fn input(port: &Port, features: &[String], missing: Option<Missing>) -> Result<InputFile> {
     if let Some(width) = declared_width(port)?.filter(|width| *width != features.len()) {
-        let (name, given) = (&port.name, features.len());
+        let name = &port.name;
+        let given = features.len();
         return Err(Error::invalid(format!(
             "the input `{name}` takes {width} feature(s), but the signature has {given} for it"
         ))

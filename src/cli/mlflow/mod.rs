@@ -39,8 +39,8 @@ impl MlflowModel {
     }
 
     fn described(dir: &Path, Descriptor { file, format, columns, mut training }: Descriptor) -> Result<Self> {
-        let (limits, in_file) =
-            (Limits::default(), |error: embergrid_engine::Error| Error::from(error).within(&file));
+        let limits = Limits::default();
+        let in_file = |error: embergrid_engine::Error| Error::from(error).within(&file);
         let path = file_within(dir, &file).map_err(|error| unreadable(file.as_ref(), &error))?;
         let bytes = read_model(&path, &limits)?;
         let inputs = inputs::describe(&Contents::read(&bytes, format, &limits).map_err(in_file)?, &columns)?;

@@ -129,7 +129,8 @@ impl Shown {
 
     fn text(&self) -> String {
         let Summary { bytes, parameters, steps, operators, features, categories, .. } = &self.summary;
-        let (bytes, parameters) = (count(*bytes), count(*parameters));
+        let bytes = count(*bytes);
+        let parameters = count(*parameters);
         let mut lines =
             vec![format!("{}  {}, {bytes} bytes, {parameters} parameters", self.path, self.format)];
         lines.extend(self.inputs.iter().map(|input| format!("input   {input}")));

@@ -52,7 +52,8 @@ impl ModelFile {
     /// Reads a model file, given directly or by its version directory or MLflow directory.
     pub(super) fn read(path: &Path) -> Result<Self> {
         if let Some(MlflowModel { bytes, manifest }) = MlflowModel::read(path)? {
-            let (file, format) = (path.join(&manifest.file), format_of(manifest.kind));
+            let file = path.join(&manifest.file);
+            let format = format_of(manifest.kind);
             return Ok(ModelFile {
                 path: file,
                 format,

@@ -24,9 +24,11 @@ impl Payment {
         let column = |name| (name, feature(name));
         let differs =
             |value: Scalar<'_>, name| Bool(value != Null && ![Null, value].contains(&feature(name)));
-        let (moved, pause_ms) =
-            (self.distance([number("last_x"), number("last_y")]), self.time as f64 - number("last_time"));
-        let (amount, mean, max) = (self.amount, number("mean_14d"), coalesce(number("max_7d"), 0.0));
+        let moved = self.distance([number("last_x"), number("last_y")]);
+        let pause_ms = self.time as f64 - number("last_time");
+        let amount = self.amount;
+        let mean = number("mean_14d");
+        let max = coalesce(number("max_7d"), 0.0);
         [
             ("amount", F64(amount)),
             ("hour", I32(self.hour)),
@@ -63,7 +65,8 @@ impl Payment {
 
     /// The distance to a point, in kilometres.
     fn distance(&self, [x, y]: [f64; 2]) -> f64 {
-        let (dx, dy) = (f64::from(self.place[0]) - x, f64::from(self.place[1]) - y);
+        let dx = f64::from(self.place[0]) - x;
+        let dy = f64::from(self.place[1]) - y;
         (dx * dx + dy * dy).sqrt()
     }
 }

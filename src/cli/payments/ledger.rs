@@ -81,7 +81,8 @@ impl Ledger {
     /// Whether the `stored` features are valid for the next payment, within the grid's documented precision.
     pub(crate) fn allows<'a>(&self, payment: &Payment, stored: impl Fn(&str) -> Scalar<'a>) -> bool {
         FEATURES.iter().all(|&(name, window_ms, edge, aggregate)| {
-            let (edge_ms, step_ms) = (payment.time - window_ms, window_ms / EDGE_STEPS);
+            let edge_ms = payment.time - window_ms;
+            let step_ms = window_ms / EDGE_STEPS;
             let exact = self.up_to(edge_ms);
             let coarse = match edge {
                 _ if self.0.len() - exact <= EXACT_EVENTS => 0..0,

@@ -58,8 +58,8 @@ fn recent_chargebacks_of_a_merchant_predict_its_fraud() {
     // Payments and frauds, at merchants without and with three chargebacks in the last week.
     let mut counts = [(0.0_f64, 0.0_f64); 2];
     for (payment, chargeback) in Chargebacks::new(1, 100).take(20_000) {
-        let (times, week) =
-            (known.entry(payment.merchant).or_default(), payment.time - 7 * DAY_MS..payment.time);
+        let times = known.entry(payment.merchant).or_default();
+        let week = payment.time - 7 * DAY_MS..payment.time;
         let is_suspect = times.iter().filter(|time| week.contains(*time)).count() >= 3;
         let (payments, frauds) = &mut counts[usize::from(is_suspect)];
         *payments += 1.0;
@@ -72,7 +72,8 @@ fn recent_chargebacks_of_a_merchant_predict_its_fraud() {
 
 /// Builds a ledger with payments at these times, and a next payment at time 0.
 fn ledger(times: impl IntoIterator<Item = i64>) -> (Ledger, Payment) {
-    let (mut ledger, payment) = (Ledger::default(), Payment { time: 0, ..Simulator::new(1).next().unwrap() });
+    let mut ledger = Ledger::default();
+    let payment = Payment { time: 0, ..Simulator::new(1).next().unwrap() };
     times.into_iter().for_each(|time| ledger.add(Payment { time, ..payment.clone() }));
     (ledger, payment)
 }

@@ -11,7 +11,8 @@ pub(super) struct Place {
 
 impl Place {
     pub(super) fn distance(self, other: Place) -> f64 {
-        let (dx, dy) = (self.x - other.x, self.y - other.y);
+        let dx = self.x - other.x;
+        let dy = self.y - other.y;
         (dx * dx + dy * dy).sqrt()
     }
 

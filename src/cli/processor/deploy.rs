@@ -27,12 +27,14 @@ pub(super) struct Deploy {
 
 impl Deploy {
     pub(super) async fn run(self, env: &CommandEnv) -> Result {
-        let (Deploy { name, file, alias }, mut module) = (self, Vec::new());
+        let Deploy { name, file, alias } = self;
+        let mut module = Vec::new();
         File::open(&file)
             .and_then(|opened| opened.take(MAX_MODULE_BYTES as u64 + 1).read_to_end(&mut module))
             .map_err(|error| unreadable(&file, &error))?;
         let deployed = env.connect().await?.deploy_processor(&name, module.into(), alias.as_deref()).await?;
-        let (version, created) = (deployed.version, deployed.created);
+        let version = deployed.version;
+        let created = deployed.created;
         let text = match created {
             true => format!("deployed {name}@{version}"),
             false => format!("{name}@{version} has this module already"),

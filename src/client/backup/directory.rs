@@ -48,7 +48,8 @@ impl BackupDirectory {
         if let Err(TryLockError::WouldBlock) = handle.try_lock() {
             return Err(refuse("is being written by another backup"));
         }
-        let (mut entries, mut leftovers) = (fs::read_dir(path).await.map_err(failed(path))?, Vec::new());
+        let mut entries = fs::read_dir(path).await.map_err(failed(path))?;
+        let mut leftovers = Vec::new();
         while let Some(entry) = entries.next_entry().await.map_err(failed(path))? {
             if !entry.file_name().to_str().is_some_and(is_leftover) {
                 return Err(refuse("is not empty"));
@@ -62,7 +63,8 @@ impl BackupDirectory {
     }
 
     async fn write_durably(&self, name: &str, content: &[u8]) -> io::Result<()> {
-        let (mut options, partial) = (File::options(), self.path.join(PARTIAL));
+        let mut options = File::options();
+        let partial = self.path.join(PARTIAL);
         #[cfg(unix)]
         options.mode(0o600);
         let mut file = options.write(true).create(true).truncate(true).open(&partial).await?;

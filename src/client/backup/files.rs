@@ -135,7 +135,8 @@ impl<S: BackupStore> BackupReader<S> {
             backup.checksums.insert(name, checksum);
         }
         backup.summary = BackupSummary::parse(&backup.read(S::METADATA).await?)?;
-        let (listed, found) = (&backup.summary.files, &backup.checksums);
+        let listed = &backup.summary.files;
+        let found = &backup.checksums;
         if let Some(name) = listed.keys().find(|name| !found.contains_key(*name)) {
             return Err(backup.refusal(name, "is missing from `checksums`"));
         }

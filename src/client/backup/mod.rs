@@ -67,7 +67,8 @@ impl Client {
         let begin =
             |channel| async move { channel::admin(channel).backup(v1::BackupRequest { skip_lost }).await };
         let mut pieces = self.call_idempotent(begin).await?;
-        let (mut writer, mut open) = (BackupWriter::new(store), None::<(String, Vec<u8>)>);
+        let mut writer = BackupWriter::new(store);
+        let mut open = None::<(String, Vec<u8>)>;
         while let Some(v1::BackupPiece { file, data }) = pieces.message().await.map_err(from_status)? {
             if let Some((name, content)) = open.take_if(|(name, _)| *name != file) {
                 writer.write(name, content.into()).await?;

@@ -120,7 +120,8 @@ pub(super) fn attach(shared: &Arc<Shared>, stream: OpenStream) {
 
 /// Runs a stream until it breaks.
 async fn run(shared: &Arc<Shared>, stream: OpenStream) {
-    let (link, number) = (stream.link, stream.number);
+    let link = stream.link;
+    let number = stream.number;
     // The topology comes from every node: one that has stopped cannot tell that it was superseded.
     let mut watching = JoinSet::new();
     watching.spawn(watch_topology(shared.clone(), stream.channel.clone()));

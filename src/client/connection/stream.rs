@@ -208,7 +208,8 @@ fn activate(
         max_outstanding: welcome.max_outstanding,
         max_frame_bytes: welcome.max_frame_bytes as usize,
     };
-    let (mut answers, mut wakers) = (Vec::new(), Vec::new());
+    let mut answers = Vec::new();
+    let mut wakers = Vec::new();
     let mut state = shared.state.lock();
     let link = state.session.handle_welcome(&welcome, shared.now_us(), &mut answers);
     // Abandoned streams end first: the new link may have the id of one of theirs.
@@ -251,7 +252,8 @@ impl OpenStream {
             while let Some(reply) = replies.read_next() {
                 match reply.decode::<v1::Reply>() {
                     Ok(reply) => {
-                        let (tag, answer) = (reply.tag, answer(reply));
+                        let tag = reply.tag;
+                        let answer = answer(reply);
                         state.session.handle_reply(self.link, tag, answer, now_us, &mut answers);
                     }
                     Err(error) => fault = Some(error),
@@ -325,7 +327,8 @@ mod tests {
     #[tokio::test]
     async fn a_held_write_is_sent_when_the_replies_come() {
         let (mut writer, link) = holding(HOUR_US);
-        let (shared, mut woken) = (writer.shared.clone(), Vec::new());
+        let shared = writer.shared.clone();
+        let mut woken = Vec::new();
         assert!(Pin::new(&mut writer).poll_next(&mut Context::from_waker(Waker::noop())).is_pending());
         for (replies, writers) in [(7, 0), (8, 1)] {
             let mut state = shared.state.lock();

@@ -16,7 +16,8 @@ const MAX_DISCONNECTED_TICKS: u32 = 10;
 pub(super) async fn run_timers(shared: Arc<Shared>) {
     let mut tick = interval(TICK);
     tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    let (mut answers, mut wakers) = (Vec::new(), Vec::new());
+    let mut answers = Vec::new();
+    let mut wakers = Vec::new();
     let mut disconnected_ticks = 0;
     loop {
         tick.tick().await;

@@ -115,7 +115,8 @@ impl Loader {
     /// # Errors
     /// `invalid` if a row refuses the input, before anything is sent; or the error of a scan.
     pub async fn run(mut self, rows: &mut (dyn Iterator<Item = Packed> + Send)) -> Result<Loaded> {
-        let (mut results, mut part) = (Vec::with_capacity(rows.size_hint().0), read_part(rows).await);
+        let mut results = Vec::with_capacity(rows.size_hint().0);
+        let mut part = read_part(rows).await;
         while !part.is_empty() {
             self.push_all(part, &mut results)?;
             part = if self.load.plan().needs_whole_input() {
@@ -220,7 +221,9 @@ impl Loader {
     pub async fn send(&mut self) -> Result<Option<Vec<LoadAnswer>>> {
         let affinity = self.map.description().schema.as_ref().and_then(|schema| schema.affinity());
         let Some(step) = self.queue.next(affinity.is_some()) else { return Ok(None) };
-        let (mut part, mut answers, may_hold) = (Vec::new(), Vec::new(), matches!(step, Step::Send(_)));
+        let mut part = Vec::new();
+        let mut answers = Vec::new();
+        let may_hold = matches!(step, Step::Send(_));
         match step {
             Step::Send(entries) => part = entries,
             Step::Scan(mut lookup) => {
@@ -390,7 +393,8 @@ impl Loader {
 
 /// Reads the rows of about one batch. The iterator may pack them, which takes time.
 async fn read_part(rows: &mut (dyn Iterator<Item = Packed> + Send)) -> Vec<Packed> {
-    let (mut part, mut bytes) = (Vec::new(), 0);
+    let mut part = Vec::new();
+    let mut bytes = 0;
     while part.len() < BATCH_ROWS
         && bytes < BATCH_BYTES
         && let Some(row) = rows.next()

@@ -213,7 +213,9 @@ impl Rows {
         options: LoadOptions,
         entries: impl Iterator<Item = (Result<Key>, T)>,
     ) -> Result<Self> {
-        let (schema, plan, mut omitted) = (map.require_schema()?, map.plan_load(options)?, BTreeSet::new());
+        let schema = map.require_schema()?;
+        let plan = map.plan_load(options)?;
+        let mut omitted = BTreeSet::new();
         let patcher = plan.mode().takes_patches().then(|| Patcher::new(schema.clone())).transpose()?;
         let packed = Vec::from_iter(entries.map(|(key, value)| match &patcher {
             Some(patcher) => pack_patch(patcher, key?, &value),
@@ -244,7 +246,8 @@ fn pack_whole(
 ) -> Result<Bytes> {
     let schema = map.require_schema()?;
     let packed = to_row_into(Builder::new(schema).with_writable(plan.writable()), value)?;
-    let (row, fields) = (RowRef::trusted(schema, &packed)?, LazyCell::new(|| serde_json::to_value(value)));
+    let row = RowRef::trusted(schema, &packed)?;
+    let fields = LazyCell::new(|| serde_json::to_value(value));
     let is_named = |name: &str| (*fields).as_ref().is_ok_and(|fields| fields.get(name).is_some());
     for (at, column) in schema.columns().iter().enumerate() {
         let is_null_input = !column.is_generated() && row.is_null(at) && !map.label_columns.contains(&at);

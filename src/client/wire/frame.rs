@@ -293,7 +293,8 @@ impl<'a> Element<'a> {
 
     /// The message's field 1 of the type `uint32`: the tag of an operation or a reply.
     pub fn tag(self) -> Result<u32, DecodeError> {
-        let (mut tag, mut rest) = (0, self.message);
+        let mut tag = 0;
+        let mut rest = self.message;
         while !rest.is_empty() {
             match key(&mut rest)? {
                 (TAG, wire_type) => encoding::uint32::merge(wire_type, &mut tag, &mut rest, context())?,

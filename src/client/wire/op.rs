@@ -53,10 +53,14 @@ impl<'a> OpRef<'a> {
     #[inline(always)]
     fn read_put(element: Element<'a>) -> Option<Self> {
         let mut op = Ordered(element.bytes());
-        let (tag, number, map, key, deadline_ms) =
-            (op.number(1)? as u32, op.number(2)?, op.number(3)? as u32, op.bytes(4)?, op.number(5)? as u32);
+        let tag = op.number(1)? as u32;
+        let number = op.number(2)?;
+        let map = op.number(3)? as u32;
+        let key = op.bytes(4)?;
+        let deadline_ms = op.number(5)? as u32;
         let mut put = Ordered(op.bytes(7)?);
-        let (value, mode) = (put.bytes(1)?, put.number(2)? as i32);
+        let value = put.bytes(1)?;
+        let mode = put.number(2)? as i32;
         (op.0.is_empty() && put.0.is_empty()).then(|| {
             let verb =
                 Some(Verb::Put(v1::PutOp { value: element.handle(value), mode, ..Default::default() }));
@@ -120,7 +124,9 @@ impl<'a> OpRef<'a> {
 
     /// Reads only the map and the key of an operation.
     pub fn read_target(element: Element<'a>) -> Result<(u32, &'a [u8]), DecodeError> {
-        let (mut map, mut packed_key, mut rest) = (0, &[][..], element.bytes());
+        let mut map = 0;
+        let mut packed_key = &[][..];
+        let mut rest = element.bytes();
         while !rest.is_empty() {
             match key(&mut rest)? {
                 (3, wire_type) => map = number(wire_type, &mut rest)? as u32,
@@ -249,7 +255,8 @@ fn put(element: Element<'_>, mut rest: &[u8]) -> Result<v1::PutOp, DecodeError> 
 
 /// `None` if the message has parameters and exceeds [`MAX_EXECUTE_BYTES`].
 fn execute(mut rest: &[u8]) -> Result<Option<v1::ExecuteOp>, DecodeError> {
-    let (mut execute, is_long) = (v1::ExecuteOp::default(), rest.len() > MAX_EXECUTE_BYTES);
+    let mut execute = v1::ExecuteOp::default();
+    let is_long = rest.len() > MAX_EXECUTE_BYTES;
     while !rest.is_empty() {
         match key(&mut rest)? {
             (2, _) if is_long => return Ok(None),
@@ -376,7 +383,8 @@ mod tests {
             key in prop::collection::vec(any::<u8>(), 0..40),
             verb in verb(),
         ) {
-            let (cluster, idempotency_key) = ((number % 2 == 0).then_some(number), (tag % 2 == 0).then(|| "order-1".into()));
+            let cluster = (number % 2 == 0).then_some(number);
+            let idempotency_key = (tag % 2 == 0).then(|| "order-1".into());
             let op = v1::Op { tag, number, map, cluster, idempotency_key, occurrence, key: key.into(), deadline_ms, verb };
             let (read, generated) = both(&op.encode_to_vec());
             prop_assert_eq!(&read, &generated);

@@ -27,7 +27,8 @@ type Assignment = (BackupSpec, Arc<ConnectionSpec>);
 
 /// Runs a task for each schedule that the catalog places on this node.
 pub(crate) async fn supervise(grid: Grid, options: Arc<Options>) {
-    let (mut running, mut changes) = (BTreeMap::<String, (Assignment, JoinSet<()>)>::new(), grid.follow());
+    let mut running = BTreeMap::<String, (Assignment, JoinSet<()>)>::new();
+    let mut changes = grid.follow();
     loop {
         let catalog = changes.borrow_and_update().clone();
         let here = catalog
@@ -93,10 +94,8 @@ impl Task {
 
     /// Takes a backup and records it. Only then are older ones deleted.
     async fn back_up(&self, schedule: &BackupSchedule) -> Result<()> {
-        let (at, all) = (
-            self.grid.time_of_day(),
-            Archive::new(&self.options, &self.connection, schedule.directory().to_owned())?,
-        );
+        let at = self.grid.time_of_day();
+        let all = Archive::new(&self.options, &self.connection, schedule.directory().to_owned())?;
         let name = backup_names::name(at, self.grid.cluster(), &self.name);
         let new = all.within(&name);
         let bytes = match self.write(&new).await {
@@ -119,12 +118,14 @@ impl Task {
     /// Writes all files, and returns their size.
     async fn write(&self, archive: &Archive) -> Result<u64> {
         let mut backup = Backup::begin(self.grid.clone(), Tenant::ANONYMOUS, false).await?;
-        let (mut writer, mut bytes) = (BackupWriter::new(archive), 0);
+        let mut writer = BackupWriter::new(archive);
+        let mut bytes = 0;
         while let Some(file) = backup.next_file().await? {
             bytes += file.content.len() as u64;
             writer.write(file.name, file.content).await?;
         }
-        let (summary, stored) = (writer.finish().await?, archive.names().await?);
+        let summary = writer.finish().await?;
+        let stored = archive.names().await?;
         // While this node was paused, its successor may have taken this backup for an abandoned one.
         match summary.files().all(|name| stored.binary_search(name).is_ok()) {
             true => Ok(bytes),

@@ -66,9 +66,12 @@ impl Edit {
 
 /// Commits edits. Returns the number of those that had an effect.
 pub(super) async fn edit(grid: &Grid, map: MapId, edits: Vec<(Key, Edit)>) -> Result<u64> {
-    let (mut rest, mut applied) = (edits.into_iter(), 0);
+    let mut rest = edits.into_iter();
+    let mut applied = 0;
     while rest.len() > 0 {
-        let (mut edits, mut partitions, mut bytes) = (Vec::new(), BTreeSet::new(), 0);
+        let mut edits = Vec::new();
+        let mut partitions = BTreeSet::new();
+        let mut bytes = 0;
         while edits.len() < EDITS_PER_CALL
             && bytes < BYTES_PER_CALL
             && let Some((key, edit)) = rest.next()
@@ -192,9 +195,11 @@ impl PartitionRequest for List {
 
 impl List {
     fn list_in(&self, grid: &Grid, partition: PartitionId) -> Result<Listing> {
-        let (view, Remainder { after, until }) = (grid.view(), &self.remainder);
+        let view = grid.view();
+        let Remainder { after, until } = &self.remainder;
         let schema = view.maps.get(&self.map).and_then(|map| map.map.schema()).ok_or_else(super::no_map)?;
-        let (mut listing, mut cursor) = (Listing::new(), Some(Cursor::default()));
+        let mut listing = Listing::new();
+        let mut cursor = Some(Cursor::default());
         while let Some(from) = cursor {
             let shard = grid.scan(self.map, partition, from)?;
             for row in &shard.records {

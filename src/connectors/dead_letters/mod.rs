@@ -61,7 +61,8 @@ impl DeadLetters {
             return Ok(());
         }
         self.allowance.lock().spend(&letters);
-        let (schema, postmark) = (self.schema()?, self.postmark()?);
+        let schema = self.schema()?;
+        let postmark = self.postmark()?;
         let add = |letter: DeadLetter| {
             Ok((letter.key()?, Edit::Add(letter.row(&schema, postmark, &self.connector.seal_key)?.into())))
         };
@@ -83,7 +84,8 @@ impl DeadLetters {
             *self.allowance.lock() = Allowance::new(rows, bytes, self.grid.others().len() as u64 + 1);
             return Ok(None);
         }
-        let (name, mib) = (&self.connector.name, bytes >> 20);
+        let name = &self.connector.name;
+        let mib = bytes >> 20;
         let hint = format!(
             "find the cause with `embergrid map query {name}-dead --where true --columns error --limit 5`, correct it, and run \
              `embergrid connector retry {name}`; or give the letters up with `embergrid map remove {name}-dead --where true` \
@@ -160,7 +162,9 @@ mod tests {
     /// Stores single letters until the map is found full. Returns their number, and that of the measurements.
     fn fill(record_bytes: usize) -> (u64, u32) {
         let letter = [DeadLetter { record: vec![0; record_bytes].into(), ..DeadLetter::default() }];
-        let (mut allowance, mut rows, mut measurements) = (Allowance::default(), 0, 0);
+        let mut allowance = Allowance::default();
+        let mut rows = 0;
+        let mut measurements = 0;
         loop {
             if allowance.is_spent() {
                 let bytes = rows * record_bytes as u64;

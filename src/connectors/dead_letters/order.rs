@@ -33,7 +33,8 @@ pub(super) fn arrange(mut letters: Vec<(Due, Vec<RowEffect>)>) -> VecDeque<Due> 
         due.is_superseded = !effects.is_empty() && effects.iter().all(|one| present.contains(&target(one)));
         present.extend(effects.iter().filter(|effect| effect.is_present).map(target));
     }
-    let (mut latest, mut ranked) = (BTreeMap::<Key, Option<SortKey>>::new(), Vec::new());
+    let mut latest = BTreeMap::<Key, Option<SortKey>>::new();
+    let mut ranked = Vec::new();
     for (due, effects) in letters {
         let earlier = effects.iter().filter_map(|effect| latest.get(&effect.key));
         let rank = earlier.chain(effects.iter().map(|effect| &effect.event)).flatten().max().cloned();

@@ -172,7 +172,8 @@ impl DeadLetters {
     ) -> Result<Retried> {
         *rest = None;
         let end_us = self.grid.mono_us() + CALL_US;
-        let (mut retried, mut most) = (Retried::default(), FIRST_PAGE_LETTERS);
+        let mut retried = Retried::default();
+        let mut most = FIRST_PAGE_LETTERS;
         while let began_us = self.grid.mono_us()
             && began_us < end_us
         {
@@ -222,7 +223,9 @@ impl DeadLetters {
     /// The letters of a page that are still there, and the outcomes of those whose seal is broken.
     async fn open(&self, page: &[Due]) -> Result<(Vec<Letter>, Outcomes)> {
         let ids = Vec::from_iter(page.iter().map(|due| due.id.clone()));
-        let (schema, mut letters, mut outcomes) = (self.schema()?, Vec::new(), Outcomes::new());
+        let schema = self.schema()?;
+        let mut letters = Vec::new();
+        let mut outcomes = Outcomes::new();
         let rows = calls::read(&self.grid, self.connector.dead_letters, &ids).await?;
         for (id, row) in ids.into_iter().zip(rows) {
             match row.map(|row| Envelope::open(&schema, &row, &self.connector.seal_key)) {
@@ -254,7 +257,8 @@ impl DeadLetters {
 
     /// Counts the outcomes, removes the letters that are done, and gives the others their new error.
     async fn settle(&self, outcomes: Outcomes, retried: &mut Retried) -> Result<()> {
-        let (patcher, mut edits) = (Patcher::new(self.schema()?)?, Vec::new());
+        let patcher = Patcher::new(self.schema()?)?;
+        let mut edits = Vec::new();
         for (id, outcome) in outcomes {
             retried.late += u64::from(matches!(outcome, Outcome::Late));
             let (count, edit) = match outcome {
@@ -271,7 +275,8 @@ impl DeadLetters {
 }
 
 fn take_page(letters: &mut VecDeque<Due>, most: usize) -> Vec<Due> {
-    let (mut page, mut bytes) = (Vec::new(), 0);
+    let mut page = Vec::new();
+    let mut bytes = 0;
     while page.len() < most
         && bytes < PAGE_BYTES
         && let Some(due) = letters.pop_front()
@@ -283,7 +288,8 @@ fn take_page(letters: &mut VecDeque<Due>, most: usize) -> Vec<Due> {
 }
 
 fn explain(patcher: &Patcher, id: &Key, error: &Error) -> Result<Edit> {
-    let (text, mut values) = (error.to_string(), Builder::new(patcher.schema()));
+    let text = error.to_string();
+    let mut values = Builder::new(patcher.schema());
     values.set_named("error", Scalar::Str(DeadLetter::shortened(&text)))?;
     let column = patcher.schema().column("error");
     Ok(Edit::Explain(patcher.patch(id.clone(), column.as_slice(), values.finish()?)?.1))

@@ -60,7 +60,8 @@ impl CsvReader {
         for input in mapping.inputs().iter().filter(|input| positions[input.index].is_none()) {
             mapping.check_case(path.unwrap_or_default(), input, header.iter().map(String::as_str))?;
         }
-        let (parser, is_export) = (RecordParser::new(delimiter), cells.contains_key(VERSION));
+        let parser = RecordParser::new(delimiter);
+        let is_export = cells.contains_key(VERSION);
         Ok(CsvReader { parser, cells: header.len(), positions, is_export })
     }
 

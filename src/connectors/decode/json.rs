@@ -85,7 +85,9 @@ impl Use {
 
 impl JsonReader {
     pub(super) fn new(mapping: &Mapping) -> Self {
-        let (mut root, mut uses, mut slots) = (Node::default(), Vec::new(), mapping.inputs().len() + 1);
+        let mut root = Node::default();
+        let mut uses = Vec::new();
+        let mut slots = mapping.inputs().len() + 1;
         for input in mapping.inputs() {
             let is_vector = mapping.kinds(input).any(|kind| matches!(kind, Kind::Vector(_)));
             let leaf = Leaf {
@@ -123,7 +125,8 @@ impl JsonReader {
         // UTF-8 is validated once, not string by string.
         let text = str::from_utf8(text).map_err(<serde_json::Error as de::Error>::custom)?;
         let mut json = serde_json::Deserializer::from_str(text);
-        let (mut slots, has_embedded) = (Vec::from_iter((0..self.slots).map(|_| None)), Cell::new(false));
+        let mut slots = Vec::from_iter((0..self.slots).map(|_| None));
+        let has_embedded = Cell::new(false);
         Seed { node: &self.root, slots: &mut slots, has_embedded: &has_embedded }.deserialize(&mut json)?;
         json.end()?;
         Ok(Members {

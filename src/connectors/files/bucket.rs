@@ -156,8 +156,9 @@ impl Bucket {
 
     pub(super) async fn list(&self, pattern: &Pattern) -> Result<(Vec<Object>, Listing)> {
         key(&pattern.prefix)?;
-        let (mut entries, mut objects, mut listing) =
-            (self.entries(&pattern.prefix), Vec::new(), Listing::default());
+        let mut entries = self.entries(&pattern.prefix);
+        let mut objects = Vec::new();
+        let mut listing = Listing::default();
         while let Some(entry) = entries.next().await {
             match entry.map_err(|error| self.failed("list", &pattern.prefix, &error))? {
                 Listed::Object(meta) => {

@@ -21,7 +21,8 @@ pub(crate) async fn check_source(source: &SourceDefinition, preview: usize) -> R
     let mut input = Input::new(source)?;
     let listing = input.list(BTreeSet::new(), 0).await?;
     let files = Vec::from_iter(listing.files.iter().filter(|file| file.is_wanted).take(CHECKED_FILES));
-    let (mut items, mut faults) = (Vec::new(), Vec::new());
+    let mut items = Vec::new();
+    let mut faults = Vec::new();
     for file in &files {
         match sample(&input, file, preview.max(1)).await {
             Ok(more) => items.extend(more),

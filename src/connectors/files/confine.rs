@@ -179,7 +179,8 @@ impl Options {
         if !Path::new(path).is_absolute() {
             return Err(Error::invalid(format!("expected an absolute path, got `{path}`")));
         }
-        let (file, mut content) = (Confinement::new(self).open_file(path.as_ref())?, Vec::new());
+        let file = Confinement::new(self).open_file(path.as_ref())?;
+        let mut content = Vec::new();
         let read = file.take(max_bytes.saturating_add(1)).read_to_end(&mut content);
         if read.map_err(|error| failed("read", path.as_ref(), error))? as u64 > max_bytes {
             return Err(Error::invalid(format!("{path} is larger than the limit of {max_bytes} bytes")));

@@ -229,7 +229,8 @@ impl Content {
     /// Recompresses the rest into a temporary file with gzip, whose decoder has a window of only 32 KiB. Drop the reader
     /// after an error.
     pub(super) fn spill(&mut self, scratch: &Scratch) -> Result<()> {
-        let (start, capacity) = (self.position, scratch.capacity().map_err(Scratch::failed)?);
+        let start = self.position;
+        let capacity = scratch.capacity().map_err(Scratch::failed)?;
         let mut encoder = GzEncoder::new(scratch.file(), Compression::fast());
         while let bytes @ [_, ..] = &self.read(self.position, SMALL_BUFFER_BYTES)?[..] {
             let written = encoder.write_all(bytes).and_then(|()| encoder.get_mut().stream_position());

@@ -90,7 +90,8 @@ impl Directory {
 
     /// A table in one of these relative directories, or above them within `connectors.roots`.
     pub(super) fn find_table(&self, directories: &[String]) -> Result<Option<Table>> {
-        let (within, roots) = (self.for_reading()?, self.confinement());
+        let within = self.for_reading()?;
+        let roots = self.confinement();
         let resolved: Vec<_> =
             directories.iter().filter_map(|path| within.resolve(&self.path.join(path)).ok()).collect();
         let all: BTreeSet<_> = resolved.iter().flat_map(|path| path.ancestors()).collect();
@@ -134,7 +135,8 @@ impl Directory {
     /// Writes a hidden file and links it to its name, which fails if that exists.
     pub(super) fn create(&self, path: &str, content: &[u8]) -> Result<bool> {
         let (parent, name) = path.rsplit_once('/').unwrap_or(("", path));
-        let (full, directory) = (self.join(path)?, self.create_directories(parent)?);
+        let full = self.join(path)?;
+        let directory = self.create_directories(parent)?;
         let linked = with_temporary(&directory, |mut file, temporary| {
             file.write_all(content)?;
             file.sync_all()?;
@@ -159,7 +161,8 @@ impl Directory {
 
     /// Removes a file or an empty directory, if it exists.
     pub(super) fn unlink(&self, path: &str, is_directory: bool) -> Result<()> {
-        let (full, (parent, name)) = (self.join(path)?, path.rsplit_once('/').unwrap_or(("", path)));
+        let full = self.join(path)?;
+        let (parent, name) = path.rsplit_once('/').unwrap_or(("", path));
         let flags = if is_directory { AtFlags::REMOVEDIR } else { AtFlags::empty() };
         let parent = self.for_writing()?.open(&self.path.join(parent));
         optional(
@@ -171,7 +174,8 @@ impl Directory {
     }
 
     fn create_directories(&self, path: &str) -> Result<OwnedFd> {
-        let (confinement, mut full) = (self.for_writing()?, self.path.to_path_buf());
+        let confinement = self.for_writing()?;
+        let mut full = self.path.to_path_buf();
         let mut directory = confinement.open(&full)?;
         let mode = Mode::from_raw_mode(if self.serves_backups { 0o700 } else { 0o777 });
         for name in path.split('/').filter(|name| !name.is_empty()) {
@@ -226,7 +230,8 @@ impl OpenFile {
 
     /// The bytes of a range; fewer if the file ends before.
     pub(super) fn read(&self, range: Range<u64>) -> Result<Vec<u8>> {
-        let (mut bytes, mut length) = (vec![0; range.end.saturating_sub(range.start) as usize], 0);
+        let mut bytes = vec![0; range.end.saturating_sub(range.start) as usize];
+        let mut length = 0;
         while length < bytes.len() {
             match self.file.read_at(&mut bytes[length..], range.start + length as u64) {
                 Ok(0) => bytes.truncate(length),
@@ -316,7 +321,8 @@ mod tests {
     #[test]
     fn a_link_leads_no_other_connection_into_a_backup() {
         let top = tempfile::tempdir().unwrap();
-        let (vault, link) = (top.path().join("vault"), top.path().join("link"));
+        let vault = top.path().join("vault");
+        let link = top.path().join("link");
         fs::create_dir(&vault).unwrap();
         std::os::unix::fs::symlink(&vault, &link).unwrap();
         let options = Arc::new(Options { roots: vec![top.path().into()], ..Options::default() });

@@ -200,7 +200,8 @@ impl Feed {
         let Feed { merge: Some(merge), cursors, .. } = self else { return Ok(false) };
         let logs = by_log(cursors, round);
         logs.iter().for_each(|log| set_tails(log, cursors, merge, round));
-        let (mut has_read, is_crowded) = (false, cursors.len() > FEW_FILES);
+        let mut has_read = false;
+        let is_crowded = cursors.len() > FEW_FILES;
         loop {
             merge.flush(round.listed_us).await;
             let readers = cursors.values().filter(|cursor| cursor.reader.is_some()).count();

@@ -168,7 +168,8 @@ impl Framer {
     }
 
     fn find_break(&mut self, input: &[u8]) -> Option<usize> {
-        let (layout, quoting) = (self.layout, &mut self.quoting);
+        let layout = self.layout;
+        let quoting = &mut self.quoting;
         if layout == Layout::Lines {
             return memchr::memchr(b'\n', input);
         }
@@ -195,7 +196,8 @@ mod tests {
     use super::*;
 
     fn split(layout: Layout, input: &[u8], chunk_bytes: usize) -> Vec<Record> {
-        let (mut framer, mut records) = (Framer::new(layout, Offset::ZERO), Vec::new());
+        let mut framer = Framer::new(layout, Offset::ZERO);
+        let mut records = Vec::new();
         for mut chunk in input.chunks(chunk_bytes) {
             records.extend(std::iter::from_fn(|| framer.next(&mut chunk)));
         }

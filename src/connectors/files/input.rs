@@ -50,14 +50,16 @@ pub(super) struct Input {
 
 impl Input {
     pub(super) fn new(source: &SourceDefinition) -> Result<Self> {
-        let (spec, stop) = (&source.entry.spec, CancellationToken::new());
+        let spec = &source.entry.spec;
+        let stop = CancellationToken::new();
         let access = Access { store: Store::open(&source.options, &source.connection)?, stop: stop.clone() };
         let pattern = Pattern::new(spec.location())?;
         let text = (spec.encoding != Some(Encoding::Parquet)).then(|| TextFormat::new(source)).transpose()?;
         let logs = (access.store.directory().zip(text.as_ref())).map(|(directory, text)| {
             Arc::new(Mutex::new(Logs::new(&access, directory, pattern.clone(), text.layout)))
         });
-        let (source, inspector) = (source.clone(), Inspector::new(text.is_some().then(|| access.clone())));
+        let source = source.clone();
+        let inspector = Inspector::new(text.is_some().then(|| access.clone()));
         Ok(Input {
             inspector,
             scratch: Scratch::new(&source.options),
@@ -122,7 +124,8 @@ impl Input {
         match (&self.text, &file.body) {
             (Some(text), _) => {
                 let buffer_bytes = chunk_bytes * if self.is_on_disk() { 1 } else { CHUNKS_PER_REQUEST };
-                let (access, listed) = (self.access.clone(), file.clone());
+                let access = self.access.clone();
+                let listed = file.clone();
                 let content = blocking(move || Content::open(&access, &listed, buffer_bytes)).await?;
                 let records = Records::new(text, name, file.head);
                 Ok(Reader::Text(Box::new(TextFile::new(content, records, chunk_bytes, file.is_complete))))
@@ -139,7 +142,8 @@ impl Input {
 
     /// Decompresses a whole file, and sets it aside if that fails: only the checksum at its end shows damage.
     pub(super) async fn is_intact(&self, file: &Arc<File>) -> Result<bool> {
-        let (mut inspector, file) = (self.inspector.clone(), file.clone());
+        let mut inspector = self.inspector.clone();
+        let file = file.clone();
         blocking(move || Ok(inspector.length(&file).is_some())).await
     }
 
@@ -166,9 +170,11 @@ impl Input {
         if file.is_lake() {
             return Ok((!self.is_unfinished(file).await?).then_some(Offset::ZERO));
         }
-        let (access, file) = (self.access.clone(), file.clone());
+        let access = self.access.clone();
+        let file = file.clone();
         blocking(move || {
-            let (mut checksum, mut last) = (Checksum::at(Offset::ZERO), Offset::ZERO);
+            let mut checksum = Checksum::at(Offset::ZERO);
+            let mut last = Offset::ZERO;
             Content::open(&access, &file, CHUNK_BYTES)?.scan(u64::MAX, |bytes| {
                 let (lines, rest) = bytes.split_at(memchr::memrchr(b'\n', bytes).map_or(0, |at| at + 1));
                 checksum.update(lines);

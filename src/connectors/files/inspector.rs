@@ -65,7 +65,8 @@ impl Inspector {
 
     fn set_aside_for(&self, file: &File, error: Error, first_pause_us: u64) {
         if !is_outdated(&error) {
-            let (mut state, key) = (self.state.lock(), (file.id, file.version));
+            let mut state = self.state.lock();
+            let key = (file.id, file.version);
             let pause_us =
                 state.bad.get(&key).map_or(first_pause_us, |bad| (2 * bad.pause_us).min(MAX_RETRY_US));
             let bad = BadFile { name: file.name.clone(), error, tried_us: state.listed_us, pause_us };

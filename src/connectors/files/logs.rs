@@ -69,7 +69,8 @@ pub(super) struct Logs {
 
 impl Logs {
     pub(super) fn new(access: &Access, directory: &Directory, pattern: Pattern, layout: Layout) -> Self {
-        let (access, directory) = (access.clone(), directory.clone());
+        let access = access.clone();
+        let directory = directory.clone();
         Logs { access, directory, pattern, layout, logs: BTreeMap::new(), listed_us: 0 }
     }
 
@@ -115,7 +116,8 @@ impl Logs {
         }
         let mut logs = BTreeMap::new();
         for Found { path: name, target, metadata } in found {
-            let (id, is_wanted) = (file_id(&metadata), self.pattern.matches(&name));
+            let id = file_id(&metadata);
+            let is_wanted = self.pattern.matches(&name);
             let path = target.unwrap_or_else(|| name.clone());
             if is_wanted {
                 listing.has_match = true;
@@ -157,7 +159,8 @@ impl Logs {
                     .extend((is_reported && !is_outdated(&error)).then(|| (log.name.clone(), error)));
             }
         };
-        let (matches, stem) = (|path: &str| listing.paths.contains_key(&tag(path)), stem(&log.path));
+        let matches = |path: &str| listing.paths.contains_key(&tag(path));
+        let stem = stem(&log.path);
         let is_rotated =
             log.place != Place::Listed || !matches(&log.path) || stem != log.path && matches(stem);
         let is_complete = !bytes.is_plain || is_rotated && now_us >= log.changed_us + QUIET_US;
@@ -191,7 +194,8 @@ impl Logs {
         let file = Arc::new(log.file(LogBytes { handle: Some(handle), ..bytes.clone() }));
         let mut content = Content::open(&self.access, &file, SMALL_BUFFER_BYTES)?;
         bytes.is_plain = !content.is_compressed();
-        let (mut framer, mut records) = (Framer::new(self.layout, Offset::ZERO), Vec::new());
+        let mut framer = Framer::new(self.layout, Offset::ZERO);
+        let mut records = Vec::new();
         let wanted = 1 + usize::from(self.layout == Layout::CsvWithHeader);
         for upto in [4 << 10, HEAD_BYTES] {
             if records.len() < wanted {
@@ -201,7 +205,9 @@ impl Logs {
                 })?;
             }
         }
-        let (start, is_long, last) = (framer.end().major, framer.position() == HEAD_BYTES, framer.finish());
+        let start = framer.end().major;
+        let is_long = framer.position() == HEAD_BYTES;
+        let last = framer.finish();
         let tail = (last.is_some() && !is_long).then_some(start);
         records.extend(last);
         let hash = records

@@ -82,7 +82,9 @@ mod tests {
         let mut keys = Vec::from(["in/\t", "in/0700\r", "in/0700\r\r", "in/z/../a"].map(String::from));
         keys.extend(valid.iter().flat_map(|key| [key.clone(), key.replace('/', "//")]));
         keys.sort();
-        let (mut pager, mut listed, mut skipped) = (Pager::new(), Vec::new(), Vec::new());
+        let mut pager = Pager::new();
+        let mut listed = Vec::new();
+        let mut skipped = Vec::new();
         for requests in 0.. {
             assert!(requests < 100);
             let PaginatedListOptions { page_token, offset, max_keys, .. } = pager.options("in/");

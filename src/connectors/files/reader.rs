@@ -33,8 +33,9 @@ impl TextFile {
 
     async fn next(&mut self) -> Result<Option<Vec<Item>>> {
         if self.records.needs_bytes() {
-            let (content, position, length) =
-                (self.content.clone(), self.records.position(), self.chunk_bytes);
+            let content = self.content.clone();
+            let position = self.records.position();
+            let length = self.chunk_bytes;
             let bytes = blocking(move || content.lock().read(position, length)).await?;
             if bytes.is_empty() {
                 return std::mem::take(&mut self.is_complete).then(|| self.records.finish()).transpose();
@@ -90,7 +91,8 @@ impl Reader {
     pub(super) async fn release(&mut self, scratch: &Scratch) -> Result<()> {
         match self {
             Reader::Text(text) if text.content.lock().is_zstd => {
-                let (content, scratch) = (text.content.clone(), scratch.clone());
+                let content = text.content.clone();
+                let scratch = scratch.clone();
                 blocking(move || content.lock().spill(&scratch)).await?;
             }
             Reader::Text(_) => {}

@@ -65,7 +65,9 @@ pub(super) struct Records {
 impl Records {
     /// `seed` stands for the file in `@id`.
     pub(super) fn new(format: &TextFormat, path: &str, seed: u64) -> Self {
-        let (format, start, path) = (format.clone(), Offset::ZERO, path.to_owned());
+        let format = format.clone();
+        let start = Offset::ZERO;
+        let path = path.to_owned();
         Records {
             framer: Framer::new(format.layout, start),
             format,
@@ -111,7 +113,8 @@ impl Records {
 
     /// Decodes some of the bytes that it was given. Fails if the header does not fit the map.
     pub(super) fn decode(&mut self) -> Result<Vec<Item>> {
-        let (mut input, count) = (&self.buffer[..], if self.needs_header() { 1 } else { BATCH_RECORDS });
+        let mut input = &self.buffer[..];
+        let count = if self.needs_header() { 1 } else { BATCH_RECORDS };
         let mut records = Vec::with_capacity(count);
         records.extend(std::iter::from_fn(|| self.framer.next(&mut input)).take(count));
         self.buffer = self.buffer.slice_ref(input);

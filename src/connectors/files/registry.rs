@@ -150,9 +150,11 @@ impl Registry {
         start: Offset,
         furthest: Offset,
     ) -> Option<u64> {
-        let (start, furthest) = (boundary(start), boundary(furthest));
+        let start = boundary(start);
+        let furthest = boundary(furthest);
         let (key, mark) = split.identity.split_once(':')?;
-        let (key, mark): (u64, _) = (key.parse().ok()?, Mark { end: start, ..Mark::decode(mark)? });
+        let key: u64 = key.parse().ok()?;
+        let mark: _ = Mark { end: start, ..Mark::decode(mark)? };
         let entry = self.entries.entry(key).or_insert_with(|| Entry::new(mark));
         if entry.file.is_none() {
             entry.mark = mark;

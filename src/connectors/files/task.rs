@@ -157,9 +157,10 @@ impl<'a> FileTask<'a> {
 
     async fn plan(&mut self, losses: Losses) -> Fallible<Plan> {
         self.list().await?;
-        let (mut registry, mut inspector) =
-            (std::mem::take(&mut self.registry), self.input.inspector.clone());
-        let (listing, now_us) = (self.listing.clone(), self.listed_us);
+        let mut registry = std::mem::take(&mut self.registry);
+        let mut inspector = self.input.inspector.clone();
+        let listing = self.listing.clone();
+        let now_us = self.listed_us;
         let (planned, registry) =
             blocking(move || Ok((plan(&mut registry, &listing, &mut inspector, losses, now_us), registry)))
                 .await?;
@@ -224,7 +225,8 @@ impl<'a> FileTask<'a> {
 
     /// The splits for the next waiting files. A merge needs all that fit before it reads on.
     async fn admit(&mut self, findings: &mut Vec<Finding>) -> Result<Vec<Split>> {
-        let (free, mut splits) = (MAX_SPLITS - self.feed.splits().len(), Vec::new());
+        let free = MAX_SPLITS - self.feed.splits().len();
+        let mut splits = Vec::new();
         if let Some(merge) = &self.feed.merge
             && self.waiting.len() > free
         {
@@ -264,7 +266,9 @@ impl<'a> FileTask<'a> {
     /// Reads until the next listing is due, and pauses if there was nothing to read.
     async fn read(&mut self) -> Result<()> {
         self.publish_lag();
-        let (task, listed_us, until_us) = (self.task, self.listed_us, self.task.mono_us() + self.interval_us);
+        let task = self.task;
+        let listed_us = self.listed_us;
+        let until_us = self.task.mono_us() + self.interval_us;
         let mut round = Round {
             task,
             input: &self.input,
@@ -296,7 +300,9 @@ impl<'a> FileTask<'a> {
     }
 
     fn publish_warnings(&mut self, mut findings: Vec<Finding>) {
-        let (source, now_us, listing) = (&self.task.definition.entry, self.task.mono_us(), &self.listing);
+        let source = &self.task.definition.entry;
+        let now_us = self.task.mono_us();
+        let listing = &self.listing;
         findings.extend(self.input.inspector.findings());
         findings.extend(listing.faults.iter().map(|(name, error)| Finding::bad(name, error)));
         findings.extend(listing.tails.iter().map(|(name, start)| Finding::Tail(name.clone(), *start)));

@@ -200,8 +200,8 @@ mod tests {
 
     #[test]
     fn a_condition_is_reported_while_it_lasts_and_an_event_for_an_hour() {
-        let (mut warnings, tail) =
-            (Warnings::default(), |name: &str, start| Finding::Tail(name.into(), start));
+        let mut warnings = Warnings::default();
+        let tail = |name: &str, start| Finding::Tail(name.into(), start);
         let events = warnings.observe(vec![tail("busy", 10), tail("stuck", 10), Finding::Overtaken], 0);
         assert_eq!(events, [Finding::Overtaken].into());
         warnings.observe(vec![tail("busy", 20), tail("stuck", 10)], SETTLED_US);

@@ -40,7 +40,8 @@ pub(crate) async fn check_source(
     connection: &KafkaConnection,
     preview: usize,
 ) -> Result<Vec<Item>> {
-    let (name, mut decoder) = (source.entry.spec.location(), RecordDecoder::new(source, connection)?);
+    let name = source.entry.spec.location();
+    let mut decoder = RecordDecoder::new(source, connection)?;
     let endpoint = Endpoint::new(&source.options, connection)?;
     let admin = Admin::new(&endpoint, name, End::Stable)?;
     let topic = admin.require().await?;
@@ -71,7 +72,8 @@ pub(super) async fn sample(
     decoder: &mut RecordDecoder,
     count: usize,
 ) -> Result<Vec<Item>> {
-    let (name, mut items) = (source.entry.spec.location(), Vec::new());
+    let name = source.entry.spec.location();
+    let mut items = Vec::new();
     let starts = admin.offsets(topic.partitions, start).await?;
     let ends = admin.offsets(topic.partitions, Start::Latest).await?;
     let mut unread: Vec<_> =

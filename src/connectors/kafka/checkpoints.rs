@@ -60,7 +60,8 @@ impl Checkpoints {
         let admin = Admin::new(&self.endpoint, &self.topic, End::HighWatermark)?;
         let start = admin.offsets(1, Start::Earliest).await?[0];
         let end = admin.offsets(1, Start::Latest).await?[0];
-        let (mut from, mut window) = (end, WINDOW);
+        let mut from = end;
+        let mut window = WINDOW;
         while from > start {
             (from, window) = (end.saturating_sub(window).max(start), window.saturating_mul(WINDOW));
             let found =
@@ -81,7 +82,8 @@ impl Checkpoints {
     async fn last_between(&self, from: u64, end: u64) -> Result<Option<Checkpoint>> {
         let (reader, mut batches) =
             Reader::start(&self.endpoint, &self.topic, &self.topic, vec![(0, from)]).await?;
-        let (mut last, mut position) = (None, from);
+        let mut last = None;
+        let mut position = from;
         while position < end {
             let batch = batches.next().await?;
             if let Some(failure) = batch.failure.filter(|failure| !failure.is_unreachable()) {

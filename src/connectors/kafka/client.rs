@@ -66,7 +66,8 @@ impl Endpoint {
         let events = Arc::new(Events::default());
         let callbacks = Callbacks { events: events.clone(), tokens: self.tokens.clone() };
         let native: Arc<C> = Arc::new(config.create_with_context(callbacks).map_err(bad_settings)?);
-        let ((alive, dropped), polled) = (mpsc::channel(), native.clone());
+        let (alive, dropped) = mpsc::channel();
+        let polled = native.clone();
         let serve = move || {
             while dropped.try_recv() == Err(TryRecvError::Empty) {
                 poll(&polled);

@@ -18,10 +18,11 @@ pub(super) struct Compaction {
 impl Compaction {
     /// None if the record keys identify rows, or if the user has chosen them.
     pub(super) fn of(sink: &SinkDefinition) -> Option<Self> {
-        let (spec, map) = (&sink.entry.spec, &sink.map.map);
+        let spec = &sink.entry.spec;
+        let map = &sink.map.map;
         let schema = map.schema().filter(|_| spec.key.is_none() && spec.removals != Removals::Delete)?;
-        let (key, affinity) =
-            (map.key_name.as_deref().unwrap_or("__key"), &schema.columns()[schema.affinity()?].name);
+        let key = map.key_name.as_deref().unwrap_or("__key");
+        let affinity = &schema.columns()[schema.affinity()?].name;
         let warning = format!(
             "the topic `{}` is compacted, and will keep only the last record of each `{affinity}`: give the sink \
              `key = [{key:?}, {affinity:?}]` to keep every row, or `key = [{affinity:?}]` if that is intended",

@@ -107,7 +107,8 @@ mod tests {
 
     #[test]
     fn a_refused_secret_is_not_quoted() {
-        let (result, secret) = (RDKafkaConfRes::RD_KAFKA_CONF_INVALID, || "hunter2".to_owned());
+        let result = RDKafkaConfRes::RD_KAFKA_CONF_INVALID;
+        let secret = || "hunter2".to_owned();
         let error =
             bad_settings(KafkaError::ClientConfig(result, secret(), "sasl.password".into(), secret()));
         assert!(!format!("{error:?}").contains("hunter2"));

@@ -79,7 +79,8 @@ fn request(
     client: &BaseConsumer<Callbacks>,
     send: impl FnOnce(*mut sys::rd_kafka_t, *mut sys::rd_kafka_AdminOptions_t, *mut sys::rd_kafka_queue_t),
 ) -> Result<Owned<sys::rd_kafka_event_t>> {
-    let (native, mut reason) = (client.client().native_ptr(), [0; 128]);
+    let native = client.client().native_ptr();
+    let mut reason = [0; 128];
     // SAFETY: the client is alive, each new object is paired with its destructor, and `reason` has the stated length.
     unsafe {
         let queue =
@@ -124,8 +125,8 @@ pub(super) fn describe_topic(client: &BaseConsumer<Callbacks>, topic: &str) -> R
             }
         }
         let id = sys::rd_kafka_TopicDescription_topic_id(found);
-        let (high, low) =
-            (sys::rd_kafka_Uuid_most_significant_bits(id), sys::rd_kafka_Uuid_least_significant_bits(id));
+        let high = sys::rd_kafka_Uuid_most_significant_bits(id);
+        let low = sys::rd_kafka_Uuid_least_significant_bits(id);
         Ok(Some(Topic {
             id: (u128::from(high.cast_unsigned()) << 64) | u128::from(low.cast_unsigned()),
             partitions: array(|len| sys::rd_kafka_TopicDescription_partitions(found, len)).len(),
@@ -139,7 +140,8 @@ pub(super) fn create_compacted_topic(
     topic: &str,
     validate_only: bool,
 ) -> Result<()> {
-    let (name, mut reason) = (c_string(topic)?, [0; 128]);
+    let name = c_string(topic)?;
+    let mut reason = [0; 128];
     // SAFETY: as in `describe_topic`; `reason` has the stated length.
     unsafe {
         let new = sys::rd_kafka_NewTopic_new(name.as_ptr(), 1, -1, reason.as_mut_ptr(), reason.len());
@@ -216,7 +218,10 @@ pub(super) fn cached_high_watermark(
     topic: &str,
     partition: i32,
 ) -> Option<u64> {
-    let (native, name, mut low, mut high) = (client.client().native_ptr(), c_string(topic).ok()?, -1, -1);
+    let native = client.client().native_ptr();
+    let name = c_string(topic).ok()?;
+    let mut low = -1;
+    let mut high = -1;
     // SAFETY: the client is alive, and the pointers are valid during the call.
     unsafe {
         sys::rd_kafka_get_watermark_offsets(native, name.as_ptr(), partition, &raw mut low, &raw mut high)
@@ -226,7 +231,10 @@ pub(super) fn cached_high_watermark(
 
 /// Visits the name and the value of each header. The crate's own accessors panic on a name that is not UTF-8.
 pub(super) fn for_each_header(message: &BorrowedMessage<'_>, mut visit: impl FnMut(&[u8], Option<&[u8]>)) {
-    let (mut headers, mut name, mut value, mut len) = (ptr::null_mut(), ptr::null(), ptr::null(), 0);
+    let mut headers = ptr::null_mut();
+    let mut name = ptr::null();
+    let mut value = ptr::null();
+    let mut len = 0;
     // SAFETY: the headers, their names and their values belong to the message, and each is used only after its call has succeeded.
     unsafe {
         if Code::from(sys::rd_kafka_message_headers(message.ptr(), &raw mut headers)) != Code::NoError {

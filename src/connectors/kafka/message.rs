@@ -51,9 +51,11 @@ impl Message<'_> {
 
 impl Encoder {
     pub(super) fn new(sink: &SinkDefinition) -> Self {
-        let (map, quoted) = (&sink.map.map, |name: &str| serde_json::Value::from(name).to_string());
+        let map = &sink.map.map;
+        let quoted = |name: &str| serde_json::Value::from(name).to_string();
         let columns = map.schema().into_iter().flat_map(|schema| schema.columns().iter().enumerate());
-        let (spec, key_name) = (&sink.entry.spec, map.key_name.as_deref().unwrap_or("__key"));
+        let spec = &sink.entry.spec;
+        let key_name = map.key_name.as_deref().unwrap_or("__key");
         let is_mirror = spec.removals == Removals::Delete;
         let key = match (&spec.key, columns.clone().find(|(_, column)| column.is_affinity)) {
             (Some(key), _) => key.iter().map(String::as_str).collect(),

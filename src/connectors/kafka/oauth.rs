@@ -32,7 +32,8 @@ impl TokenSource {
         };
         let url =
             sasl.token_url.clone().ok_or_else(|| Error::invalid("OAUTHBEARER needs `sasl.token_url`"))?;
-        let (id, secret) = (escape(&sasl.user), escape(&options.secret(&sasl.password)?));
+        let id = escape(&sasl.user);
+        let secret = escape(&options.secret(&sasl.password)?);
         let scope =
             sasl.scope.as_deref().map(|scope| format!("&scope={}", escape(scope))).unwrap_or_default();
         Ok(Some(TokenSource {
@@ -50,7 +51,8 @@ impl TokenSource {
     /// Fetches a token, for the thread of a client.
     pub(super) fn fetch_blocking(self: &Arc<Self>) -> Result<OAuthToken> {
         // `block_on` would panic while the runtime shuts down.
-        let ((sender, receiver), source) = (mpsc::channel(), self.clone());
+        let (sender, receiver) = mpsc::channel();
+        let source = self.clone();
         self.runtime.spawn(async move { drop(sender.send(source.fetch().await)) });
         receiver.recv().map_err(|_| Error::unavailable("the node is stopping"))?
     }

@@ -52,7 +52,10 @@ impl<'a> Queue<'a> {
 
     /// Takes about so many bytes of prefetched records, and the failure that follows them. It does not block.
     pub(super) fn poll(&mut self, most_bytes: usize) -> (Vec<Record>, Polled, Option<Failure>) {
-        let (mut records, mut polled, mut failure, mut bytes) = (Vec::new(), Polled::default(), None, 0);
+        let mut records = Vec::new();
+        let mut polled = Polled::default();
+        let mut failure = None;
+        let mut bytes = 0;
         while bytes < most_bytes && failure.is_none() && !polled.is_drained {
             match self.native.poll(Duration::ZERO) {
                 Some(Ok(message)) => {

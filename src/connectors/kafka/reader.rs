@@ -179,7 +179,9 @@ struct Poller {
 impl Poller {
     /// Waits for one record, and takes those that have come with it.
     fn poll(&mut self, consumer: &BaseConsumer<Callbacks>) {
-        let (mut batch, mut bytes, mut wait) = (Batch::default(), 0, POLL);
+        let mut batch = Batch::default();
+        let mut bytes = 0;
+        let mut wait = POLL;
         while bytes < BATCH_BYTES
             && batch.failure.is_none()
             && let Some(polled) = consumer.poll(std::mem::replace(&mut wait, Duration::ZERO))

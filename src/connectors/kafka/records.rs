@@ -62,7 +62,8 @@ enum TombstoneRule {
 
 impl RecordDecoder {
     pub(super) fn new(source: &SourceDefinition, connection: &KafkaConnection) -> Result<Self> {
-        let (spec, decoder) = (&source.entry.spec, Decoder::new(source)?);
+        let spec = &source.entry.spec;
+        let decoder = Decoder::new(source)?;
         let registry = match spec.encoding {
             Some(Encoding::Avro) => Some(Registry::new(&source.options, connection)?.ok_or_else(|| {
                 Error::invalid("Avro records need a schema registry")
@@ -131,7 +132,8 @@ impl RecordDecoder {
     }
 
     async fn writes(&mut self, split: &str, record: &Record) -> Result<Writes> {
-        let (value, header) = (record.value.as_deref(), record.headers.last(SCHEMA_HEADER).flatten());
+        let value = record.value.as_deref();
+        let header = record.headers.last(SCHEMA_HEADER).flatten();
         let checks_key = value.is_some() && self.key_check.as_mut().is_some_and(KeyCheck::samples_next);
         let key = if self.reads_keys || checks_key || value.is_none() {
             self.keys.decode(record).await?

@@ -181,7 +181,8 @@ impl Registry {
             return Ok(Some(Err(error.hint("check the source's `encoding` and `key_encoding`"))));
         }
         let text = |entry: &Value| entry["schema"].as_str().unwrap_or_default().to_owned();
-        let (mut paths, mut texts) = (references(entry), vec![text(entry)]);
+        let mut paths = references(entry);
+        let mut texts = vec![text(entry)];
         while let Some(path) = paths.get(texts.len() - 1).filter(|_| texts.len() <= MAX_REFERENCES) {
             let Some(found) = self.get(path).await? else { return Ok(None) };
             for path in references(&found) {

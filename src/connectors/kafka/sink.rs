@@ -44,8 +44,8 @@ pub(crate) async fn open_target(
     connection: &KafkaConnection,
     status: &Arc<TaskStatus>,
 ) -> Fallible<Box<dyn Target>> {
-    let (endpoint, topic) =
-        (Endpoint::new(&sink.options, connection)?, sink.entry.spec.location().to_owned());
+    let endpoint = Endpoint::new(&sink.options, connection)?;
+    let topic = sink.entry.spec.location().to_owned();
     let admin = Admin::new(&endpoint, &topic, End::Stable)?;
     admin.require().await?;
     let configured = endpoint.setting("message.max.bytes").and_then(|bytes| bytes.parse().ok());
@@ -234,7 +234,8 @@ impl Producer {
     }
 
     async fn await_reports(&self, count: usize) -> Result<()> {
-        let (events, mut has_stalled) = (&self.client.events, false);
+        let events = &self.client.events;
+        let mut has_stalled = false;
         while self.reports() < count {
             self.check_deliveries()?;
             if tokio::time::timeout(STALL, events.reported.notified()).await.is_err() {

@@ -85,7 +85,8 @@ mod tests {
 
     #[test]
     fn a_recreated_topic_is_read_from_its_start() {
-        let (open, new) = ([(SplitId(1), split("t", TOPIC, 0, 50))].into(), Topic { id: 8, partitions: 1 });
+        let open = [(SplitId(1), split("t", TOPIC, 0, 50))].into();
+        let new = Topic { id: 8, partitions: 1 };
         let change = skip("t", new, &open, &[(SplitId(1), 50)].into(), &[0], &[100]);
         assert_eq!((change.close, change.open), (vec![SplitId(1)], vec![split("t", new, 0, 0)]));
     }

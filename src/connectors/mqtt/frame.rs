@@ -53,8 +53,9 @@ impl Deframer {
         self.excess -= discarded;
         let Some((&first, rest)) = self.buffer.split_first() else { return Ok(None) };
         let Some((length, digits)) = varint(rest)? else { return Ok(None) };
-        let (header, is_message, is_truncated) =
-            (1 + digits, first >> 4 == PUBLISH, length > MAX_RECORD_BYTES);
+        let header = 1 + digits;
+        let is_message = first >> 4 == PUBLISH;
+        let is_truncated = length > MAX_RECORD_BYTES;
         if is_truncated && !is_message {
             return Err(malformed());
         }
@@ -135,7 +136,9 @@ mod tests {
     use super::*;
 
     fn received(payloads: &[&[u8]], chunk: usize) -> Vec<Message> {
-        let (mut wire, mut deframer, mut messages) = (BytesMut::new(), Deframer::default(), Vec::new());
+        let mut wire = BytesMut::new();
+        let mut deframer = Deframer::default();
+        let mut messages = Vec::new();
         for (pkid, payload) in (1..).zip(payloads) {
             let publish = Publish { pkid, ..Publish::new("a/b", QoS::AtLeastOnce, payload.to_vec(), None) };
             Packet::Publish(publish).write(&mut wire, None).unwrap();

@@ -51,7 +51,8 @@ pub(crate) async fn clean_up_source(source: &SourceDefinition, connection: &Mqtt
 }
 
 async fn subscribe(task: &SourceTask, connection: &MqttConnection) -> Fallible<Client> {
-    let (definition, source) = (&task.definition, task.source());
+    let definition = &task.definition;
+    let source = task.source();
     let client_id = definition.external_name();
     let session = Session {
         client_id: client_id.clone(),

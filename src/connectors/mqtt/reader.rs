@@ -58,7 +58,8 @@ async fn receive(
     let mut count = writer.start().major;
     loop {
         let messages = receiver.messages().await?;
-        let (now, received_us) = (task.now(), task.mono_us());
+        let now = task.now();
+        let received_us = task.mono_us();
         let ids = messages.iter().filter_map(|message| message.id).collect();
         let items = decode(&mut decoder, messages, count, now);
         count = items.last().map_or(count, |last| last.offset.major);
@@ -77,7 +78,8 @@ async fn acknowledge(
     writer: &SplitWriter,
     mut pending: mpsc::Receiver<Unacknowledged>,
 ) -> Result<()> {
-    let (mut oldest, mut pinged_us) = (None::<Unacknowledged>, task.mono_us());
+    let mut oldest = None::<Unacknowledged>;
+    let mut pinged_us = task.mono_us();
     let mut ticks = tokio::time::interval(TICK);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {

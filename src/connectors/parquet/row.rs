@@ -34,7 +34,9 @@ pub(super) struct RowDecoder {
 impl RowDecoder {
     /// Fails with `invalid` if the file lacks a required field.
     pub(super) fn new(source: &SourceDefinition, footer: &mut Footer, path: &str, id: &str) -> Result<Self> {
-        let (mapping, mut places, mut inputs) = (source.mapping()?, Vec::new(), Vec::new());
+        let mapping = source.mapping()?;
+        let mut places = Vec::new();
+        let mut inputs = Vec::new();
         let mut add = |place: Place| {
             places.iter().position(|known| *known == place).unwrap_or_else(|| {
                 places.push(place);

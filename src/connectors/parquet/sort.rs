@@ -68,12 +68,14 @@ impl Sort {
     pub(super) fn run(&self, footer: &Footer, decoder: &RowDecoder) -> Result<Spill> {
         let mut reader = footer.select(decoder.fields())?;
         let mut sorter = EventSorter::new(RUN_BYTES, &self.scratch.0);
-        let (capacity, mut bytes, mut largest) =
-            (self.scratch.capacity().map_err(|error| self.failed(error))?, 0, 0);
+        let capacity = self.scratch.capacity().map_err(|error| self.failed(error))?;
+        let mut bytes = 0;
+        let mut largest = 0;
         while let Some(batch) = self.next_batch(&mut reader)? {
             for row in batch.rows().map(|index| decoder.row(&batch, index)) {
                 let first = || SortKey { time_us: i64::MIN, key: Key::from(i64::MIN) };
-                let (key, packed) = (row.sort_key(self.time).unwrap_or_else(first), pack(row.values()));
+                let key = row.sort_key(self.time).unwrap_or_else(first);
+                let packed = pack(row.values());
                 let size = (ROW_OVERHEAD_BYTES + key.key.packed().len() + packed.len()) as u64;
                 (bytes, largest) = (bytes + size, size.max(largest));
                 if bytes > capacity || bytes / RUN_BYTES as u64 * largest > MERGE_BYTES {

@@ -79,7 +79,8 @@ impl ParquetFile {
     ) -> Result<Self> {
         let mut footer = read_footer(store, object).await?;
         let decoder = RowDecoder::new(source, &mut footer, &object.path, id)?;
-        let (rows, cancel) = (Rows::Stored(footer.select(decoder.fields())?, None), CancellationToken::new());
+        let rows = Rows::Stored(footer.select(decoder.fields())?, None);
+        let cancel = CancellationToken::new();
         let shared = Arc::new(Shared {
             footer,
             decoder,
@@ -146,7 +147,8 @@ impl ParquetFile {
     /// Some further rows; none at the end. Errors as in `open`, `overloaded` without space to sort, and `invalid` if its order has changed.
     /// It is cancel safe.
     pub(crate) async fn next(&mut self) -> Result<Option<Vec<Item>>> {
-        let (shared, position) = (self.shared.clone(), self.offset.major);
+        let shared = self.shared.clone();
+        let position = self.offset.major;
         if position >= self.rows() {
             return Ok(None);
         }
@@ -198,7 +200,8 @@ impl Shared {
             return Ok(Rows::Stored(reader, None));
         }
         reader.seek(position);
-        let (mut spill, mut bytes) = (SpillWriter::new(position, &self.scratch), 0);
+        let mut spill = SpillWriter::new(position, &self.scratch);
+        let mut bytes = 0;
         'rows: while let Some(batch) = reader.next_batch()? {
             for row in batch.rows().map(|index| self.decoder.row(&batch, index)) {
                 let packed = pack(row.values());

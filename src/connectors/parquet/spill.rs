@@ -160,7 +160,8 @@ mod tests {
         values.extend([Ok(Value::Text("1.50")), Err(Error::invalid("broken"))]);
         let mut writer = SpillWriter::new(0, &Scratch(std::env::temp_dir()));
         (0..1_000).for_each(|rank| writer.push(1_000 - rank, &pack(values.iter().cloned())).unwrap());
-        let (mut spill, mut packed) = (writer.finish().unwrap(), Vec::new());
+        let mut spill = writer.finish().unwrap();
+        let mut packed = Vec::new();
         for rank in [700, 701, 0, 999] {
             assert_eq!(spill.read(rank, &mut packed).unwrap(), 1_000 - rank);
             assert_eq!(format!("{:?}", unpack(&packed).unwrap()), format!("{values:?}"));

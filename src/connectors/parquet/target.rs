@@ -78,7 +78,8 @@ impl Directory {
         if reported.is_none() {
             self.check_owner().await?;
         }
-        let (mut sequence, mut last) = (reported.map_or(0, |reported| reported.sequence), None);
+        let mut sequence = reported.map_or(0, |reported| reported.sequence);
+        let mut last = None;
         while let Some(file) = self.store.find(&self.spec.file_path(sequence + 1)).await? {
             (sequence, last) = (sequence + 1, Some(file));
         }
@@ -156,7 +157,8 @@ impl Target for Files {
     }
 
     fn write(&mut self, items: Vec<Item>) -> BoxFuture<'_, Fallible<Vec<Rejected>>> {
-        let (layout, mut writer) = (self.layout.clone(), self.writer.take());
+        let layout = self.layout.clone();
+        let mut writer = self.writer.take();
         let encode = move || {
             for item in &items {
                 let Item::Change(change) = item else { continue };
@@ -184,7 +186,8 @@ impl Target for Files {
             let writer = self.writer.take().ok_or_else(|| Error::internal("a Parquet file has no rows"))?;
             let checkpoint = serde_json::to_string(next)
                 .map_err(|error| Error::internal(format!("failed to encode a checkpoint: {error}")))?;
-            let (owner, path) = (self.directory.owner.clone(), self.directory.spec.file_path(next.sequence));
+            let owner = self.directory.owner.clone();
+            let path = self.directory.spec.file_path(next.sequence);
             let content =
                 blocking(move || writer.finish(&[(OWNER, &owner), (CHECKPOINT, &checkpoint)])).await?;
             if !self.directory.store.create(&path, content.into()).await? {

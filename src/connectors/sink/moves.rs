@@ -44,7 +44,8 @@ impl Arbiter {
         for change in items.iter().filter_map(Item::upsert) {
             stored.push(Key::from_packed(change.row.key())?);
         }
-        let (mut contests, began_us) = (Contests::among(stored)?, grid.mono_us());
+        let mut contests = Contests::among(stored)?;
+        let began_us = grid.mono_us();
         loop {
             let present = find(grid, map, &contests.open.concat()).await?;
             contests.decide(&present);

@@ -103,7 +103,8 @@ impl Resend {
             refused.insert(Key::from_packed(&key)?, row);
             resend.letters.push((letter.id.clone(), key));
         }
-        let (map, keys) = (&sink.map.map, Vec::from_iter(refused.keys().cloned()));
+        let map = &sink.map.map;
+        let keys = Vec::from_iter(refused.keys().cloned());
         let rows = calls::read(grid, map.id, &keys).await?;
         let filter = RowFilter::compile(map, sink.entry.spec.condition.as_deref())?;
         for ((key, former), stored) in refused.into_iter().zip(rows) {
@@ -206,7 +207,8 @@ fn choose(
     former: Option<Record>,
     force: bool,
 ) -> std::result::Result<(Op, Record), Outcome> {
-    let (name, deletes) = (&sink.entry.connector.name, sink.entry.spec.removals == Removals::Delete);
+    let name = &sink.entry.connector.name;
+    let deletes = sink.entry.spec.removals == Removals::Delete;
     let row = match (present, former) {
         (Some(row), _) => row,
         (None, Some(row)) if deletes => return Ok((Op::Delete, row)),

@@ -83,7 +83,8 @@ impl Task<'_> {
     async fn read(&mut self) -> Fallible<ControlFlow<(), Batch>> {
         // A target may never wait, and the lag and the reports need their turn.
         tokio::task::yield_now().await;
-        let (mut batch, mut overruns) = (Batch::default(), self.subscription.overruns());
+        let mut batch = Batch::default();
+        let mut overruns = self.subscription.overruns();
         let due_us = self.writer.commit_due_us().min(self.grid.mono_us() + QUIET_US);
         let mut next = tokio::select! {
             biased;
@@ -193,7 +194,8 @@ impl Task<'_> {
         };
         let due = resend.take_due(|partition| self.subscription.reached(partition), is_drained);
         if !due.is_empty() {
-            let (rows, bytes) = (due.len(), due.iter().map(|change| change.row.size()).sum());
+            let rows = due.len();
+            let bytes = due.iter().map(|change| change.row.size()).sum();
             let items = due.into_iter().map(Item::Change).collect();
             let rejected = self.target.write(items).await.inspect_err(|fault| self.stall(fault))?;
             self.writer.written(rows.saturating_sub(rejected.len()) as u64, bytes, self.grid.mono_us());
@@ -255,7 +257,8 @@ impl Task<'_> {
             );
         }
         self.target.rivals().filter(|rivals| *rivals == Rivals::Moved)?;
-        let (catalog, map) = (self.grid.catalog(), self.definition.map.map.id);
+        let catalog = self.grid.catalog();
+        let map = self.definition.map.map.id;
         let mut sources = catalog.sources().values().filter(|source| source.connector.map == map);
         let may_move = sources.any(|source| source.spec.table.is_some() || source.spec.envelope.is_some());
         may_move.then_some("the target's key lacks the map's affinity, so a row whose affinity a source changes may end up outdated or \

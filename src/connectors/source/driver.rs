@@ -204,8 +204,11 @@ impl Driver {
 
     /// The next batches, by the node of their primary.
     fn next_round(&self, now_us: u64) -> BTreeMap<Option<NodeId>, Batches> {
-        let (primaries, mut state) = (self.grid.primaries(), self.state.lock());
-        let (mut round, mut records, mut bytes) = (BTreeMap::<_, Batches>::new(), 0, 0);
+        let primaries = self.grid.primaries();
+        let mut state = self.state.lock();
+        let mut round = BTreeMap::<_, Batches>::new();
+        let mut records = 0;
+        let mut bytes = 0;
         state.reader.set_time(self.grid.now());
         while records < SourceReader::ROUND_RECORDS
             && bytes < SourceReader::ROUND_BYTES
@@ -219,7 +222,8 @@ impl Driver {
 
     /// Whether another source of the map lists a column in its `set`.
     fn is_set_by_another(&self, column: usize) -> bool {
-        let (catalog, map) = (self.grid.catalog(), &self.map.map);
+        let catalog = self.grid.catalog();
+        let map = &self.map.map;
         let others = catalog
             .sources()
             .values()
@@ -254,8 +258,11 @@ impl Driver {
 
     /// Returns false if there is a gap.
     fn handle_replies(&self, replies: Replies) -> bool {
-        let (now_us, mut state) = (self.grid.mono_us(), self.state.lock());
-        let (mut applied, mut repeated, mut failure) = (0, 0, None);
+        let now_us = self.grid.mono_us();
+        let mut state = self.state.lock();
+        let mut applied = 0;
+        let mut repeated = 0;
+        let mut failure = None;
         self.count_effects(&replies);
         for (partition, reply) in replies {
             match state.reader.handle_reply(partition, reply, now_us, fastrand::u64(..)) {
@@ -264,7 +271,8 @@ impl Driver {
                 }
                 Progress::Retrying(error) => failure = Some(error),
                 Progress::Refused(refused) => {
-                    let (split, offset) = (refused.record.split, refused.record.offset);
+                    let split = refused.record.split;
+                    let offset = refused.record.offset;
                     let id = DeadLetter::id_of_refused(split, offset, partition, self.grid.partition_count());
                     // The readers of dead letters need no grant on the source's map.
                     let error = redact_error(refused.error.clone());

@@ -53,7 +53,8 @@ impl MergeWriter {
     /// Takes all further records of a split up to an offset. They were seen to exist at the monotonic time `seen_us`. The split is
     /// then [`Tail::Behind`].
     pub(crate) fn push(&mut self, id: SplitId, items: Vec<Item>, upto: Offset, seen_us: u64) {
-        let (map, now) = (&self.driver.map, self.driver.grid.time_of_day());
+        let map = &self.driver.map;
+        let now = self.driver.grid.time_of_day();
         let overhead = size_of::<Held<SortKey, (Offset, Option<Item>)>>();
         let hold = |item: Item| {
             let decoded = item.write();
@@ -80,7 +81,8 @@ impl MergeWriter {
     /// [`SplitWriter::send`], and is not cancel-safe.
     pub(crate) async fn flush(&mut self, as_of_us: u64) {
         loop {
-            let (mut items, mut ends) = (Vec::new(), Vec::new());
+            let mut items = Vec::new();
+            let mut ends = Vec::new();
             for (id, (offset, item)) in std::iter::from_fn(|| self.merge.pop(as_of_us)).take(FLUSH_RECORDS) {
                 match item {
                     Some(item) => {

@@ -114,7 +114,8 @@ impl SourceTask {
 
     /// The open splits that this node reads, in the order of their opening.
     pub(crate) fn splits(&self) -> Vec<(SplitId, Split)> {
-        let (catalog, source) = (self.grid.catalog(), self.source());
+        let catalog = self.grid.catalog();
+        let source = self.source();
         let here =
             source.splits.iter().filter(|(id, _)| catalog.split_node(&source, **id) == Some(self.grid.me()));
         here.map(|(id, split)| (*id, split.clone())).collect()
@@ -157,7 +158,8 @@ impl SourceTask {
 
     /// For [`Seek::Skip`]: the watermarks of a split, without opening it.
     pub(crate) async fn positions(&self, id: SplitId, split: &Split) -> Result<Positions> {
-        let (known, present) = (&self.definition.entry.generations, self.grid.catalog().generations());
+        let known = &self.definition.entry.generations;
+        let present = self.grid.catalog().generations();
         let watermarks = calls::watermarks(&self.grid, id, split.start).await?;
         let kept = watermarks
             .iter()

@@ -103,7 +103,8 @@ impl<'a> SourceRetry<'a> {
 
     fn effect(&self, record: Decoded, stored: Option<&Record>) -> RowEffect {
         let map = &self.source.map;
-        let (event, Decoded { key, op, .. }) = (record.sort_key(map), record);
+        let event = record.sort_key(map);
+        let Decoded { key, op, .. } = record;
         let columns = match (&op, map.map.schema()) {
             (RecordOp::Update(patch), Some(schema)) => {
                 (0..schema.data_columns()).filter(|at| patch.assigns(schema, *at)).collect()
@@ -117,7 +118,8 @@ impl<'a> SourceRetry<'a> {
 
     /// Sends a page of letters, in order for each row and entity.
     pub(crate) async fn send(&self, letters: Vec<Letter>) -> Result<Outcomes> {
-        let (mut outcomes, mut decoded) = (Outcomes::new(), BTreeMap::new());
+        let mut outcomes = Outcomes::new();
+        let mut decoded = BTreeMap::new();
         // A Parquet file is read fastest from front to back.
         let mut letters = Vec::from_iter(letters.into_iter().enumerate());
         letters.sort_by_key(|(_, letter)| letter.envelope.place);
@@ -187,7 +189,9 @@ impl<'a> SourceRetry<'a> {
     }
 
     async fn attempt(&self, letter: &Letter, mut record: Decoded) -> Result<Outcome> {
-        let (map, place, own) = (&self.source.map, letter.envelope.place, &self.status.retries.own_writes);
+        let map = &self.source.map;
+        let place = letter.envelope.place;
+        let own = &self.status.retries.own_writes;
         let stored = self.read(&record.key).await?;
         if self.is_current {
             // The origin is read after the key, so that the guard notices any later change that the stream applies.
@@ -244,7 +248,8 @@ impl<'a> SourceRetry<'a> {
         let partition = self.grid.partition_of(&decoded.key);
         let record = decoded.into_record(SplitId(place.split), place.offset);
         // The source may have failed or opened splits since the call began.
-        let (known, catalog) = (&self.source.entry, self.grid.catalog());
+        let known = &self.source.entry;
+        let catalog = self.grid.catalog();
         let latest = catalog
             .sources()
             .get(&known.connector.name)
@@ -277,7 +282,8 @@ impl<'a> SourceRetry<'a> {
 
 /// A source that resumes reads its last records again. Those that a retry has written may have expired by then.
 fn check_pause(source: &SourceDefinition) -> Result<()> {
-    let (connector, map) = (&source.entry.connector, &source.map.map);
+    let connector = &source.entry.connector;
+    let map = &source.map.map;
     if connector.state != RunState::Paused
         || map.rolling.is_none()
         || map.expiry.ttl_ms.or(map.expiry.max_idle_ms).is_none()

@@ -56,7 +56,8 @@ pub(crate) fn push_writes(
         (None, Some(write)) => write,
         (Some(removal), None) => removal.map(Some),
         (Some(removal), Some(write)) => {
-            let (payload, context) = (payload.clone(), context.clone());
+            let payload = payload.clone();
+            let context = context.clone();
             items.push(Item { offset: within, decoded: removal.map(Some), payload, context });
             write
         }
@@ -125,7 +126,8 @@ impl Driver {
 
     /// Queues some of the records. Returns when the rate allows more.
     fn queue(&self, items: &mut impl ExactSizeIterator<Item = (SplitId, Item)>) -> Option<u64> {
-        let (now_us, mut state) = (self.grid.mono_us(), self.state.lock());
+        let now_us = self.grid.mono_us();
+        let mut state = self.state.lock();
         let step = state.rate.as_ref().map_or(STEP_RECORDS, |rate| rate.step().min(STEP_RECORDS));
         let mut queued = 0;
         self.status.update(|observed| {
@@ -153,8 +155,8 @@ impl Driver {
                     observed.sample_entity(xxh3_64(entity), split);
                 }
                 let record = decoded.into_record(split, offset);
-                let (partition, event) =
-                    (self.grid.partition_of(&record.key), RecordEvent::of(&self.map, &record));
+                let partition = self.grid.partition_of(&record.key);
+                let event = RecordEvent::of(&self.map, &record);
                 let is_new = state.reader.push(partition, record, event, original);
                 observed.repeats += u64::from(!is_new);
                 observed.filtered += u64::from(is_new && is_filtered);

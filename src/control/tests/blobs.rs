@@ -12,7 +12,8 @@ fn version(bytes: &Bytes) -> Command {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_model_is_fetched_from_whoever_has_it_and_kept() {
     let nodes = found(3).await;
-    let (has, wants) = (&nodes[0], &nodes[1]);
+    let has = &nodes[0];
+    let wants = &nodes[1];
     // Large enough for several parts.
     let bytes: Bytes = (0..9u32 << 20).map(|at| (at % 251) as u8).collect::<Vec<u8>>().into();
     let digest = has.control.blobs().put(bytes.clone()).await.unwrap();

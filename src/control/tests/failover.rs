@@ -17,7 +17,8 @@ async fn proposals_go_on_when_the_leader_stops() {
     let mut nodes = found(3).await;
     all_vote(&nodes, 3).await;
     let gone = leader(&mut nodes).await;
-    let (id, term) = (gone.id(), gone.control.leadership().borrow().term);
+    let id = gone.id();
+    let term = gone.control.leadership().borrow().term;
     gone.stop().await;
     for (number, node) in nodes.iter().enumerate() {
         node.create(&format!("m{number}")).await.unwrap();
@@ -116,7 +117,8 @@ async fn a_node_that_restarts_takes_up_its_place() {
     // peers.
     for (at, dir) in dirs.iter().enumerate() {
         let node = nodes.remove(at);
-        let (id, address) = (node.id(), node.address());
+        let id = node.id();
+        let address = node.address();
         node.stop().await;
         nodes[0].create(&format!("without{at}")).await.unwrap();
         let place = Place { data_dir: Some(dir.path()), listen: &address, ..Place::default() };
@@ -200,7 +202,8 @@ async fn a_voter_that_stays_dead_is_replaced_and_comes_back_as_it_can() {
     let at = nodes.iter().position(|node| voters.contains(&node.id())).unwrap();
     let dead = nodes.remove(at);
     let spare = nodes.iter().find(|node| !voters.contains(&node.id())).unwrap();
-    let (id, incarnation) = (dead.id(), dead.started().incarnation);
+    let id = dead.id();
+    let incarnation = dead.started().incarnation;
     dead.stop().await;
     // The supervisor would propose this for a silent node.
     leader.control.propose(Command::FailNode { node: id, incarnation }).await.unwrap();

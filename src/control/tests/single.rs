@@ -43,7 +43,8 @@ fn openraft_is_content_with_the_storage_on_disk() {
 async fn the_log_is_purged_only_after_its_snapshot_is_saved() {
     for (bytes, is_valid) in [(serde_json::to_vec(&State::default()).unwrap(), true), (Vec::new(), false)] {
         let disk = Arc::new(Disk::open(None).unwrap());
-        let (mut log, mut machine) = (Log::new(disk.clone()), Machine::open(disk).unwrap());
+        let mut log = Log::new(disk.clone());
+        let mut machine = Machine::open(disk).unwrap();
         let last = log_id(1, 1, 5);
         assert!(tokio::time::timeout(Duration::from_millis(50), log.purge(last)).await.is_err());
         let meta = SnapshotMeta { last_log_id: Some(last), ..SnapshotMeta::default() };

@@ -121,9 +121,11 @@ fn a_rollout_needs_force_once_when_its_candidate_begins_to_serve() {
 fn a_later_model_takes_the_earlier_score_and_refuses_a_row_without_it() {
     let catalog = catalog();
     let map = catalog.map("tickets").unwrap();
-    let (schema, later) = (map.schema().unwrap(), compile_all(&catalog, map).unwrap().pop().unwrap());
+    let schema = map.schema().unwrap();
+    let later = compile_all(&catalog, map).unwrap().pop().unwrap();
     let gather = |embedding: ScoreValue| {
-        let (mut row, mut features) = (Editor::blank(schema), Features::new(&later));
+        let mut row = Editor::blank(schema);
+        let mut features = Features::new(&later);
         row.set(1, embedding.scalar()).unwrap();
         let row = row.finish().unwrap();
         later
@@ -205,7 +207,8 @@ rolling = { entity = 'device', time = 'time', features = [{ name = 'embedding', 
         admit(&catalog(), &apply(&format!("{resources}\n{binding}\non_deadline = 'store_unscored'"), false))
             .unwrap();
     let map = catalog.map("readings").unwrap();
-    let (schema, watch) = (map.schema().unwrap(), compile_all(&catalog, map).unwrap().remove(0));
+    let schema = map.schema().unwrap();
+    let watch = compile_all(&catalog, map).unwrap().remove(0);
     let mut row = Editor::blank(schema);
     row.set(schema.column("embedding").unwrap(), ScoreValue::vector([1.0, f32::NAN, 3.0]).scalar()).unwrap();
     let row = row.finish().unwrap();
@@ -227,8 +230,10 @@ context = { lookups = [{ name = 'product', map = 'products', key = 'item', colum
         admit(&catalog(), &apply(&text.replace("tickets", "orders").replace("classify", "sort"), false))
             .unwrap();
     let map = catalog.map("orders").unwrap();
-    let (schema, sort) = (map.schema().unwrap(), compile_all(&catalog, map).unwrap().remove(0));
-    let (mut row, vector) = (Editor::blank(schema), ScoreValue::vector([1.0, f32::NAN, 3.0]));
+    let schema = map.schema().unwrap();
+    let sort = compile_all(&catalog, map).unwrap().remove(0);
+    let mut row = Editor::blank(schema);
+    let vector = ScoreValue::vector([1.0, f32::NAN, 3.0]);
     row.set(schema.column("product_embedding").unwrap(), vector.scalar()).unwrap();
     let row = row.finish().unwrap();
     let gathered =

@@ -35,7 +35,8 @@ pub fn draft_rules(catalog: &Catalog, stable: &Binding, request: DraftRules) -> 
         decision.check()?;
     }
     let spec = Json::of(&BindingSpec { decision: Some(decision.clone()), ..stable.spec.clone() });
-    let (kind, name) = (BindingSpec::KIND.to_owned(), stable.name.clone());
+    let kind = BindingSpec::KIND.to_owned();
+    let name = stable.name.clone();
     let file = toml_file(&[Resource { kind, name, spec, status: Json::of(&Done {}) }])?;
     let mut errors = Vec::new();
     if let Err(error) = decision

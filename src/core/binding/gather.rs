@@ -31,7 +31,8 @@ impl Compiled {
         rows: &[(RowRef<'_>, KeyRef<'_>)],
         out: &mut Features,
     ) -> BTreeMap<usize, Error> {
-        let (mut errors, mut first) = (BTreeMap::new(), 0);
+        let mut errors = BTreeMap::new();
+        let mut first = 0;
         while first < rows.len() {
             let chunk = self.first_chunk(&rows[first..]);
             self.gather_chunk(
@@ -51,8 +52,8 @@ impl Compiled {
 
     /// The rows that run together. Their size bounds the memory for the texts of expressions.
     fn first_chunk<'r, 'a>(&self, rows: &'r [(RowRef<'a>, KeyRef<'a>)]) -> &'r [(RowRef<'a>, KeyRef<'a>)] {
-        let (max_rows, mut bytes) =
-            (self.inputs.iter().map(|input| input.program.max_rows()).fold(MAX_LANES, usize::min), 0);
+        let max_rows = self.inputs.iter().map(|input| input.program.max_rows()).fold(MAX_LANES, usize::min);
+        let mut bytes = 0;
         let fitting = rows.iter().take(max_rows).take_while(|(row, _)| {
             bytes += row.bytes().len();
             bytes <= MAX_ROW_BYTES
@@ -135,7 +136,9 @@ impl<const LANES: usize> Input<'_, '_, LANES> {
 
     #[inline(never)]
     fn fill<E: Element>(&mut self, data: &mut Vec<E>) {
-        let (mut at, mut machine, mut entry) = (data.len(), None, 0);
+        let mut at = data.len();
+        let mut machine = None;
+        let mut entry = 0;
         data.resize(at + self.rows.len() * self.plan.width, E::NAN.unwrap_or_default());
         let schema = self.rows[0].row.schema();
         for feature in &self.plan.features {
@@ -211,7 +214,8 @@ impl<const LANES: usize> Input<'_, '_, LANES> {
         out: &mut [E],
         value: impl Fn(usize) -> Scalar<'v>,
     ) {
-        let (alive, width) = (self.refusals.alive, self.plan.width);
+        let alive = self.refusals.alive;
+        let width = self.plan.width;
         match &feature.source {
             Source::Category { codes, .. } => alive.for_each(|lane| {
                 out[lane * width] = self.or_refuse(lane, self.category(feature, codes, value(lane)))

@@ -116,7 +116,8 @@ pub(super) fn check_adverse(catalog: &Catalog, binding: &Binding) -> Result<()> 
     if binding.spec.reasons.as_ref().is_none_or(|spec| spec.adverse.is_some()) {
         return Ok(());
     }
-    let (map, compiled) = (catalog.map(&binding.spec.map)?, compile_one(catalog, binding)?);
+    let map = catalog.map(&binding.spec.map)?;
+    let compiled = compile_one(catalog, binding)?;
     let plan = compiled.as_ref().and_then(|compiled| compiled.reasons.as_ref());
     let Some((plan, schema)) = plan.zip(map.schema()) else { return Ok(()) };
     let is_read = |name: &String| plan.when.columns().any(|at| schema.columns()[at].name == *name);
@@ -139,7 +140,8 @@ pub fn describe_reasons(catalog: &Catalog, binding: &Binding) -> Result<Option<S
     if binding.spec.reasons.is_none() {
         return Ok(None);
     }
-    let (map, compiled) = (catalog.map(&binding.spec.map)?, compile_one(catalog, binding)?);
+    let map = catalog.map(&binding.spec.map)?;
+    let compiled = compile_one(catalog, binding)?;
     let plan = compiled.as_ref().and_then(|compiled| compiled.reasons.as_ref());
     Ok(plan.zip(map.schema()).map(|(plan, schema)| {
         let score = &schema.columns()[plan.score.column].name;

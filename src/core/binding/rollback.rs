@@ -18,7 +18,9 @@ pub struct LostRollback<'a> {
 
 impl fmt::Display for LostRollback<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (name, revision, cause) = (&self.binding.name, self.revision, &self.cause.message);
+        let name = &self.binding.name;
+        let revision = self.revision;
+        let cause = &self.cause.message;
         write!(f, "after this change, `{name}` cannot be rolled back to revision {revision}: {cause}")
     }
 }
@@ -26,7 +28,8 @@ impl fmt::Display for LostRollback<'_> {
 /// The rollbacks that fail in `after`, without those that have failed in `before` already.
 pub fn lost_rollbacks<'a>(before: &'a Catalog, after: &'a Catalog) -> impl Iterator<Item = LostRollback<'a>> {
     after.bindings().filter_map(move |binding| {
-        let (revision, map) = (binding.previous?, binding.map);
+        let revision = binding.previous?;
+        let map = binding.map;
         if before.map_by_id(map) == after.map_by_id(map) && before.bindings_of(map).eq(after.bindings_of(map))
         {
             return None;

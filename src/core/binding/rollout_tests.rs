@@ -299,7 +299,8 @@ fn the_revision_log_is_bounded_and_outlives_its_binding_but_not_its_map() {
 #[test]
 fn a_full_revision_log_forgets_only_by_force_and_allows_a_rollback() {
     let mut cluster = Cluster::after([]);
-    let (first, map) = (cluster.0.clone(), cluster.binding().map);
+    let first = cluster.0.clone();
+    let map = cluster.binding().map;
     assert_eq!(first.revision_log_warning(&first, map), None);
     for number in 0..MAX_REVISION_LOG_BYTES / 100_000 + 10 {
         let limit = format!("{}{number}", " ".repeat(100_000));
@@ -347,7 +348,8 @@ fn another_map_cannot_displace_revisions_and_a_restore_keeps_those_of_all_maps()
     assert_eq!(cluster.revision_log().len(), 5);
     assert!(!cluster.0.surplus_revisions().contains_key(&cluster.binding().map));
 
-    let (mut metadata, mut restored) = (Box::new(cluster.0.metadata()), Catalog::default());
+    let mut metadata = Box::new(cluster.0.metadata());
+    let mut restored = Catalog::default();
     let steps = metadata.split_off_revisions(7);
     assert!(Json::of(&metadata).to_string().len() < 25_000);
     let node = Node { id: NodeId(1), name: "n1".into(), ..Node::default() };
@@ -423,8 +425,8 @@ fn each_guard_rolls_back_without_waiting_and_for_good() {
 fn after_biopsies(settings: &str, compared: u64, [kept, lost, gained]: [u64; 3]) -> String {
     let mut cluster =
         Cluster::after([shadow_with("min_rows = 1000", &format!("min_rows = 999{settings}")), GUARDED]);
-    let (mut of_node, mut counts) =
-        (GuardCounts { compared, ..GuardCounts::default() }, GuardCounts::default());
+    let mut of_node = GuardCounts { compared, ..GuardCounts::default() };
+    let mut counts = GuardCounts::default();
     of_node.add_decisions("decision", ["home"; 2], compared - kept - lost - gained);
     of_node.add_decisions("decision", ["biopsy"; 2], kept);
     of_node.add_decisions("decision", ["biopsy", "home"], lost);

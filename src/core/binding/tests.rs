@@ -130,7 +130,8 @@ fn a_batch_gets_the_features_and_errors_of_its_single_rows() {
         input("x", ElementKind::F32, 2, &["amount", "share"]),
         input("y", ElementKind::Str, 1, &["country"]),
     ];
-    let (binding, map) = (compiled(spec, inputs).unwrap(), map());
+    let binding = compiled(spec, inputs).unwrap();
+    let map = map();
     let packed = Vec::from_iter((0..200).map(|at| {
         // A long row ends a chunk early.
         let country = if at == 70 { "x".repeat(1_048_000) } else { at.to_string() };
@@ -145,7 +146,8 @@ fn a_batch_gets_the_features_and_errors_of_its_single_rows() {
         (RowRef::new(map.schema().unwrap(), row).unwrap(), embergrid_base::types::KeyRef::I64(1))
     }));
     for count in [2, 3, 64, 65, 200] {
-        let (mut batch, mut singles) = (Features::new(&binding), Features::new(&binding));
+        let mut batch = Features::new(&binding);
+        let mut singles = Features::new(&binding);
         let errors = BTreeMap::from_iter(
             (0..count).filter_map(|at| Some((at, gather_into(&binding, &packed[at], &mut singles).err()?))),
         );

@@ -74,7 +74,8 @@ impl MixedVectors<'_> {
     /// The bindings whose features read the column, and whether a decision rests on it.
     fn uses(&self) -> Option<(Vec<String>, bool)> {
         let map = self.catalog.map(&self.binding.spec.map).ok()?;
-        let (column, bindings) = (map.schema()?.column(self.column)?, compile_all(self.catalog, map).ok()?);
+        let column = map.schema()?.column(self.column)?;
+        let bindings = compile_all(self.catalog, map).ok()?;
         let readers = bindings.iter().filter(|binding| binding.score_inputs.contains(&column));
         let mut deciders =
             self.catalog.bindings_of(map.id).filter_map(|it| Decider::compile(self.catalog, it).ok()?);
@@ -97,7 +98,8 @@ impl fmt::Display for MixedVectors<'_> {
 pub fn mixed_vectors<'a>(before: &'a Catalog, after: &'a Catalog) -> impl Iterator<Item = MixedVectors<'a>> {
     after.bindings().flat_map(|stable| serving(stable)).flat_map(move |binding| {
         vector_columns(after, binding).filter_map(move |column| {
-            let (old, new) = (spaces(before, binding.map, column), Space::of(binding, column)?);
+            let old = spaces(before, binding.map, column);
+            let new = Space::of(binding, column)?;
             let before = *old.first().filter(|_| !old.contains(&new))?;
             Some(MixedVectors { binding, catalog: after, column, before, after: new })
         })

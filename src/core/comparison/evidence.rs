@@ -35,8 +35,8 @@ impl Pairing {
         let is_tested = |at: usize| self.candidate.models().any(|binding| binding.fills(at));
         let mut lacking: Vec<usize> =
             (0..self.schema.columns().len()).filter(|at| row.lacks(*at) && !is_tested(*at)).collect();
-        let (computed, steps) =
-            (view.enricher.iter().flat_map(|enricher| enricher.computed.iter()), StepBudget::for_row());
+        let computed = view.enricher.iter().flat_map(|enricher| enricher.computed.iter());
+        let steps = StepBudget::for_row();
         for (column, expression) in computed.filter(|(column, _)| row.lacks(*column)) {
             let has_inputs = expression.columns().all(|at| !lacking.contains(&at));
             if has_inputs

@@ -26,7 +26,8 @@ impl Histogram {
 
     /// The quantile by nearest rank; none if the histogram is empty.
     pub(super) fn quantile(&self, share: f64) -> Option<f64> {
-        let (rank, mut seen) = (share * self.counts.values().sum::<u64>() as f64, 0);
+        let rank = share * self.counts.values().sum::<u64>() as f64;
+        let mut seen = 0;
         let (bin, _) = self.counts.iter().find(|(_, count)| {
             seen += **count;
             seen as f64 >= rank

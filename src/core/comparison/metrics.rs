@@ -52,7 +52,8 @@ fn estimate(points: &mut [Point], side: usize, threshold: f64) -> Estimates {
     let without = |group: Option<u8>| {
         let mut sweep = Sweep::default();
         for tied in points.chunk_by(|a, b| a.scores[side] == b.scores[side]) {
-            let (mut rows, mut positives) = (0, 0);
+            let mut rows = 0;
+            let mut positives = 0;
             for point in tied.iter().filter(|point| Some(point.group) != group) {
                 rows += 1;
                 positives += u64::from(point.is_positive);

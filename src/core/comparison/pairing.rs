@@ -160,7 +160,8 @@ impl Pairing {
     pub fn evaluate(&self, side: &Contender, case: &Case, scores: &[Score]) -> Result<Evaluated<'static>> {
         let row = self.with_scores(case, scores)?.into_owned();
         self.check_finite(&row, side.models())?;
-        let (key, scored) = (KeyRef::from_packed(case.record.key())?, RowRef::trusted(&self.schema, &row)?);
+        let key = KeyRef::from_packed(case.record.key())?;
+        let scored = RowRef::trusted(&self.schema, &row)?;
         let decided = Decided::all(side.deciders.iter(), key, scored, None);
         Ok(Evaluated { row: row.into(), decided })
     }

@@ -40,7 +40,8 @@ pub(super) fn quality(
 
 /// The margins of a contingency table.
 fn outcomes(column: &str, counts: &DecisionCounts) -> Vec<OutcomeQuality> {
-    let (mut margins, mut total) = (BTreeMap::<_, LabelCounts>::new(), LabelCounts::default());
+    let mut margins = BTreeMap::<_, LabelCounts>::new();
+    let mut total = LabelCounts::default();
     for (outcomes, cell) in counts.cells() {
         total += cell;
         outcomes.into_iter().zip(SIDES).for_each(|key| *margins.entry(key).or_default() += cell);

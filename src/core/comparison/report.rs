@@ -50,7 +50,8 @@ impl Pairing {
 
 fn quantiles(column: &str, [baseline, candidate]: &[Histogram; 2]) -> impl Iterator<Item = ScoreQuantile> {
     QUANTILES.into_iter().filter_map(move |quantile| {
-        let (baseline, candidate) = (baseline.quantile(quantile)?, candidate.quantile(quantile)?);
+        let baseline = baseline.quantile(quantile)?;
+        let candidate = candidate.quantile(quantile)?;
         Some(ScoreQuantile { column: column.to_owned(), quantile, baseline, candidate })
     })
 }

@@ -63,7 +63,8 @@ mod tests {
     #[test]
     fn the_sample_is_bounded_and_independent_of_order() {
         let point = |row: u16| Point::new(&row.to_le_bytes(), [row.into(); 2], true);
-        let (mut at_once, mut backwards) = (Sample::new(1_000), Sample::new(1_000));
+        let mut at_once = Sample::new(1_000);
+        let mut backwards = Sample::new(1_000);
         at_once.extend((0..10_000).map(point).collect());
         (0..10_000).rev().for_each(|row| backwards.extend(vec![point(row)]));
         assert!(at_once.points.iter().eq(backwards.points.iter().rev()));

@@ -119,7 +119,8 @@ impl Summary {
     }
 
     fn add_decisions(&mut self, pairing: &Pairing, case: &Case, rows: [&Evaluated<'_>; 2], row: LabelCounts) {
-        let (mut added, mut is_undecided) = (SmallVec::<[&str; 2]>::new(), false);
+        let mut added = SmallVec::<[&str; 2]>::new();
+        let mut is_undecided = false;
         for decider in &pairing.candidate.deciders {
             let [Some((before, old_rule)), Some((after, new_rule))] =
                 rows.map(|row| row.decision(&pairing.schema, decider))
@@ -177,7 +178,8 @@ impl Summary {
     /// The counts that the guards of a rollout judge.
     pub fn guard_counts(&self) -> GuardCounts {
         let CanaryTraffic { rows: served, failed: served_failed, late } = self.traffic.canary;
-        let (failed, added) = (self.sides[1].failed, self.added.clone());
+        let failed = self.sides[1].failed;
+        let added = self.added.clone();
         let mut counts = GuardCounts {
             compared: self.compared(),
             failed,

@@ -19,7 +19,8 @@ impl Payments {
     fn backtest(&self, rows: &[&str]) -> Result<Comparison> {
         let request = admin::Backtest { binding: "fraud".into(), ..Default::default() };
         let backtest = Backtest::compile(self.catalog(), &request, Timestamp(0))?;
-        let (pairing, mut summary) = (&backtest.pairing, Summary::default());
+        let pairing = &backtest.pairing;
+        let mut summary = Summary::default();
         for row in rows {
             if let Some(case) = backtest.select(self.record(row).unwrap(), &mut summary)? {
                 summary.add(

@@ -63,7 +63,8 @@ mod tests {
 
     #[test]
     fn downsampling_bounds_the_buckets_and_loses_no_row() {
-        let (mut timeline, mut row) = (Timeline::default(), Summary::default());
+        let mut timeline = Timeline::default();
+        let mut row = Summary::default();
         row.traffic.rows = 1;
         let end_us = 50 * DAY_US + HOUR_US / 2;
         let hours = (0..48 * DAY_US).step_by(HOUR_US as usize);

@@ -24,7 +24,8 @@ pub struct Background {
 impl Background {
     /// Samples and averages rows, of which there must be at least one. Fails for a row that the model does not take.
     pub fn of<'a>(binding: &Compiled, rows: impl Iterator<Item = (&'a Key, RowRef<'a>)>) -> Result<Self> {
-        let (mut features, mut sample) = (Features::new(binding), Reservoir::new(ROWS));
+        let mut features = Features::new(binding);
+        let mut sample = Reservoir::new(ROWS);
         let mut sums: Vec<_> =
             features.inputs.iter().map(|input| vec![(0.0, 0.0); input.columns()]).collect();
         for (index, (key, row)) in (0..).zip(rows) {

@@ -146,13 +146,14 @@ impl Variable {
         effective_rows: f64,
     ) -> Option<(f64, ChangedRange)> {
         let bins = &self.reference.bins;
-        let (expected, counts) = (prefix_sums(expected), prefix_sums(counts));
+        let expected = prefix_sums(expected);
+        let counts = prefix_sums(counts);
         let changes = bins.runs().into_iter().filter_map(|Run { bins: run, tests }| {
             let proportion = |sums: &[f64], rows: f64| {
                 Some(Proportion { hits: (sums.get(run.end)? - sums[run.start]) / sums.last()? * rows, rows })
             };
-            let (before, now) =
-                (proportion(&expected, *expected.last()?)?, proportion(&counts, effective_rows)?);
+            let before = proportion(&expected, *expected.last()?)?;
+            let now = proportion(&counts, effective_rows)?;
             let burst_rows = bins.burst_rows(&run, self.kind);
             let factor = Some(fold_change(before, now, tests, burst_rows)).filter(|it| *it > 1.0)?;
             let (sums, larger) =

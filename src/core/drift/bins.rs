@@ -63,7 +63,8 @@ pub(super) enum Bins {
 impl Bins {
     /// Chooses the bins for the values of a reference.
     pub(super) fn fit<'a>(values: impl Iterator<Item = &'a Observation>) -> Bins {
-        let (mut numbers, mut categories) = (Vec::new(), BTreeMap::<&str, usize>::new());
+        let mut numbers = Vec::new();
+        let mut categories = BTreeMap::<&str, usize>::new();
         for value in values {
             match value {
                 Observation::Null => {}

@@ -47,7 +47,8 @@ pub(super) fn fine(sorted: &[f32]) -> Vec<f32> {
     if let [min, .., max] = sorted {
         let tails = TAILS.iter().map(|one_in| sorted.len() / one_in).chain([0]);
         edges.extend(tails.flat_map(|rows| [sorted[rows].next_down(), sorted[sorted.len() - 1 - rows]]));
-        let (width, margin) = ((max - min) / f32::from(EQUAL_PARTS), tolerance(sorted));
+        let width = (max - min) / f32::from(EQUAL_PARTS);
+        let margin = tolerance(sorted);
         let parts = (1..EQUAL_PARTS).map(|part| min + width * f32::from(part));
         let beyond = (1..=OUTER_PARTS)
             .map(|part| f32::from(part) / f32::from(OUTER_PARTS))

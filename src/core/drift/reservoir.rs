@@ -59,7 +59,8 @@ mod tests {
     #[test]
     fn every_part_of_a_stream_has_its_share() {
         assert!((0..1_000).all(|index| Reservoir::<u64>::slot(index, 1_000).is_some()));
-        let (mut reservoir, mut tenths) = (Reservoir::new(1_000), [0; 10]);
+        let mut reservoir = Reservoir::new(1_000);
+        let mut tenths = [0; 10];
         let left_out = (0..100_000).filter_map(|index| reservoir.offer(index, index)).count();
         assert_eq!(left_out, 99_000);
         reservoir.take().iter().for_each(|index| tenths[*index as usize / 10_000] += 1);

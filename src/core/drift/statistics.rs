@@ -12,7 +12,8 @@ pub(super) fn psi(bins: impl Iterator<Item = (f64, f64)> + Clone) -> f64 {
 
 /// The two-sample Kolmogorov-Smirnov statistic at the edges of ordered bins; `None` if a histogram is empty.
 pub(super) fn kolmogorov_smirnov(p: &[f64], q: &[f64]) -> Option<f64> {
-    let (all_p, all_q): (f64, f64) = (p.iter().sum(), q.iter().sum());
+    let all_p: f64 = p.iter().sum();
+    let all_q: f64 = q.iter().sum();
     let gaps = p.iter().zip(q).scan(0.0, |gap: &mut f64, (p, q)| {
         *gap += p / all_p - q / all_q;
         Some(gap.abs())

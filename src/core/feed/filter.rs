@@ -69,7 +69,8 @@ impl RowFilter {
         let Some((_, old, new)) = change.row().filter(|(map, _, _)| *map == self.map()) else {
             return Ok(());
         };
-        let (was_in, is_in) = (self.select(old, turn)?, self.select(new, turn)?);
+        let was_in = self.select(old, turn)?;
+        let is_in = self.select(new, turn)?;
         match (old.filter(|_| was_in == Ok(true)), new) {
             (old, Some(new)) if is_in == Ok(true) => {
                 let kind = if old.is_some() { EventKind::Updated } else { EventKind::Added };

@@ -23,7 +23,8 @@ const PURGE_POLL: Backoff = Backoff::new(Duration::from_millis(250), Duration::f
 
 /// Removes the rows of the entities, and waits until their events have left the outbox.
 pub(super) async fn rows(target: &Target<'_>) -> Result<JobPart> {
-    let (eraser, mut part) = (begin(target).await?, JobPart::new(target.partition));
+    let eraser = begin(target).await?;
+    let mut part = JobPart::new(target.partition);
     let mut rows = target.rows()?.into_iter();
     let mut select = |row: Record, _: &StepBudget| {
         let is_erased = target.map.is_erased(&eraser, &row)?;
@@ -71,7 +72,8 @@ fn check_trimmed(target: &Target<'_>, upto: RowVersion) -> Result<()> {
 
 /// Drops the window states of the entities, and erases their values in all others.
 pub(super) async fn windows(target: &Target<'_>) -> Result<JobPart> {
-    let (eraser, mut part) = (begin(target).await?, JobPart::new(target.partition));
+    let eraser = begin(target).await?;
+    let mut part = JobPart::new(target.partition);
     target.submit(JobWork::Erase(eraser.clone(), EraseStep::PendingEvents)).await?;
     for (id, plan) in Vec::from_iter(target.map.plans()) {
         let mut states = target.records(id.window_states())?.into_iter();
@@ -95,7 +97,8 @@ pub(super) async fn windows(target: &Target<'_>) -> Result<JobPart> {
 
 /// Clears the copies of erased values, and counts the rows that the entities have written since the first stage.
 pub(super) async fn copies(target: &Target<'_>) -> Result<JobPart> {
-    let (eraser, mut part) = (begin(target).await?, JobPart::new(target.partition));
+    let eraser = begin(target).await?;
+    let mut part = JobPart::new(target.partition);
     let mut rows = target.rows()?.into_iter();
     let mut select = |row: Record, _: &StepBudget| {
         part.tally.later += u64::from(target.map.is_erased(&eraser, &row)?);
@@ -126,7 +129,8 @@ impl Rebase for Copies {
 
 /// Waits for the purge that the last stage has begun (protocol rule 96).
 pub(super) async fn purge(pass: &Pass, partitions: &[PartitionId]) -> Result<()> {
-    let (purge, mut backoff) = (erasure(pass)?.purge, PURGE_POLL);
+    let purge = erasure(pass)?.purge;
+    let mut backoff = PURGE_POLL;
     while !pass.retry(|| pass.host.has_purged(purge)).await? {
         pass.host.sleep(&mut backoff).await?;
     }

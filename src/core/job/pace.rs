@@ -46,7 +46,10 @@ pub(super) async fn next_batch<R, T>(
     mut select: impl FnMut(R, &StepBudget) -> Result<Option<(usize, T)>>,
 ) -> Result<Option<Vec<T>>> {
     yield_now().await;
-    let (mut batch, mut bytes, mut spent, mut slice) = (Vec::new(), 0, 0, TimeSlice::default());
+    let mut batch = Vec::new();
+    let mut bytes = 0;
+    let mut spent = 0;
+    let mut slice = TimeSlice::default();
     for row in rows {
         let steps = StepBudget::for_row();
         if let Some((size, item)) = select(row, &steps)? {

@@ -101,7 +101,8 @@ impl Pass {
     /// Repeats a step while its error is transient. A stalled pass tells the user, and starts over: the rows that it holds may be
     /// what keeps its node full.
     pub async fn retry<T, F: Future<Output = Result<T>>>(&self, mut step: impl FnMut() -> F) -> Result<T> {
-        let (mut backoff, mut stall) = (RETRY, None::<(Error, u64)>);
+        let mut backoff = RETRY;
+        let mut stall = None::<(Error, u64)>;
         loop {
             let error = match step().await {
                 Err(error) if error.is_transient() => error,

@@ -33,7 +33,8 @@ pub(super) async fn score(target: &Target<'_>) -> Result<JobPart> {
     // Later writes are scored with this binding or a newer one.
     target.barrier(Barrier::Definition).await?;
     let mut sweep = Sweep { target, scoring, filter, part: JobPart::new(target.partition) };
-    let (mut rows, mut backoff) = (target.rows()?, RETRY);
+    let mut rows = target.rows()?;
+    let mut backoff = RETRY;
     loop {
         rows = sweep.run(rows).await?;
         if rows.is_empty() {
@@ -54,8 +55,11 @@ struct Sweep<'a> {
 impl Sweep<'_> {
     /// Scores each batch while the one before it is replicated. Returns the rows of the batches that were not stored in full.
     async fn run(&mut self, rows: Vec<Record>) -> Result<Vec<Record>> {
-        let (target, pass) = (self.target, self.target.pass);
-        let (mut rows, mut left, mut in_flight) = (rows.into_iter(), Vec::new(), None);
+        let target = self.target;
+        let pass = self.target.pass;
+        let mut rows = rows.into_iter();
+        let mut left = Vec::new();
+        let mut in_flight = None;
         while rows.len() > 0 || in_flight.is_some() {
             let fitting = pass.retry(|| ready(pass.host.rows_per_batch(&self.scoring.binding))).await?;
             let batch =
@@ -83,7 +87,8 @@ impl Sweep<'_> {
 
     /// A row that needs scores, with its size. Any other is counted.
     fn select(&mut self, row: Record, steps: &StepBudget) -> Result<Option<(usize, Record)>> {
-        let (map, tally) = (self.target.map, &mut self.part.tally);
+        let map = self.target.map;
+        let tally = &mut self.part.tally;
         map.map.schema().map(|schema| read_scanned(schema, &row)).transpose()?;
         if row.is_scored_by(self.scoring.job, self.scoring.binding.id) {
             tally.done += 1;
@@ -99,14 +104,16 @@ impl Sweep<'_> {
 
     /// The scores and refusals of a batch, and the rows that have got scores.
     async fn score(&mut self, batch: &[Record]) -> Result<(JobWork, Vec<Record>)> {
-        let (Target { pass, map, .. }, scoring) = (self.target, &self.scoring);
+        let Target { pass, map, .. } = self.target;
+        let scoring = &self.scoring;
         let attempt = || async {
             let results = pass.host.score(map, &scoring.binding, batch)?;
             // A transient error is not the row's fault.
             let mut errors = results.iter().filter_map(|(_, scores)| scores.as_ref().err());
             errors.find(|error| error.is_transient()).cloned().map_or(Ok(results), Err)
         };
-        let (mut amendments, mut scored) = (Vec::with_capacity(batch.len()), Vec::with_capacity(batch.len()));
+        let mut amendments = Vec::with_capacity(batch.len());
+        let mut scored = Vec::with_capacity(batch.len());
         for (row, scores) in pass.retry(attempt).await? {
             let amended = scores.and_then(|scores| {
                 scoring.scored(map, &row, scores.iter().map(|score| (score.column, score.value.scalar())))
@@ -127,7 +134,8 @@ impl Sweep<'_> {
 
     /// The present state of rows, without those that were removed, or scored by a later write.
     fn reread(&mut self, rows: Vec<Record>) -> Result<Vec<Record>> {
-        let (binding, mut again) = (&self.scoring.binding, Vec::new());
+        let binding = &self.scoring.binding;
+        let mut again = Vec::new();
         let is_current =
             |from: Lineage<'_>| (from.binding, from.model_version) == (binding.id, binding.model.version);
         for before in rows {
@@ -192,7 +200,8 @@ impl Scoring {
     /// Adds the reason why the model cannot take a row. None if the row has scores, which it keeps, is owed some, or has this
     /// reason already. The lineage names no job, so the row never counts as scored by it.
     pub(crate) fn refused(&self, map: &MapView, before: &Record, reason: &str) -> Option<Amendment> {
-        let (binding, row) = (&*self.binding, RowRef::trusted(map.map.schema()?, before.value()).ok()?);
+        let binding = &*self.binding;
+        let row = RowRef::trusted(map.map.schema()?, before.value()).ok()?;
         let is_scored = before.lineage().any(|from| binding.has_had(from.binding) && !from.is_refused());
         if is_scored || !is_blank(binding, before, row) {
             return None;

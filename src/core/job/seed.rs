@@ -17,7 +17,10 @@ use crate::{
 };
 
 pub(super) async fn seed(target: &Target<'_>) -> Result<JobPart> {
-    let (pass, job, open, mut own) = (target.pass, &target.pass.job, [target.partition], None);
+    let pass = target.pass;
+    let job = &target.pass.job;
+    let open = [target.partition];
+    let mut own = None;
     if target.map.rolling.is_some() {
         let added = Rebuild::new(RebuildScope::new(vec![job.map], &[]), true, pass.budget);
         replace_states(pass, &open, added, |part| own = Some(part)).await?;
@@ -40,7 +43,9 @@ pub(crate) async fn send_events(
     mut rows: Vec<Record>,
     added: &[String],
 ) -> Result<JobPart> {
-    let (view, total, mut part) = (target.map, rows.len(), JobPart::new(target.partition));
+    let view = target.map;
+    let total = rows.len();
+    let mut part = JobPart::new(target.partition);
     match view.enricher.as_deref() {
         None => rows.clear(),
         Some(enricher) if computes_any(enricher, added) => {}
@@ -54,7 +59,8 @@ pub(crate) async fn send_events(
         });
     }
     part.tally.done = (total - rows.len()) as u64;
-    let (mut rows, now) = (rows.into_iter(), target.pass.time().await?);
+    let mut rows = rows.into_iter();
+    let now = target.pass.time().await?;
     // Every row counts towards a batch, because computed columns have step budgets of their own.
     let mut select = |row: Record, _: &StepBudget| {
         let amendment = part.count(row.key(), amend(view, &row, now)).flatten();
@@ -89,10 +95,13 @@ fn is_unsent(enricher: &Enricher, row: RowRef<'_>) -> bool {
 fn amend(view: &MapView, record: &Record, now: Timestamp) -> Result<Option<Amendment>> {
     let Some(enricher) = &view.enricher else { return Ok(None) };
     let row = RowRef::trusted(&enricher.schema, record.value())?;
-    let (mut events, mut marked, mut incidents) = (Vec::new(), None, Vec::new());
+    let mut events = Vec::new();
+    let mut marked = None;
+    let mut incidents = Vec::new();
     if let Some(context) = enricher.context.filter(|_| is_unsent(enricher, row)) {
-        let (progress, sent, steps) =
-            (enricher.progress_of(row), enricher.progress.sent, StepBudget::for_row());
+        let progress = enricher.progress_of(row);
+        let sent = enricher.progress.sent;
+        let steps = StepBudget::for_row();
         let key = Key::from_packed(record.key())?;
         let failed = &mut |column| incidents.push(Incident::window_error(&enricher.schema, column));
         events = section_events(view, (&key, row), &steps, progress.sent..sent, now, failed)?;

@@ -53,8 +53,8 @@ impl Recorder {
     fn with_job(bench: &Bench, map: &str, task: JobTask) -> (Arc<Self>, Pass) {
         let mut catalog = bench.catalog.clone();
         catalog.apply(&Command::StartJob(NewJob::new(map, task, Timestamp(0)))).unwrap();
-        let (job, view) =
-            (catalog.jobs().last().unwrap().clone(), Arc::new(View::compile(&catalog).unwrap()));
+        let job = catalog.jobs().last().unwrap().clone();
+        let view = Arc::new(View::compile(&catalog).unwrap());
         let log = Mutex::new(Log { now: bench.now(), ..Log::default() });
         let host = Arc::new(Recorder { reader: bench.core.reader(), view: view.clone(), log });
         (host.clone(), Pass { host, job, view, partition_count: 1, batch_rows: 2, budget: usize::MAX })
@@ -179,8 +179,8 @@ fn run(bench: &Bench, stage: JobStage, errors: Vec<Error>) -> (Result<()>, Log) 
 
 #[test]
 fn every_stage_treats_errors_alike() {
-    let (mut bench, busy) =
-        (stored(), |message: &'static str, times| vec![Error::overloaded(message); times]);
+    let mut bench = stored();
+    let busy = |message: &'static str, times| vec![Error::overloaded(message); times];
     let stages = [JobStage::Score, JobStage::Update, JobStage::Seed, JobStage::Replay];
     for stage in stages {
         let (end, log) = run(&bench, stage, [busy("a", 50), busy("b", 50)].concat());

@@ -17,11 +17,14 @@ const ROW_COST: usize = 2;
 const BYTE_COST: usize = 4;
 
 pub(super) async fn update(target: &Target<'_>) -> Result<JobPart> {
-    let (pass, job) = (target.pass, target.pass.job.id);
+    let pass = target.pass;
+    let job = target.pass.job.id;
     let position = || JobPosition::read(&target.reader, job, || target.now_us());
     target.barrier(Barrier::Idle(job)).await?;
-    let (plan, rows) = (pass.view.update_plan(job)?, target.rows()?);
-    let (row_count, mut rows) = (rows.len() as u64, ScanCursor::new(rows, position()?.last_key.as_ref()));
+    let plan = pass.view.update_plan(job)?;
+    let rows = target.rows()?;
+    let row_count = rows.len() as u64;
+    let mut rows = ScanCursor::new(rows, position()?.last_key.as_ref());
     let failure = loop {
         // The partition evaluates the condition again, as a row may change meanwhile.
         let keys = next_batch(&mut rows, pass.batch_rows / ROW_COST, |row, steps| {

@@ -132,7 +132,8 @@ impl<'de> Visitor<'de> for Pick<'_> {
     }
 
     fn visit_seq<A: SeqAccess<'de>>(self, mut elements: A) -> std::result::Result<Self::Value, A::Error> {
-        let (mut found, mut number) = (None, 0);
+        let mut found = None;
+        let mut number = 0;
         while let Some(element) = elements.next_element()? {
             number += 1;
             if *self.0 == Step::Element(number) {

@@ -254,7 +254,8 @@ fn check_columns(spec: &SourceSpec, map: &Map, key_name: &str) -> Result<()> {
                     None if setting == "set" => "list columns of the map, without its key".to_owned(),
                     None => format!("write `COLUMN = \"FIELD\"`, or `{key_name} = \"FIELD\"` for the key"),
                 };
-                let (name, map) = (shown_name(name), &map.name);
+                let name = shown_name(name);
+                let map = &map.name;
                 return Err(Error::invalid(format!(
                     "`{setting}` names `{name}`, but the map `{map}` has no such column"
                 ))

@@ -59,6 +59,7 @@ fn for_number(number: f64) -> String {
 }
 
 fn for_text(text: &str) -> Option<String> {
-    let (arguments, steps) = ([Argument::new(Some(Scalar::Str(text)))], StepBudget::for_row());
+    let arguments = [Argument::new(Some(Scalar::Str(text)))];
+    let steps = StepBudget::for_row();
     SPELLINGS.iter().find(|expr| expr.eval(&arguments, &steps).is_ok()).map(|expr| expr.text().to_owned())
 }

@@ -147,7 +147,8 @@ impl Gaps {
 
     #[inline]
     pub(super) fn note(&self, presence: Presence) {
-        let (values, open) = (self.values.load(Relaxed), self.open.load(Relaxed));
+        let values = self.values.load(Relaxed);
+        let open = self.open.load(Relaxed);
         if presence == Presence::Null {
             self.was_present.store(true, Relaxed);
         }

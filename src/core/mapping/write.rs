@@ -45,7 +45,8 @@ impl Mapping {
 
     /// The record's key and its value of the column `time`, whatever `where` says; none if either is invalid.
     pub fn sort_key(&self, time: usize, metadata: &Metadata<'_>, fields: &dyn Fields) -> Option<SortKey> {
-        let (record, schema) = (Record::new(self, metadata, fields), self.schema()?);
+        let record = Record::new(self, metadata, fields);
+        let schema = self.schema()?;
         let mut builder = Builder::new(schema);
         for at in schema.affinity().into_iter().chain([time]) {
             record.set(&mut builder, at, self.columns.get(at)?.as_ref()?).ok()?;
@@ -137,8 +138,10 @@ impl<'a> Record<'a> {
 
     /// A row with unchanged columns can only replace a stored one.
     fn put(&self, schema: &Schema) -> Result<Decoded> {
-        let (key, mut builder) = (self.key()?, Builder::new(schema));
-        let (mut absent, mut unchanged) = (Vec::new(), Vec::new());
+        let key = self.key()?;
+        let mut builder = Builder::new(schema);
+        let mut absent = Vec::new();
+        let mut unchanged = Vec::new();
         for (at, origin) in self.origins() {
             match self.set(&mut builder, at, origin)? {
                 Basis::Given => {}
@@ -153,7 +156,8 @@ impl<'a> Record<'a> {
         }
         let row = builder.finish_partial()?;
         let values = RowRef::trusted(schema, &row)?;
-        let (key, has_time_in_1970) = (with_affinity(key, values)?, self.has_time_in_1970(values));
+        let key = with_affinity(key, values)?;
+        let has_time_in_1970 = self.has_time_in_1970(values);
         let op = match unchanged.is_empty() {
             true => RecordOp::Put(row.into()),
             false => {
@@ -166,7 +170,8 @@ impl<'a> Record<'a> {
     /// Refuses a put that lacks the field of a column that cannot be null, or that a model reads. For a model, only a default
     /// that the expression states can stand in.
     fn check_lack(&self, schema: &Schema, at: usize, basis: Basis<'_>) -> Result<()> {
-        let (column, inputs) = (&schema.columns()[at], &self.mapping.model_inputs);
+        let column = &schema.columns()[at];
+        let inputs = &self.mapping.model_inputs;
         let (checked, lacked) = match basis {
             Basis::Absent(lacked) if !column.nullable => (Builder::new(schema).set(at, Scalar::Null), lacked),
             Basis::Absent(lacked) | Basis::Default(lacked @ Operand { is_optional: false, .. })
@@ -197,7 +202,8 @@ impl<'a> Record<'a> {
     }
 
     fn update(&self, schema: &Schema, patcher: &Patcher) -> Result<Decoded> {
-        let (key, mut builder) = (self.key()?, Builder::new(patcher.schema()));
+        let key = self.key()?;
+        let mut builder = Builder::new(patcher.schema());
         let mut assigned = Vec::new();
         for (at, origin) in self.origins() {
             match self.set(&mut builder, at, origin)? {

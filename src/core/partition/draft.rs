@@ -131,7 +131,8 @@ mod tests {
 
     #[test]
     fn a_row_that_would_get_too_long_stays_as_it_is() {
-        let ((schema, mut draft), half) = (draft(), "x".repeat(MAX_ROW_BYTES / 2));
+        let (schema, mut draft) = draft();
+        let half = "x".repeat(MAX_ROW_BYTES / 2);
         let before = draft.to_vec();
         draft.set_all(&schema, &[0, 1].map(|at| (at, Scalar::Str(&half)))).unwrap_err();
         assert_eq!(*draft, before);

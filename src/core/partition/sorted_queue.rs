@@ -78,7 +78,8 @@ mod tests {
     proptest! {
         #[test]
         fn it_agrees_with_a_b_tree(changes in vec((0..12_u8, any::<Option<u8>>()), 0..80)) {
-            let (mut queue, mut tree) = (SortedQueue::default(), BTreeMap::new());
+            let mut queue = SortedQueue::default();
+            let mut tree = BTreeMap::new();
             for (key, value) in changes {
                 match value {
                     Some(value) => (queue.insert(key, value), tree.insert(key, value)),

@@ -68,7 +68,8 @@ impl Distinct {
         if aggregate.function == AggregateFunction::Count {
             return Ok(Accumulator::Count(self.values.len() as i64));
         }
-        let (mut accumulator, mut key) = (Accumulator::of_function(aggregate), Vec::new());
+        let mut accumulator = Accumulator::of_function(aggregate);
+        let mut key = Vec::new();
         for value in self.values {
             let value = decoded(&value)?;
             key.clear();

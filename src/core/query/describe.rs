@@ -12,10 +12,8 @@ pub fn show_tables(mut names: Vec<&str>) -> (Vec<Column>, Batch) {
 
 /// The result of `DESCRIBE`: a row for each column of `SELECT *`, with the first four columns that DuckDB gives.
 pub fn describe(map: &Map) -> (Vec<Column>, Batch) {
-    let (key, this) = (
-        Column::new(map.key_name.as_deref().unwrap_or("__key"), Kind::of_key(map.key_kind)),
-        [Column::new("this", Kind::Bytes)],
-    );
+    let key = Column::new(map.key_name.as_deref().unwrap_or("__key"), Kind::of_key(map.key_kind));
+    let this = [Column::new("this", Kind::Bytes)];
     let others = map
         .schema()
         .map_or(&this[..], |schema| schema.columns())

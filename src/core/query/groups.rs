@@ -86,7 +86,8 @@ impl PartialGroups {
         if let Some(at) = self.index.find(hash, |at| self.groups[*at].key == self.key) {
             return *at;
         }
-        let (at, group) = (self.groups.len(), Group::new(self.key.clone(), grouping));
+        let at = self.groups.len();
+        let group = Group::new(self.key.clone(), grouping);
         self.bytes += group.bytes();
         self.groups.push(group);
         self.index.insert_unique(hash, at, |at| xxh3_64(&self.groups[*at].key));

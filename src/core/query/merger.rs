@@ -35,7 +35,8 @@ impl Merger {
     /// # Errors
     /// `invalid` if an expression fails.
     pub fn without_map(plan: Plan) -> Result<Batch> {
-        let (partial, mut merger) = (plan.without_map()?, Merger::new(Arc::new(plan)));
+        let partial = plan.without_map()?;
+        let mut merger = Merger::new(Arc::new(plan));
         let rows = merger.merge(partial)?;
         if merger.is_empty() { Ok(rows) } else { merger.drain(usize::MAX) }
     }
@@ -76,7 +77,8 @@ impl Merger {
     /// `invalid` if a sum overflows, a joined text is too long, or an expression on a group fails.
     pub fn drain(&mut self, max_bytes: usize) -> Result<Batch> {
         self.finish_groups()?;
-        let (mut batch, mut bytes) = (Batch::default(), 0);
+        let mut batch = Batch::default();
+        let mut bytes = 0;
         while self.groups.is_empty()
             && bytes < max_bytes
             && let Some(row) = self.sorted.pop()
@@ -92,14 +94,16 @@ impl Merger {
 
     /// Moves groups to the sorter for one turn. Without `ORDER BY` all rows tie there.
     fn finish_groups(&mut self) -> Result<()> {
-        let (select, turn) = (self.plan.select(), StepBudget::new(TURN_STEPS));
+        let select = self.plan.select();
+        let turn = StepBudget::new(TURN_STEPS);
         let Some(grouping) = &select.grouping else { return Ok(()) };
         while !turn.is_exhausted()
             && let Some(group) = self.groups.pop()
         {
             turn.spend(group.bytes() as u64);
             let finished = group.finish(grouping)?;
-            let (values, steps) = (tuple::values(&finished)?, StepBudget::for_row());
+            let values = tuple::values(&finished)?;
+            let steps = StepBudget::for_row();
             let source = Source::group(&values, &steps);
             if grouping.having.as_ref().map_or(Ok(true), |having| having.matches(&source))? {
                 self.sorted.add(select, &source)?;

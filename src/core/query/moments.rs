@@ -23,7 +23,8 @@ impl Moments {
         if self.count == 0 {
             *self = other;
         } else if other.count > 0 {
-            let (distance, count) = (other.mean - self.mean, self.count + other.count);
+            let distance = other.mean - self.mean;
+            let count = self.count + other.count;
             let share = other.count as f64 / count as f64;
             self.squares += other.squares + distance * distance * self.count as f64 * share;
             self.mean += distance * share;
@@ -46,7 +47,8 @@ mod tests {
     fn a_large_mean_does_not_cancel_the_spread() {
         let values = [4.0, 7.0, 13.0, 16.0].map(|value| 1e12 + value);
         for split in 0..=values.len() {
-            let (mut first, mut second) = (Moments::default(), Moments::default());
+            let mut first = Moments::default();
+            let mut second = Moments::default();
             values[..split].iter().for_each(|value| first.add(*value));
             values[split..].iter().for_each(|value| second.add(*value));
             first.merge(second);

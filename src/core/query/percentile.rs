@@ -51,7 +51,9 @@ impl Ordinals {
             };
         }
         let place = fraction * last as f64;
-        let (a, b, weight) = (nth(place.floor() as usize), nth(place.ceil() as usize), place.fract());
+        let a = nth(place.floor() as usize);
+        let b = nth(place.ceil() as usize);
+        let weight = place.fract();
         match kind {
             Some(Kind::F64) => Scalar::F64(interpolate(float(a), float(b), weight)),
             Some(Kind::Timestamp) => {

@@ -179,7 +179,8 @@ impl Plan {
 
     /// The only partial result of a `SELECT` without `FROM`, which reads one row without columns.
     pub(super) fn without_map(&self) -> Result<Partial> {
-        let (mut partial, steps) = (Partial::default(), StepBudget::for_row());
+        let mut partial = Partial::default();
+        let steps = StepBudget::for_row();
         self.filter_and_accept(&mut partial, &Source::plain(&[], KeyRef::I64(0), &steps)).map(|()| partial)
     }
 

@@ -53,7 +53,8 @@ impl Quantiles {
             weighted.extend(level.values.iter().map(|value| (*value, 2_f64.powi(height))));
         }
         weighted.sort_unstable_by(|a, b| a.0.total_cmp(&b.0));
-        let (total, mut rank) = (weighted.iter().map(|(_, weight)| weight).sum::<f64>(), 0.0);
+        let total = weighted.iter().map(|(_, weight)| weight).sum::<f64>();
+        let mut rank = 0.0;
         weighted.into_iter().find_map(|(value, weight)| {
             rank += weight;
             (rank / total >= fraction).then_some(value)

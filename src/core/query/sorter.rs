@@ -39,7 +39,8 @@ impl Sorter {
 
     /// Adds a row or group. One beyond the limit is not projected.
     pub(super) fn add(&mut self, select: &Select, source: &Source<'_>) -> Result<()> {
-        let (key, limit) = (&mut self.key, select.rows_needed());
+        let key = &mut self.key;
+        let limit = select.rows_needed();
         key.clear();
         // With all columns in the key, equal rows have equal keys.
         let outputs = select.outputs.iter().filter(|_| select.has_distinct_groups);

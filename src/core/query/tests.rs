@@ -92,7 +92,8 @@ fn shown(batches: Vec<Batch>, width: usize) -> String {
 fn run(text: &str, page_rows: usize) -> Result<String> {
     let map = map("");
     let plan = plan(&map, text)?;
-    let (mut merger, mut batches) = (Merger::new(plan.clone().into()), Vec::new());
+    let mut merger = Merger::new(plan.clone().into());
+    let mut batches = Vec::new();
     for page in rows(&map).chunks(page_rows) {
         let mut partial = Partial::default();
         page.iter().try_for_each(|row| plan.add(&mut partial, row, &StepBudget::for_row()))?;
@@ -304,7 +305,8 @@ fn a_column_that_is_added_during_a_query_does_not_change_it() {
 
 #[test]
 fn conditions_on_key_and_affinity_narrow_the_access() {
-    let (by_card, indexed) = (", affinity = 'card'", ", affinity = 'card', index = true");
+    let by_card = ", affinity = 'card'";
+    let indexed = ", affinity = 'card', index = true";
     for (key, condition, expected) in [
         ("", "id = 1 + 1 AND x > 0", "'key lookup' '1 of"),
         ("", "id IN (:ids) AND id IN (1, NULL)", "'key lookup' '1 of"),
@@ -349,7 +351,8 @@ fn key_of(row: &Record) -> Key {
 
 #[test]
 fn a_scan_continues_at_another_replica_while_rows_come_and_go() {
-    let (mut replicas, mut seen) = ([store(1), store(2)], Vec::new());
+    let mut replicas = [store(1), store(2)];
+    let mut seen = Vec::new();
     replicas.iter_mut().for_each(|store| (0..200).for_each(|id| put(store, &Key::from(id), 0)));
     for page in 0..50 {
         let rows = cursor(&replicas[page % 2], &Access::Scan, seen.last());
@@ -366,7 +369,8 @@ fn a_scan_continues_at_another_replica_while_rows_come_and_go() {
 
 #[test]
 fn the_index_finds_each_row_of_a_large_entity_once() {
-    let (mut store, entity) = (store(1), Key::of_entity(b"a").unwrap());
+    let mut store = store(1);
+    let entity = Key::of_entity(b"a").unwrap();
     (0..1_024).for_each(|id| put(&mut store, &Key::new(KeyRef::I64(id), entity.affinity()).unwrap(), 0));
     let access = Access::Entities([(PartitionId(0), [entity].into())].into());
     assert!(cursor(&store, &access, None).eq(cursor(&store, &Access::Scan, None)));

@@ -122,7 +122,8 @@ impl<B: Buffer> Deletes<B> {
 
     /// Passes the next entry. Returns its cause and its key, if the key stays deleted.
     pub(super) fn pop(&mut self) -> io::Result<Option<(Cause, Key)>> {
-        let (at, entry) = (self.popped, self.entry(self.popped)?);
+        let at = self.popped;
+        let entry = self.entry(self.popped)?;
         self.popped += HEADER_BYTES as u64 + u64::from(entry.key_bytes);
         entry.row.is_none().then(|| Ok((entry.cause, self.key(at, &entry)?))).transpose()
     }
@@ -132,9 +133,11 @@ impl<B: Buffer> Deletes<B> {
             return Ok(Lookup::Vacant { link: None });
         }
         let hash = xxh3_64(key.packed());
-        let (mut at, mut path) = (0, hash as usize);
+        let mut at = 0;
+        let mut path = hash as usize;
         loop {
-            let (entry, branch) = (self.entry(at)?, path % FANOUT);
+            let entry = self.entry(at)?;
+            let branch = path % FANOUT;
             if entry.hash == hash && self.key(at, &entry)? == *key {
                 return Ok(Lookup::Found { at, row: entry.row, removal: entry.cause.removal });
             }
@@ -146,7 +149,8 @@ impl<B: Buffer> Deletes<B> {
     }
 
     fn add(&mut self, link: Option<u64>, key: &Key, row: Option<RowId>, cause: Cause) -> io::Result<()> {
-        let (at, key) = (self.entries.end(), key.packed());
+        let at = self.entries.end();
+        let key = key.packed();
         let mut entry = Vec::with_capacity(HEADER_BYTES + key.len());
         entry.put_bytes(0, ROW_AT);
         entry.put_u64(row.map_or(0, RowId::get));
@@ -208,7 +212,8 @@ mod tests {
 
     #[test]
     fn deletes_that_are_not_cancelled_come_in_order() {
-        let (mut deletes, numbers) = (empty(), 0..50_000_i64);
+        let mut deletes = empty();
+        let numbers = 0..50_000_i64;
         for number in numbers.clone() {
             deletes.vacate(&Key::from(number), RowId::MIN, Some(cause(number as u64))).unwrap();
         }
@@ -224,8 +229,10 @@ mod tests {
 
     #[test]
     fn a_key_is_deleted_only_by_the_row_that_has_it() {
-        let (mut deletes, [moved, gone]) = (empty(), [1_i64, 2].map(Key::from));
-        let (old, new) = (RowId::MIN, RowId::MAX);
+        let mut deletes = empty();
+        let [moved, gone] = [1_i64, 2].map(Key::from);
+        let old = RowId::MIN;
+        let new = RowId::MAX;
         deletes.cancel(&moved, new, Some(0)).unwrap();
         assert_eq!([old, new].map(|row| deletes.vacate(&moved, row, None).unwrap()), [false, true]);
         deletes.vacate(&moved, old, Some(cause(1))).unwrap();

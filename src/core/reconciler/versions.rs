@@ -153,9 +153,11 @@ mod tests {
 
     /// The records for changes of keys to rows: `+` marks a put, `-` a dropped record, and the row `!` is invalid.
     fn released(changes: &[(i64, Transition, &'static str)]) -> String {
-        let (mut versions, mut items) = (Versions::default(), Vec::new());
+        let mut versions = Versions::default();
+        let mut items = Vec::new();
         for (offset, &(key, transition, row)) in (1..).map(Offset::new).zip(changes) {
-            let (key, mut op) = (Key::from(key), RecordOp::Put(row.into()));
+            let key = Key::from(key);
+            let mut op = RecordOp::Put(row.into());
             versions.hold(key.clone(), offset, transition);
             match transition {
                 Enter => {}

@@ -64,7 +64,8 @@ impl Log {
     }
 
     pub(super) fn append(&mut self, partition: PartitionId, logged: &Logged<PackedEntry>) -> io::Result<()> {
-        let (at, before) = (self.end(), self.buffer.len());
+        let at = self.end();
+        let before = self.buffer.len();
         let previous = self.slot(partition).chain.as_ref().map_or(Lsn::default(), |chain| chain.last);
         record::encode(at.0, Link { partition, previous }, logged, &mut self.buffer)?;
         if self.end().segment() != at.segment() {
@@ -75,7 +76,8 @@ impl Log {
         if let Logged::Entry(entry, _) = logged {
             self.oldest = self.oldest.min(entry.catalog());
         }
-        let (bytes, slot) = (self.buffer.len() - before, self.slot(partition));
+        let bytes = self.buffer.len() - before;
+        let slot = self.slot(partition);
         match logged {
             Logged::Entry(entry, _) => {
                 slot.pin.get_or_insert(at);

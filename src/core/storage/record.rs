@@ -81,7 +81,8 @@ pub(super) fn encode(address: u64, link: Link, body: &impl Serialize, out: &mut 
     header[4..8].copy_from_slice(&u32::try_from(length).map_err(io::Error::other)?.to_le_bytes());
     header[8..10].copy_from_slice(&link.partition.0.to_le_bytes());
     header[10..].copy_from_slice(&link.previous.0.to_le_bytes());
-    let (of_header, of_body) = (checksum(&header[SUM_BYTES..], address), checksum(body, address));
+    let of_header = checksum(&header[SUM_BYTES..], address);
+    let of_body = checksum(body, address);
     header[..SUM_BYTES].copy_from_slice(&of_header);
     out.extend_from_slice(&of_body);
     Ok(())

@@ -175,7 +175,8 @@ impl Recovery {
         let segment = manifest.segments.keys().copied().chain(cuts).max().unwrap_or(0) + 1;
         let first = manifest.segments_needed(true).next().map_or(segment, |(number, _)| number);
         on_disk.hold_damaged(partitions, first..segment);
-        let (mut log, mut manifest) = (Log::new(segment), manifest.clone());
+        let mut log = Log::new(segment);
+        let mut manifest = manifest.clone();
         for (partition, replica) in &on_disk.replicas {
             log.slot(*partition).clone_from(&replica.slot);
             log.slot(*partition).purged = replica.state.as_ref().map(Dormant::purged).unwrap_or_default();

@@ -99,7 +99,8 @@ impl Recovery {
         progress: &mut dyn FnMut(f64),
     ) -> Result<RecoveredState> {
         let mut redo = Redo { recovery: self, is_mine, limits, seed, found: RecoveredState::default() };
-        let (mut done, total) = (0, self.bytes().max(1));
+        let mut done = 0;
+        let total = self.bytes().max(1);
         let mut advance = |read: io::Result<()>, bytes: u64| {
             done += bytes;
             progress(done as f64 / total as f64);
@@ -150,7 +151,8 @@ impl Redo<'_> {
         if !(self.is_mine)(partition) {
             return Ok(());
         }
-        let (recovery, file) = (self.recovery, File::Snapshot(partition));
+        let recovery = self.recovery;
+        let file = File::Snapshot(partition);
         let loaded = match recovery.foreign.contains(&file) {
             true => None,
             false => snapshots::load(&*recovery.disk, partition, self.limits, self.seed(partition))?,
@@ -173,14 +175,16 @@ impl Redo<'_> {
     }
 
     fn scan(&mut self, number: u32, sealed: Option<Sealed>) -> io::Result<()> {
-        let (file, expected) = (File::Segment(number), sealed.map_or(Lsn::MAX_OFFSET, |sealed| sealed.bytes));
+        let file = File::Segment(number);
+        let expected = sealed.map_or(Lsn::MAX_OFFSET, |sealed| sealed.bytes);
         let recovery = self.recovery;
         if recovery.foreign.contains(&file) {
             self.found.damage = recovery.damage(file, None, Lsn::new(number, Lsn::MAX_OFFSET));
             return Ok(());
         }
         let length = recovery.files.get(&file).map_or(0, |length| expected.min(*length));
-        let (mut reader, mut offset) = (recovery.reader(number, length), FIRST_OFFSET.min(length));
+        let mut reader = recovery.reader(number, length);
+        let mut offset = FIRST_OFFSET.min(length);
         // The watermark is a lower bound, so nobody knows how much of a short segment is missing.
         let end = if length < expected { Lsn::MAX_OFFSET } else { expected };
         while offset < expected {
@@ -201,7 +205,8 @@ impl Redo<'_> {
         if !(self.is_mine)(partition) {
             return;
         }
-        let (seed, replica) = (self.seed(partition), self.found.replicas.entry(partition).or_default());
+        let seed = self.seed(partition);
+        let replica = self.found.replicas.entry(partition).or_default();
         if at < replica.complete_before {
             return;
         }

@@ -10,7 +10,9 @@ use crate::partition::{Entry, LogRange};
 impl Storage {
     /// The first entries of a range, without gaps: as many as the disk has and the range's bytes allow.
     pub fn read(&self, partition: PartitionId, range: LogRange) -> Vec<Arc<Entry>> {
-        let (mut entries, mut bytes, mut after) = (Vec::new(), 0, range.after.seq);
+        let mut entries = Vec::new();
+        let mut bytes = 0;
+        let mut after = range.after.seq;
         let purged = self.log.lock().horizon.version;
         while after < range.upto && bytes < range.max_bytes {
             let mut span = self.read_span(partition, after);

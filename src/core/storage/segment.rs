@@ -79,7 +79,8 @@ impl<'a> SegmentReader<'a> {
 
     /// The lowest catalog version of the entries that can be read.
     pub(super) fn oldest_entry(&mut self) -> io::Result<CatalogVersion> {
-        let (mut at, mut oldest) = (FIRST_OFFSET, NO_ENTRY);
+        let mut at = FIRST_OFFSET;
+        let mut oldest = NO_ENTRY;
         while let Some(found) = self.next_record(at)?
             && let Some((header, record)) = self.record(found)?
         {

@@ -59,7 +59,8 @@ impl Task {
         snapshot: Snapshot,
         receipt: Option<Receipt>,
     ) -> Option<Self> {
-        let (cut, slot) = (log.end(), log.slot(partition));
+        let cut = log.end();
+        let slot = log.slot(partition);
         let head = Head { cut, chain: slot.chain.clone()?, tail: snapshot.tail, purged: snapshot.purged };
         slot.purged = head.purged;
         if slot.saving == 0 || head.purged < slot.saving_purged {
@@ -130,7 +131,8 @@ impl Storage {
             return Some(partition);
         }
         let (pin, partition) = oldest?;
-        let (free, manifest) = (self.disk.space().ok()?.free, self.manifest.lock());
+        let free = self.disk.space().ok()?.free;
+        let manifest = self.manifest.lock();
         let limit = self.options.recovery_bytes.max(2 * manifest.snapshot_bytes()).min(free);
 
         (pin.segment() <= horizon.segment || manifest.log_bytes(pin.segment()) > limit).then_some(partition)
@@ -191,7 +193,8 @@ fn write(
     parts: &[Part],
 ) -> io::Result<u64> {
     let link = Link { partition, ..Link::default() };
-    let (mut offset, mut bytes) = (manifest::create(disk, File::NextSnapshot, node)?, Vec::new());
+    let mut offset = manifest::create(disk, File::NextSnapshot, node)?;
+    let mut bytes = Vec::new();
     record::encode(offset, link, head, &mut bytes)?;
     for part in parts {
         record::encode(offset + bytes.len() as u64, link, part, &mut bytes)?;
@@ -214,7 +217,8 @@ pub(super) fn load(
     let Some((header, head)) = first.filter(|(header, _)| header.link.partition == partition) else {
         return Ok(None);
     };
-    let (mut offset, mut outcome) = (FIRST_OFFSET + header.length as u64, Ok(()));
+    let mut offset = FIRST_OFFSET + header.length as u64;
+    let mut outcome = Ok(());
     let parts = std::iter::from_fn(|| {
         let (header, part) =
             record::read(disk, file, offset).map_err(|error| outcome = Err(error)).ok()??;

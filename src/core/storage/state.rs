@@ -43,7 +43,8 @@ pub struct Storage {
 
 impl Storage {
     pub(super) fn new(disk: Arc<dyn Disk>, options: Options, log: Log, manifest: Manifest) -> Self {
-        let (synced, durable) = (Mutex::new(log.written), AtomicU64::new(log.written.0));
+        let synced = Mutex::new(log.written);
+        let durable = AtomicU64::new(log.written.0);
         Storage {
             disk,
             options,
@@ -87,7 +88,8 @@ impl Storage {
         let mut synced = self.synced.lock();
         let mut log = self.log.lock();
         self.check(self.flush(&mut log));
-        let (written, end) = (log.written, log.end());
+        let written = log.written;
+        let end = log.end();
         drop(log);
         if *synced < written && self.failure().is_none() {
             let mut segments = (synced.segment()..=written.segment()).map(File::Segment);

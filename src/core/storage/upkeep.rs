@@ -32,7 +32,8 @@ impl Storage {
             self.check(self.advance_horizon(purge.enforced(), now));
         }
         let log = self.log.lock();
-        let (written, is_stuck) = (log.written, log.written < log.end());
+        let written = log.written;
+        let is_stuck = log.written < log.end();
         drop(log);
         let is_low = self.disk.space().is_ok_and(|space| space.free < self.options.reserve_bytes);
         let manifest = self.manifest.lock();

@@ -144,7 +144,8 @@ pub(super) fn pack(lineage: &[Lineage<'_>]) -> SmallVec<[u8; JOB_BYTES]> {
     match lineage {
         [] => SmallVec::new(),
         [only] if !only.has_note() && only.job.is_none() => {
-            let ([binding, version, revision, _], count) = (only.entry(), [1; 4]);
+            let [binding, version, revision, _] = only.entry();
+            let count = [1; 4];
             let mut packed = SmallVec::from_slice([binding, version, revision, count].as_flattened());
             packed.truncate(PLAIN_BYTES + 1);
             packed
@@ -154,8 +155,8 @@ pub(super) fn pack(lineage: &[Lineage<'_>]) -> SmallVec<[u8; JOB_BYTES]> {
 }
 
 fn pack_general(lineage: &[Lineage<'_>]) -> Vec<u8> {
-    let (has_notes, entry_bytes) =
-        (lineage.iter().any(Lineage::has_note), entries_bytes(1, is_by_job(lineage)));
+    let has_notes = lineage.iter().any(Lineage::has_note);
+    let entry_bytes = entries_bytes(1, is_by_job(lineage));
     let mut packed = Vec::with_capacity(2 * JOB_BYTES * lineage.len());
     if has_notes {
         lineage.iter().for_each(|from| from.pack_note(&mut packed));

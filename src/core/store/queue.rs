@@ -105,7 +105,8 @@ mod tests {
 
         #[test]
         fn it_agrees_with_a_b_tree_and_keeps_its_segments_short(runs in vec((0..5_u8, 0..1_500_u64, 0..600_u64), 0..12)) {
-            let (mut queue, mut tree) = (RecordQueue::default(), BTreeMap::new());
+            let mut queue = RecordQueue::default();
+            let mut tree = BTreeMap::new();
             for (change, first, count) in runs {
                 let run = (first..first + count).map(|number| (number, record(number)));
                 match change {

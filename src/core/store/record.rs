@@ -123,8 +123,8 @@ impl Record {
         flags |= if with_job { BY_JOB } else { 0 };
         let [low, high] = (parts.key.len() as u16).to_le_bytes();
         let high = if parts.source_mark.is_some() { high | MARKED } else { high };
-        let (mut head, mut version_at) =
-            ([0; MARK_AT + SourceMark::BYTES + 8], if high == 0 { 2 } else { MARK_AT });
+        let mut head = [0; MARK_AT + SourceMark::BYTES + 8];
+        let mut version_at = if high == 0 { 2 } else { MARK_AT };
         head[..MARK_AT].copy_from_slice(&[if high == 0 { flags } else { flags | LONG_HEAD }, low, high]);
         if let Some(mark) = parts.source_mark {
             version_at = MARK_AT + SourceMark::BYTES;
@@ -132,7 +132,8 @@ impl Record {
         }
         head[version_at..][..8].copy_from_slice(&version);
         let expiry = parts.expires_at.map(|at| at.0.to_le_bytes());
-        let (head, expiry) = (&head[..version_at + version_len], expiry.as_slice().as_flattened());
+        let head = &head[..version_at + version_len];
+        let expiry = expiry.as_slice().as_flattened();
         if kept.is_empty() {
             return Record(CountedBytes::new([head, parts.key, parts.value, expiry]));
         }
@@ -292,7 +293,8 @@ impl Record {
     /// The bytes before the lineage, and the lineage.
     #[inline(always)]
     fn split_lineage(&self) -> (&[u8], PackedLineage<'_>) {
-        let (bytes, flags) = (self.bytes(), self.flags());
+        let bytes = self.bytes();
+        let flags = self.flags();
         let split = (flags & LINEAGE != 0).then(|| PackedLineage::split(bytes, flags & BY_JOB != 0));
         split.flatten().unwrap_or((bytes, PackedLineage::default()))
     }

@@ -258,7 +258,8 @@ impl Table {
     /// A row that nobody else holds is overwritten in place: readers take their handles under the same lock.
     #[inline]
     fn replace(&self, hash: KeyHash, row: RecordRef<'_>, visit_old: impl FnOnce(&Record)) {
-        let (added, key) = (self.share(row), row.key());
+        let added = self.share(row);
+        let key = row.key();
         let mut shard = shard(self.records(), hash).write();
         if let Some((stored, _)) = shard.get_mut(hash.0, |(stored, _)| stored.key() == key) {
             visit_old(stored);

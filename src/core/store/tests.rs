@@ -63,7 +63,8 @@ fn nothing_is_read_without_a_lease_or_a_map() {
 fn nothing_is_read_before_the_tenures_first_lease() {
     let mut writer = writer();
     writer.begin_tenure(Epoch(2));
-    let (reader, key) = (writer.reader(), Key::from(1));
+    let reader = writer.reader();
+    let key = Key::from(1);
     assert_eq!(reader.begun(), Err(NotServing::NoLease));
     // The read fails at any clock reading.
     assert_eq!(reader.read(MAP, key.packed(), || 0), Err(NotServing::NoLease));
@@ -114,7 +115,9 @@ fn equal_rows_have_equal_sums_in_any_order() {
 fn bytes_are_those_of_the_rows_that_are_there() {
     let mut writer = writer();
     writer.change_maps(&[MAP, MapId(2)], &[]);
-    let (key, short, long) = (Key::from(1), [b'a'; 10], [b'a'; 300]);
+    let key = Key::from(1);
+    let short = [b'a'; 10];
+    let long = [b'a'; 300];
     let size = |value: &[u8]| record(&key, value, 1).size() as u64;
     put(&mut writer, MAP, record(&key, &long, 1));
     put(&mut writer, MapId(2), record(&key, &short, 1));
@@ -143,8 +146,10 @@ fn a_dropped_map_is_gone_and_its_namesake_is_another() {
 #[test]
 fn a_map_without_rows_is_read_like_any_other() {
     let mut writer = writer();
-    let (reader, key) = (writer.reader(), Key::from(1));
-    let (mut shards, mut from) = (0, Some(Cursor::default()));
+    let reader = writer.reader();
+    let key = Key::from(1);
+    let mut shards = 0;
+    let mut from = Some(Cursor::default());
     while let Some(cursor) = from {
         let (records, next) = reader.scan(MAP, cursor).unwrap();
         assert_eq!(records, []);

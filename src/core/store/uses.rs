@@ -61,7 +61,9 @@ mod tests {
 
     #[test]
     fn uses_are_counted_up_to_a_point_and_fade_with_evictions() {
-        let (uses, often, once) = (Uses::new(), KeyHash(1 << 20), KeyHash(2 << 20));
+        let uses = Uses::new();
+        let often = KeyHash(1 << 20);
+        let once = KeyHash(2 << 20);
         uses.note(once);
         (0..100).for_each(|_| uses.note(often));
         assert_eq!([uses.of(often), uses.of(once), uses.of(KeyHash(0))], [MAX_USES, 1, 0]);

@@ -37,7 +37,8 @@ mod tests {
     proptest! {
         #[test]
         fn the_root_has_the_earliest(units in 1..12_usize, changes in vec((0..12_usize, 0..9_u64), 0..60)) {
-            let (mut deadlines, mut plain) = (Deadlines::new(units), vec![u64::MAX; units]);
+            let mut deadlines = Deadlines::new(units);
+            let mut plain = vec![u64::MAX; units];
             for (unit, due_us) in changes {
                 deadlines.set(unit % units, due_us);
                 plain[unit % units] = due_us;

@@ -148,7 +148,8 @@ impl Worker {
         held: &Configuration,
         effects: &mut Vec<Effect>,
     ) {
-        let (unit, node) = (&mut self.units[at], self.setup.me);
+        let unit = &mut self.units[at];
+        let node = self.setup.me;
         let partition = unit.partition;
         self.deadlines.set(at, u64::MAX);
         if let Some(change) = report(held, node, unit.dormant.as_deref()) {

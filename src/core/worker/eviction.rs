@@ -110,7 +110,8 @@ impl Balances {
 impl Worker {
     /// Lets the primaries evict in turn, until the debts are paid or a whole round has freed nothing.
     pub(super) fn pay_debts(&mut self, now: Now, effects: &mut Vec<Effect>) {
-        let (mut rows, mut in_vain) = (0, 0);
+        let mut rows = 0;
+        let mut in_vain = 0;
         let has_caches = !self.view.caches.is_empty();
         match has_caches && !self.balances.is_empty() {
             true => self.balances.debit_background(now.mono_us, self.rows.total()),

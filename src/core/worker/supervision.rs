@@ -165,7 +165,9 @@ impl Supervision {
     pub fn beacon(&mut self, now: Now, memory: MemoryUse, effects: &mut Vec<Effect>) {
         let stepped = self.timekeeper.tick(now, self.clocks_expected());
         effects.extend(stepped.map(|ms| Effect::ClockStepped { ms }));
-        let (from, incarnation, sent_us) = (self.me, self.incarnation, now.mono_us);
+        let from = self.me;
+        let incarnation = self.incarnation;
+        let sent_us = now.mono_us;
         let reach = self.supervisor.reach(now);
         let beacon = Beacon { from, incarnation, sent_us, hears_you: true, reach, memory };
         let others = self.catalog.members().map(|member| member.node.id).filter(|node| *node != from);

@@ -323,7 +323,8 @@ mod tests {
         assert_eq!(nodes.run(), [[Some(DAYS_MS)]]);
         let ahead = nodes.now(0);
         nodes.off_ms[0] = 0;
-        let (now, keeper) = (nodes.now(0), &mut nodes.keepers[0]);
+        let now = nodes.now(0);
+        let keeper = &mut nodes.keepers[0];
         keeper.note_partition_time(ahead.wall);
         assert_eq!(keeper.status(now.mono_us).partitions_ahead_ms, None);
         assert_eq!([keeper.tick(now, 1), keeper.tick(now, 1)], [Some(-DAYS_MS), None]);

@@ -143,7 +143,8 @@ fn with_computed(
     key: Option<KeyKind>,
     computed: &[&Computed],
 ) -> Result<(Schema, Option<Error>)> {
-    let (mut failure, mut has_failed) = (None, vec![false; computed.len()]);
+    let mut failure = None;
+    let mut has_failed = vec![false; computed.len()];
     let visited = visit(computed.len(), |at| {
         let Computed { name, expression, .. } = computed[at];
         let scope = Scope::feature(&schema, key);

@@ -83,14 +83,15 @@ impl ComputedColumns {
         row: &[u8],
         mut failed: impl FnMut(usize),
     ) -> Result<Vec<u8>> {
-        let (mut computed, steps) = (None::<Vec<u8>>, StepBudget::for_row());
+        let mut computed = None::<Vec<u8>>;
+        let steps = StepBudget::for_row();
         // A missing column is evaluated again for the value that models get. That must not starve the other columns.
         let substitute_steps = StepBudget::for_row();
         for (layer, program) in self.layers.iter().zip(&self.programs) {
             let before = computed.as_deref().unwrap_or(row);
             let row = RowRef::trusted(schema, before)?;
-            let (rows, substitute) =
-                ([BatchRow::new(row, key, &steps)], Source::row(row, key, &substitute_steps));
+            let rows = [BatchRow::new(row, key, &steps)];
+            let substitute = Source::row(row, key, &substitute_steps);
             let mut machine = Machine::<1>::new(program, &rows);
             let mut values: SmallVec<[Cell<'_>; 16]> = SmallVec::new();
             for (entry, (column, expression)) in layer.iter().enumerate() {

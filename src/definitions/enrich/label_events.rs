@@ -181,7 +181,8 @@ impl Enricher {
                 failed(column);
             }
         })?;
-        let (mut events, mut sent) = (Vec::new(), SentTimes::of(row));
+        let mut events = Vec::new();
+        let mut sent = SentTimes::of(row);
         for old in before {
             // An interval that has ended is never corrected: a second reversal could subtract another label.
             let is_same = |new: &mut Interval| match old.until {
@@ -223,7 +224,8 @@ impl Enricher {
 
         for (section, windows, label) in self.labelled(row) {
             // A label that is older than `[rolling]` was never checked, and a row must not count its own label.
-            let (changes, created) = (label.stored(row)?, windows.plan.stated_time(row));
+            let changes = label.stored(row)?;
+            let created = windows.plan.stated_time(row);
             let admitted = admissions.times(row, label, &changes).into_iter().step_by(2);
             for ((from, until), known_us) in
                 changes.intervals().zip(admitted).filter(|((from, _), _)| *from > created)

@@ -76,7 +76,9 @@ impl Labels {
     /// if a label changes too often.
     pub fn apply(&self, write: &Rewrite<'_>, editor: &mut Editor<'_>) -> Result<Vec<usize>> {
         self.check_times(write)?;
-        let (mut ignored, mut has_outdated, mut has_changed) = (Vec::new(), false, false);
+        let mut ignored = Vec::new();
+        let mut has_outdated = false;
+        let mut has_changed = false;
         for label in self.bools().filter(|label| write.concerns(*label)) {
             let stored = write.old.map_or(Ok(Changes::default()), |old| label.stored(old))?;
             let (source, changes) = match (write.report(label, &stored), write.old) {
@@ -163,7 +165,8 @@ mod tests {
             row.set(1, loss.map_or(Scalar::Null, Scalar::I64)).unwrap();
             row.finish().unwrap()
         });
-        let (old, new) = (RowRef::new(&schema, &old).unwrap(), RowRef::new(&schema, &new).unwrap());
+        let old = RowRef::new(&schema, &old).unwrap();
+        let new = RowRef::new(&schema, &new).unwrap();
         Labels(vec![Label { column: 1, dated: None }]).is_labelling(old, new, is_put)
     }
 

@@ -198,7 +198,8 @@ impl<'a> Rewrite<'a> {
     }
 
     fn early_reversal(&self, label: BoolLabel, stated: Timestamp) -> Error {
-        let (name, time) = (self.name(label.value), self.name(label.time));
+        let name = self.name(label.value);
+        let time = self.name(label.time);
         Error::invalid(format!("the label `{name}` is taken back at {stated}, before it turned true"))
             .hint(format!("state a later `{time}`, or leave it out to take the label back now"))
     }
@@ -214,7 +215,8 @@ impl<'a> Rewrite<'a> {
             ));
         }
         if self.is_pending {
-            let (missing, time) = (label.change_without_time(self.new).message, self.name(label.time));
+            let missing = label.change_without_time(self.new).message;
+            let time = self.name(label.time);
             return Err(Error::invalid(format!("{missing}, and the row awaits its replay"))
                 .hint(format!("state `{time}`: dated now, the change would count nowhere in the replay")));
         }

@@ -42,7 +42,8 @@ impl Subjects {
     pub fn add(&mut self, map: MapShape<'_>, kind: &str, values: &[String]) -> Result<()> {
         let selector = Selector::of(map, kind)?;
         if values.is_empty() || self.tags.len() + values.len() > MAX_SUBJECTS.into() {
-            let (most, given) = (count(MAX_SUBJECTS), count(values.len() as u64));
+            let most = count(MAX_SUBJECTS);
+            let given = count(values.len() as u64);
             return Err(Error::invalid(format!("`{kind}` has {given} values"))
                 .hint(format!("an erasure takes 1 to {most} values in all")));
         }

@@ -190,7 +190,8 @@ fn substitute(node: &mut Node, texts: &[(usize, &str)]) -> bool {
     if let Some((_, text)) = texts.iter().find(|(column, _)| *node == Node::Column(*column)) {
         *node = Node::Constant(Value::Str((*text).to_owned().into()));
     }
-    let (mut has_operands, mut is_constant) = (false, true);
+    let mut has_operands = false;
+    let mut is_constant = true;
     node.each_operand_mut(&mut |operand| {
         has_operands = true;
         is_constant &= substitute(operand, texts);

@@ -30,7 +30,8 @@ pub fn bind<'t>(text: &'t str, parameters: &Parameters) -> Result<Cow<'t, str>> 
     parameters.check()?;
     let mut tokens = tokens(text)?;
     tokens.retain(|next| !matches!(next.token, Token::Whitespace(_)));
-    let (mut bound, mut rest) = (String::new(), Unread { text, at: Location::new(1, 1) });
+    let mut bound = String::new();
+    let mut rest = Unread { text, at: Location::new(1, 1) };
     for (at, TokenWithSpan { token, span }) in tokens.iter().enumerate() {
         let Token::Placeholder(placeholder) = token else { continue };
         let parameter = find(parameters, placeholder, span.start)?;

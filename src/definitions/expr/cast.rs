@@ -80,7 +80,8 @@ impl Target {
 
     /// Within the limits of DuckDB.
     fn decimal(precision: u64, scale: i64) -> Option<Target> {
-        let (precision, scale) = (u8::try_from(precision).ok()?, u8::try_from(scale).ok()?);
+        let precision = u8::try_from(precision).ok()?;
+        let scale = u8::try_from(scale).ok()?;
         ((1..=38).contains(&precision) && scale <= precision).then_some(Target::Decimal { precision, scale })
     }
 

@@ -60,7 +60,8 @@ pub(super) fn round(number: f64, scale: u8, decimals: i64) -> Option<f64> {
 
 /// Rounds half away from zero: to tens if `decimals` is -1. `None` on overflow.
 pub(super) fn round_integer(number: i64, decimals: i64) -> Option<i64> {
-    let (number, step) = (i128::from(number), 10i128.pow(-decimals.clamp(-20, 0) as u32));
+    let number = i128::from(number);
+    let step = 10i128.pow(-decimals.clamp(-20, 0) as u32);
     ((number + number.signum() * (step / 2)) / step * step).try_into().ok()
 }
 

@@ -272,7 +272,8 @@ fn first_value<'v>(of: &'v [Node], source: &Source<'v>) -> Result<'v> {
 
 /// Joins texts. It evaluates all of them, also after a null.
 fn concat<'v>(of: &'v [Node], skips_nulls: bool, source: &Source<'v>) -> Result<'v> {
-    let (mut joined, mut has_null) = (String::new(), false);
+    let mut joined = String::new();
+    let mut has_null = false;
     for node in of {
         match eval(node, source)? {
             Value::Str(text) => append(&mut joined, &text, source)?,

@@ -48,7 +48,8 @@ impl Expr {
 
     /// `schema` is `None` for a plain map, and for a group.
     pub(super) fn new(text: Arc<str>, (node, value_type): (Node, Type), schema: Option<SchemaId>) -> Expr {
-        let (mut nodes, mut columns) = (0, Vec::new());
+        let mut nodes = 0;
+        let mut columns = Vec::new();
         node.walk(&mut |node| {
             nodes += 1;
             if let Node::Column(at) = node {

@@ -105,7 +105,8 @@ fn select<'d>(value: &'d str, selector: &Selector, source: &Source<'_>) -> Resul
             }
         })?,
         (&Selector::Element(index), [b'[', ..]) => {
-            let (wanted, mut at) = (if index < 0 { index + length(value, source)? } else { index }, 0);
+            let wanted = if index < 0 { index + length(value, source)? } else { index };
+            let mut at = 0;
             each_child(value, source, |_, child| {
                 if at == wanted {
                     found = Some(child);

@@ -263,7 +263,8 @@ mod tests {
             text in vec(select(&['a', 'b', 'ü'][..]), 0..10),
         ) {
             let expected = defined(&pattern, &text);
-            let (pattern, text) = (String::from_iter(pattern), String::from_iter(text));
+            let pattern = String::from_iter(pattern);
+            let text = String::from_iter(text);
             prop_assert_eq!(matches(&pattern, &text, false), expected);
         }
     }

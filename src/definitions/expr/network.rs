@@ -24,13 +24,15 @@ fn parse_network(text: &str) -> Result<(IpAddr, u32), Fault> {
     let (address, bits) = text.split_once('/').map_or((text, None), |(address, bits)| (address, Some(bits)));
     let address = address.parse().map_err(|_| BAD_NETWORK)?;
     let bits = bits.map_or(Ok(width(address).into()), str::parse).map_err(|_| BAD_NETWORK)?;
-    let (bits, canonical) = (prefix_length(address, bits)?, address.to_canonical());
+    let bits = prefix_length(address, bits)?;
+    let canonical = address.to_canonical();
     Ok(bits.checked_sub(width(address) - width(canonical)).map_or((address, bits), |bits| (canonical, bits)))
 }
 
 /// `address <<= network`; false if one is IPv4 and the other IPv6.
 pub(super) fn contains(network: &str, address: &str) -> Result<bool, Fault> {
-    let ((network, bits), address) = (parse_network(network)?, parse_address(address)?);
+    let (network, bits) = parse_network(network)?;
+    let address = parse_address(address)?;
     Ok(masked(address, bits) == masked(network, bits))
 }
 

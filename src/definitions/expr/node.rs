@@ -183,7 +183,8 @@ impl Node {
 
     /// Whether it is an operation on constants alone.
     pub(super) fn is_foldable(&self) -> bool {
-        let (mut operands, mut constant) = (0, true);
+        let mut operands = 0;
+        let mut constant = true;
         self.each_operand(&mut |operand| {
             operands += 1;
             constant &= matches!(operand, Node::Constant(_));

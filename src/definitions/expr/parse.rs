@@ -197,7 +197,8 @@ pub(super) fn tokens(text: &str) -> Result<Vec<TokenWithSpan>> {
 
 /// sqlparser takes `._` only after a word, so `]` poses as one while it runs: `items[1]._id` is a path.
 fn tokenize(text: &str) -> std::result::Result<Vec<TokenWithSpan>, TokenizerError> {
-    let (mut tokens, word) = (Vec::new(), Token::make_word("]", None));
+    let mut tokens = Vec::new();
+    let word = Token::make_word("]", None);
     let swap = |mut next: TokenWithSpan, from: &Token, to: &Token| {
         if next.token == *from {
             next.token = to.clone();

@@ -159,7 +159,8 @@ pub(super) fn slice<'v>(text: &Cow<'v, str>, bytes: Range<usize>) -> Value<'v> {
 
 /// The byte offset after so many characters. A negative number counts from the end.
 fn offset(text: &str, chars: i64) -> usize {
-    let (mut starts, count) = (text.char_indices().map(|(at, _)| at), chars.unsigned_abs() as usize);
+    let mut starts = text.char_indices().map(|(at, _)| at);
+    let count = chars.unsigned_abs() as usize;
     if chars < 0 { starts.nth_back(count - 1).unwrap_or(0) } else { starts.nth(count).unwrap_or(text.len()) }
 }
 

@@ -36,7 +36,8 @@ impl TimeFormat {
     pub(super) fn new(format: &str) -> Result<Self, String> {
         check_expression_length(format).map_err(|_| "it is longer than an expression may be")?;
         let mut alternatives = OFFSETS.map(|_| String::new()).to_vec();
-        let (mut chars, mut specifiers) = (format.chars(), String::new());
+        let mut chars = format.chars();
+        let mut specifiers = String::new();
         while let Some(char) = chars.next() {
             if char != '%' {
                 alternatives.iter_mut().for_each(|out| out.push(char));

@@ -25,7 +25,9 @@ impl TimePrinter {
     /// Translates a format, or says why it cannot.
     pub(super) fn new(text: &str) -> Result<Self, String> {
         check_expression_length(text).map_err(|_| "it is longer than an expression may be")?;
-        let (mut chars, mut format, mut has_year) = (text.chars().peekable(), String::new(), false);
+        let mut chars = text.chars().peekable();
+        let mut format = String::new();
+        let mut has_year = false;
         while let Some(char) = chars.next() {
             if char != '%' {
                 format.push(char);

@@ -111,11 +111,13 @@ impl WithSimd for Sums<'_> {
     #[inline(always)]
     fn with_simd<S: Simd>(self, simd: S) -> [f64; 3] {
         let lanes = size_of::<S::f32s>() / size_of::<f32>();
-        let (a, b) = (self.a.chunks_exact(lanes), self.b.chunks_exact(lanes));
+        let a = self.a.chunks_exact(lanes);
+        let b = self.b.chunks_exact(lanes);
         let rest = (a.remainder(), b.remainder());
         let [mut sum, mut of_a, mut of_b] = [simd.splat_f32s(0.0); 3];
         for (a, b) in a.zip(b) {
-            let (x, y) = (pod_read_unaligned(a.as_flattened()), pod_read_unaligned(b.as_flattened()));
+            let x = pod_read_unaligned(a.as_flattened());
+            let y = pod_read_unaligned(b.as_flattened());
             match self.distance {
                 Distance::Dot => sum = simd.mul_add_e_f32s(x, y, sum),
                 Distance::L2 => sum = simd.mul_add_e_f32s(simd.sub_f32s(x, y), simd.sub_f32s(x, y), sum),
@@ -143,7 +145,8 @@ mod tests {
     #[test]
     fn every_length_gives_the_sum_of_all_its_elements() {
         for len in 1..100_u16 {
-            let (a, ones) = (Vec::from_iter((1..=len).map(f32::from)), vec![1.0; len.into()]);
+            let a = Vec::from_iter((1..=len).map(f32::from));
+            let ones = vec![1.0; len.into()];
             assert_eq!(between(Distance::Dot, &a, &ones), Some(f64::from(len * (len + 1) / 2)));
             assert_eq!(between(Distance::L2, &a, &a), Some(0.0));
             assert_eq!(between(Distance::Cosine, &a, &a), Some(0.0));
@@ -153,7 +156,8 @@ mod tests {
     #[test]
     fn squares_beyond_f32_neither_overflow_nor_vanish() {
         for scale in [1.0, 2_f32.powi(100), 2_f32.powi(-100)] {
-            let (a, b) = ([3.0 * scale, 0.0], [0.0, 4.0 * scale]);
+            let a = [3.0 * scale, 0.0];
+            let b = [0.0, 4.0 * scale];
             assert_eq!(between(Distance::L2, &a, &b), Some(5.0 * f64::from(scale)));
             assert_eq!(between(Distance::Cosine, &a, &b), Some(1.0));
             assert_eq!(between(Distance::Cosine, &a, &[-scale, 0.0]), Some(2.0));

@@ -51,7 +51,8 @@ fn max_bytes(series: &Series, plan: &SeriesPlan, lateness_ms: i64, entities: usi
         return 0;
     };
     let timeline = Timeline::new(series, &[], 0, lateness_ms);
-    let (time, reach_ms) = (timeline.time_bytes(), series.reach_ms(lateness_ms));
+    let time = timeline.time_bytes();
+    let reach_ms = series.reach_ms(lateness_ms);
     let value =
         if matches!(feature.kind, Kind::Str | Kind::Bytes) { MAX_SAMPLE_BYTES } else { size_of::<f64>() };
     // The lengths of an origin and of a sample that has one may take two bytes each.

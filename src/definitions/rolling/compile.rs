@@ -174,10 +174,11 @@ impl Plan {
 
     /// Compiles the features of a map whose schema has their columns: see [`with_features`].
     pub fn compile(schema: &Arc<Schema>, key: Option<KeyKind>, rolling: &Rolling) -> Result<Plan> {
-        let (mut layout, mut series) = (Vec::new(), Vec::new());
+        let mut layout = Vec::new();
+        let mut series = Vec::new();
         for mut group in group(schema, rolling)? {
-            let (kind, (mut of, condition)) =
-                (series_kind(group[0].feature), expressions(group[0].feature, schema, key)?);
+            let kind = series_kind(group[0].feature);
+            let (mut of, condition) = expressions(group[0].feature, schema, key)?;
             let since = group[0].since;
             // The map may gain other entities, and the format of a series cannot change then.
             let is_traced =

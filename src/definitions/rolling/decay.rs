@@ -31,7 +31,8 @@ pub(super) fn read(
     };
     // Relative to the newest event the weights sum to 1 at least, so the mean outlasts their underflow.
     let newest = parts().map(|part| part.last).max().unwrap_or(window.until);
-    let (mut count, mut sum) = (0.0, 0.0);
+    let mut count = 0.0;
+    let mut sum = 0.0;
     for part in parts() {
         let weighted = part.summary.weighted(weight(newest - part.last, half_life_ms));
         (count, sum) = (count + weighted.count, sum + weighted.sum);

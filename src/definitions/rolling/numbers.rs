@@ -66,7 +66,8 @@ impl Summary {
         if other.count == 0.0 {
             return;
         }
-        let (m, n) = (self.count, other.count);
+        let m = self.count;
+        let n = other.count;
         let spread = self.sum * n - other.sum * m;
         self.squares += other.squares + if m > 0.0 { spread * spread / (m * n * (m + n)) } else { 0.0 };
         self.count += n;

@@ -225,7 +225,8 @@ impl Plan {
         Timestamp(until): Timestamp,
         row: Option<&Source<'_>>,
     ) -> Features<'a> {
-        let (state, mut features) = (state.at(until), Features::with_capacity(self.columns.len()));
+        let state = state.at(until);
+        let mut features = Features::with_capacity(self.columns.len());
         if self.is_in_time(state, until) {
             for (series, timeline) in self.series.iter().zip(state.timelines(&self.layout)).take(ready) {
                 series.read(&timeline, until, row, &mut features);
@@ -256,7 +257,8 @@ impl Plan {
         row: &Source<'_>,
     ) -> (Features<'a>, Vec<u8>) {
         debug_assert_eq!(*layout, *self.layout);
-        let (until, mut features) = (event.time(), Features::with_capacity(self.columns.len()));
+        let until = event.time();
+        let mut features = Features::with_capacity(self.columns.len());
         let mut unread =
             self.series.iter().take(if self.is_in_time(state.at(until), until) { ready } else { 0 });
         let folded = state.visit_and_fold(layout, event, &mut |timeline| {

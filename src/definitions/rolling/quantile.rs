@@ -9,7 +9,8 @@ use super::{
 
 /// The quantile `q` of the values of a window's newest `keep` events; null without values. None if one of those may be in a tile.
 pub(super) fn read(q: f64, keep: usize, timeline: &Timeline<'_>, window: Window) -> Option<Scalar<'static>> {
-    let (mut values, mut after) = (Vec::new(), window.after);
+    let mut values = Vec::new();
+    let mut after = window.after;
     let events = numbers::events(timeline).filter(|(time, _)| window.contains(*time));
     for ((time, number), count) in events.take(keep).zip(1..) {
         values.extend((!number.is_nan()).then_some(number));

@@ -38,7 +38,9 @@ pub(super) fn fold<'a>(
     mut sample: Option<Sample<'a>>,
     out: &mut Vec<u8>,
 ) {
-    let (mut rest, mut kept, mut settled) = (timeline.bytes, 0, 0);
+    let mut rest = timeline.bytes;
+    let mut kept = 0;
+    let mut settled = 0;
     // No window ends before a settled event, so none needs more than `n` of those.
     while settled < n
         && let Some(event) = values::take_merged(timeline, &mut rest, &mut sample, next.floor())
@@ -54,7 +56,8 @@ pub(super) fn fold<'a>(
 
 /// The samples of the newest `n` events of a window, newest first; none if the series has dropped one that may be among them.
 fn newest<'a>(timeline: &Timeline<'a>, window: Window, n: usize) -> Option<Vec<&'a [u8]>> {
-    let (mut rest, mut samples) = (timeline.bytes, Vec::with_capacity(n));
+    let mut rest = timeline.bytes;
+    let mut samples = Vec::with_capacity(n);
     while samples.len() < n
         && let Some(event) = values::take(timeline, &mut rest).filter(|event| event.time > window.after)
     {
@@ -70,7 +73,8 @@ fn newest<'a>(timeline: &Timeline<'a>, window: Window, n: usize) -> Option<Vec<&
 /// None if one of those is erased.
 fn assemble(samples: &[&[u8]], is_traced: bool, bytes: usize, pad: f32) -> Option<(Vec<u8>, Vec<u8>)> {
     let mut elements = pad.to_le_bytes().repeat(bytes / size_of::<f32>());
-    let (mut free, mut tags) = (&mut elements[..], Vec::new());
+    let mut free = &mut elements[..];
+    let mut tags = Vec::new();
     for sample in samples {
         let (origin, values) = if is_traced { origin::split(sample)? } else { (&[][..], *sample) };
         let start = free.len().checked_sub(values.len())?;
@@ -98,7 +102,8 @@ pub(super) fn read(
     if samples.len() < n && pad.is_none() {
         return feature.columns().for_each(|column| out.push(column, Scalar::Null));
     }
-    let (is_traced, bytes) = (timeline.series.is_traced, feature.kind.fixed_bytes().unwrap_or(0));
+    let is_traced = timeline.series.is_traced;
+    let bytes = feature.kind.fixed_bytes().unwrap_or(0);
     if let Some((elements, origin)) = assemble(&samples, is_traced, bytes, pad.unwrap_or(0.0)) {
         out.push_assembled(feature.column, Assembled::Vector(elements));
         if let Some(column) = feature.origin {

@@ -141,7 +141,9 @@ pub(super) fn fold(
     sample: Option<Sample<'_>>,
     out: &mut Vec<u8>,
 ) {
-    let (stride, start, mut converted) = (timeline.time_bytes() + HASH_BYTES, out.len(), Vec::new());
+    let stride = timeline.time_bytes() + HASH_BYTES;
+    let start = out.len();
+    let mut converted = Vec::new();
     let mut old = timeline.after(timeline.bytes, stride, next.floor());
     if timeline.is_wide != next.is_wide {
         timeline.copy(old, stride, 1, next, &mut converted);
@@ -196,9 +198,10 @@ impl<const N: usize> Editor<'_, N> {
     fn drop_redundant(&mut self, hash: u64) {
         let mut set = self.occurrences();
         let Some(first) = set.find(hash, 0) else { return };
-        let (mut older, mut newer) = (set.find(hash, first + 1), set.time(&set.items[first]));
-        let (settled, shortest_ms) =
-            (self.packing.settled(), self.packing.series.windows_ms.first().copied().unwrap_or(0));
+        let mut older = set.find(hash, first + 1);
+        let mut newer = set.time(&set.items[first]);
+        let settled = self.packing.settled();
+        let shortest_ms = self.packing.series.windows_ms.first().copied().unwrap_or(0);
         while let Some(middle) = older {
             older = set.find(hash, middle + 1);
             if newer <= settled
@@ -276,7 +279,8 @@ impl Sketch {
 /// The distinct hashes below `bound`, each with whether it occurs at or before the time `until`.
 fn distinct_below<const N: usize>(set: Occurrences<'_, N>, until: i64, bound: u64) -> Vec<(u64, bool)> {
     let (later, earlier) = set.split(until);
-    let (mut hashes, mut seen) = (Vec::with_capacity(set.len()), Seen::with_capacity(set.len()));
+    let mut hashes = Vec::with_capacity(set.len());
+    let mut seen = Seen::with_capacity(set.len());
     for (part, is_in_window) in [(earlier, true), (later, false)] {
         let new = part.hashes().filter(|hash| *hash < bound && seen.insert(*hash));
         hashes.extend(new.map(|hash| (hash, is_in_window)));

@@ -53,7 +53,8 @@ pub(super) fn take<'a>(timeline: &Timeline<'_>, rest: &mut &'a [u8]) -> Option<S
 /// The first or the last value of a window, by the kind of the series.
 #[inline]
 pub(super) fn find<'a>(timeline: &Timeline<'a>, window: Window) -> Option<&'a [u8]> {
-    let (mut rest, mut found) = (timeline.bytes, None);
+    let mut rest = timeline.bytes;
+    let mut found = None;
     while let Some(sample) = take(timeline, &mut rest)
         && sample.time > window.after
     {
@@ -74,9 +75,11 @@ pub(super) fn fold<'a>(
     mut sample: Option<Sample<'a>>,
     out: &mut Vec<u8>,
 ) {
-    let (kind, mut rest) = (next.series.kind, timeline.bytes);
+    let kind = next.series.kind;
+    let mut rest = timeline.bytes;
     let mut older = take_merged(timeline, &mut rest, &mut sample, next.floor());
-    let (mut rank, mut newer) = (0, next.newest);
+    let mut rank = 0;
+    let mut newer = next.newest;
     while let Some(present @ Sample { time, .. }) = older {
         if kind == SeriesKind::Last && time <= next.settled() {
             // No window can end before this value.
@@ -128,7 +131,8 @@ fn is_less<'a>(timeline: &Timeline<'_>, new: &'a [u8], mut packed: &'a [u8]) -> 
     let kind = timeline.series.sorts_ties_as?;
     let value =
         |sample: &'a [u8]| Some(if timeline.series.is_traced { origin::split(sample)?.1 } else { sample });
-    let (new, stored) = (value(new)?, value(take(timeline, &mut packed)?.value)?);
+    let new = value(new)?;
+    let stored = value(take(timeline, &mut packed)?.value)?;
     Some(match (unpack(new, kind)?, unpack(stored, kind)?) {
         (Scalar::I64(new), Scalar::I64(stored)) => new < stored,
         (Scalar::F64(new), Scalar::F64(stored)) => new < stored,

@@ -135,7 +135,8 @@ impl<'a> WindowState<'a> {
 
     /// Each series of the layout. One that was added after the last event is empty.
     pub(super) fn timelines(self, layout: &'a Layout) -> impl Iterator<Item = Timeline<'a>> {
-        let (newest, lateness_ms) = (self.newest().unwrap_or(0), self.packed_lateness_ms().unwrap_or(0));
+        let newest = self.newest().unwrap_or(0);
+        let lateness_ms = self.packed_lateness_ms().unwrap_or(0);
         let mut rest = self.sections().1;
         layout
             .series
@@ -172,7 +173,8 @@ impl<'a> WindowState<'a> {
         event: Event<'_>,
         visit: &mut dyn FnMut(&Timeline<'a>),
     ) -> Vec<u8> {
-        let (time, is_replaced) = (event.time(), event.is_replaced());
+        let time = event.time();
+        let is_replaced = event.is_replaced();
         let packed;
         let fallback = match (self.newest(), self.fallback()) {
             (None, _) => Some(Fallback { state: WindowState::default(), since: time, is_replaced }),
@@ -238,7 +240,8 @@ impl<'a> WindowState<'a> {
         fallback: Option<Fallback<'_>>,
         visit: &mut dyn FnMut(&Timeline<'a>),
     ) -> Vec<u8> {
-        let (time, mut samples) = (event.time(), event.samples());
+        let time = event.time();
+        let mut samples = event.samples();
         let newest = self.newest().map_or(time, |newest| newest.max(time));
         let capacity = self.0.len() + event.0.len() + 8 * layout.series() + LATENESS_BYTES;
         let mut packer = Packer::new(newest, self.lateness_ms_at(layout, newest), fallback, capacity);

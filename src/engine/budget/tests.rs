@@ -112,7 +112,8 @@ fn what_is_alive_at_a_time_is_bounded_and_what_is_not_does_not_count() {
     let mut nodes = Vec::new();
     let mut last = "x".to_owned();
     for number in 0..20 {
-        let (wide, sum) = (format!("wide{number}"), format!("sum{number}"));
+        let wide = format!("wide{number}");
+        let sum = format!("sum{number}");
         nodes.push(node("Expand", &[&last, "count"], &wide));
         nodes.push(node("ReduceMean", &[&wide], &sum));
         last = sum;

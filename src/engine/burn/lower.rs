@@ -194,8 +194,10 @@ impl<'w> Stack<'w> {
 
     /// Inference mode: folds the running statistics into a scale and an offset per column.
     fn batch_norm(&mut self, name: &str, epsilon: f64) -> Result<(), Error> {
-        let (gamma, beta) = (self.row(name, "gamma")?, self.row(name, "beta")?);
-        let (mean, variance) = (self.row(name, "running_mean")?, self.row(name, "running_var")?);
+        let gamma = self.row(name, "gamma")?;
+        let beta = self.row(name, "beta")?;
+        let mean = self.row(name, "running_mean")?;
+        let variance = self.row(name, "running_var")?;
         let columns = gamma.iter().zip(beta).zip(mean.iter().zip(variance));
         let (factors, summands) = columns
             .map(|((&gamma, beta), (&mean, variance))| {

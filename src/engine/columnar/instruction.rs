@@ -56,7 +56,8 @@ impl Layout {
         let (rest, after) = memory.split_at_mut(self.place.end * lanes);
         let skipped = size_of_val(rest) / size_of::<I>();
         let (before, result) = rest.split_at_mut(self.place.start * lanes);
-        let (before, after): (&[I], &[I]) = (cast_slice(before), cast_slice(after));
+        let before: &[I] = cast_slice(before);
+        let after: &[I] = cast_slice(after);
         let mut operands = [&[][..]; N];
         for (operand, span) in operands.iter_mut().zip(&self.operands[..N]) {
             let Range { start, end } = span.elements(lanes);

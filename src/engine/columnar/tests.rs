@@ -29,7 +29,8 @@ impl Pair {
 
     /// Asserts equal results or equal errors. True if the program ran to its end.
     fn agree(&self, name: &str, inputs: &[Tensor]) -> bool {
-        let (views, mut is_columnar) = (Vec::from_iter(inputs.iter().map(Tensor::view)), false);
+        let views = Vec::from_iter(inputs.iter().map(Tensor::view));
+        let mut is_columnar = false;
         match (
             self.columnar.run_traced(&views, &mut |operator, _| is_columnar = operator == "Output"),
             self.plan.run(&views),
@@ -121,7 +122,8 @@ fn parse(text: &str, output: &str, constants: &mut Vec<TensorProto>) -> NodeProt
     };
     let (attributes, words): (Vec<&str>, Vec<&str>) = text.split(' ').partition(|word| word.contains('='));
     for list in words.iter().filter(|word| word.starts_with('[')) {
-        let (name, int64_data) = (list.to_string(), ints(list));
+        let name = list.to_string();
+        let int64_data = ints(list);
         constants.retain(|other| other.name != name);
         constants.push(TensorProto {
             name,
@@ -279,7 +281,8 @@ fn a_batch_beyond_the_limits_is_refused_as_the_plan_refuses_it() {
         Limits { work: 20_000, ..default },
         Limits { memory: 20_000, ..default },
     ] {
-        let (pair, many) = (model("Add x x", None, limits), rows(1_000, &[]));
+        let pair = model("Add x x", None, limits);
+        let many = rows(1_000, &[]);
         assert!(pair.agree("few", &rows(10, &[])) && !pair.agree("many", &many));
         assert!(pair.columnar.run(&[many[0].view()]).is_err());
     }

@@ -52,7 +52,8 @@ impl DeviceTensor {
 
     /// Moves a tensor to a device. The caller has charged its memory.
     pub(crate) fn upload(device: &'static dyn Device, tensor: Tensor) -> Result<Self, Fault> {
-        let (dtype, Tensor { shape, data }) = (tensor.dtype(), tensor);
+        let dtype = tensor.dtype();
+        let Tensor { shape, data } = tensor;
         DeviceTensor::check(device, &shape, dtype)?;
         let handle = device.upload(data, &stored(&shape)).ok_or(NO_PRIMITIVE)?;
         Ok(DeviceTensor { device, handle, shape, dtype })
@@ -191,7 +192,8 @@ impl DeviceTensor {
         {
             return self.narrow(axis, first..first + indices.len());
         }
-        let (shape, cost) = (self.resized(axis, indices.len())?, indices.len().saturating_mul(INDEX_COST));
+        let shape = self.resized(axis, indices.len())?;
+        let cost = indices.len().saturating_mul(INDEX_COST);
         budget::work(cost)?;
         let select = |device: &dyn Device| device.rearrange(Movement::Select(axis, indices), &self.handle);
         self.compute((&shape, self.dtype), cost, &select)
@@ -213,7 +215,8 @@ impl DeviceTensor {
     /// Writes each element of `updates` at its row-major offset, which must be within bounds.
     pub(crate) fn scatter(&self, op: Update, offsets: &[usize], updates: &Self) -> Result<Self, Fault> {
         self.check_type(updates)?;
-        let (x, updates) = (self.reshape(&[self.len()])?, updates.reshape(&[offsets.len()])?);
+        let x = self.reshape(&[self.len()])?;
+        let updates = updates.reshape(&[offsets.len()])?;
         budget::computed(offsets.len())?;
         let scratch = self.bytes().saturating_add(2 * size_of_val(offsets));
         let scatter = |device: &dyn Device| device.scatter(op, &x.handle, offsets, &updates.handle);
@@ -271,7 +274,9 @@ impl DeviceTensor {
     pub(crate) fn choose(&self, yes: &Self, no: &Self) -> Result<Self, Fault> {
         yes.check_type(no)?;
         let shape = broadcast(&self.shape, &broadcast(&yes.shape, &no.shape)?)?;
-        let (mask, yes, no) = (self.expand(&shape)?, yes.expand(&shape)?, no.expand(&shape)?);
+        let mask = self.expand(&shape)?;
+        let yes = yes.expand(&shape)?;
+        let no = no.expand(&shape)?;
         self.compute((&shape, yes.dtype), 0, &|device| device.choose(&mask.handle, &yes.handle, &no.handle))
     }
 

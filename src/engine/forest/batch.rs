@@ -62,7 +62,8 @@ fn fold_row<X: Scalar, I: Index, F: Fold<X>>(forest: &Forest<X>, flat: &Flat<X, 
     forest.slots.load(batch.x, 1, &mut row);
     let mut sums: SmallVec<[F::Sum; 16]> = forest.base.iter().map(|base| F::start(*base)).collect();
     sums.resize(flat.leaves.width(forest.targets), F::start(0.0));
-    let (row, sums) = (row.as_flattened(), &mut sums[..]);
+    let row = row.as_flattened();
+    let sums = &mut sums[..];
     let (eights, rest) = flat.trees.as_chunks::<LANES>();
     for (eight, (roots, depth)) in eights.iter().zip(&flat.depths).enumerate() {
         let leaves = descend(&flat.cells, roots.map(|root| root.cell as usize), *depth, |_, slot| row[slot]);

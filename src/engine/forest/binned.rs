@@ -79,7 +79,8 @@ enum Child {
 impl<X: Scalar> Draft<X> {
     /// None if the tree is too large.
     fn of<I: Index>(cells: &[Cell<X, I>], max_splits: usize) -> Option<Draft<X>> {
-        let (mut draft, mut known) = (Draft::default(), HashMap::default());
+        let mut draft = Draft::default();
+        let mut known = HashMap::default();
         let mut nodes = vec![Child::Leaf(0); cells.len()];
         for (at, cell) in cells.iter().enumerate().rev() {
             let (slot, children) =
@@ -211,8 +212,8 @@ impl<X: Scalar> Binned<X> {
                 blend(&bins[usize::from(column)], bin, &nodes[register(left)], &nodes[register(right)]);
             nodes[register(result)].copy_from_slice(&blended);
         }
-        let (root, payloads) =
-            (tree.splits.last().map_or(0, |root| root.result), &self.payloads[tree.first_payload..][..BYTE]);
+        let root = tree.splits.last().map_or(0, |root| root.result);
+        let payloads = &self.payloads[tree.first_payload..][..BYTE];
         for (reached, leaf) in reached.iter_mut().zip(&nodes[register(root)]) {
             *reached = payloads[usize::from(*leaf)];
         }

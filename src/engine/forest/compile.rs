@@ -50,7 +50,8 @@ pub(super) fn check(ensemble: &Ensemble, limits: &Limits) -> Result<usize> {
         }
     }
     if ![0, ensemble.targets].contains(&ensemble.base.len()) {
-        let (has, wants) = (ensemble.base.len(), ensemble.targets);
+        let has = ensemble.base.len();
+        let wants = ensemble.targets;
         return Err(Error::invalid(format!("a tree ensemble has {has} base values for {wants} targets")));
     }
     for (number, tree) in ensemble.trees.iter().enumerate() {
@@ -112,8 +113,9 @@ impl<X: Scalar, I: Index> Flat<X, I> {
     ) -> Option<Flat<X, I>> {
         let mut leaves =
             LeavesBuilder::new::<X>(ensemble, lowered.iter().map(|(number, _)| &ensemble.trees[*number]));
-        let (mut cells, mut trees, mut small) =
-            (Vec::new(), Vec::with_capacity(lowered.len()), SmallTrees::default());
+        let mut cells = Vec::new();
+        let mut trees = Vec::with_capacity(lowered.len());
+        let mut small = SmallTrees::default();
         for (number, tree) in lowered {
             let first = cells.len();
             leaves.begin(&ensemble.trees[*number]);

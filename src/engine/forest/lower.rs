@@ -112,7 +112,8 @@ impl<X: Scalar> Lowered<X> {
 
     /// Lowers `x == t` to `x <= t && !(x <= predecessor(t))`.
     fn equal(&mut self, fork: Fork, threshold: f64) -> u32 {
-        let (upper, lower) = (X::floor(threshold), X::floor_below(threshold));
+        let upper = X::floor(threshold);
+        let lower = X::floor_below(threshold);
         if upper == lower {
             return self.at_most(fork, None);
         }

@@ -105,7 +105,8 @@ fn tree(targets: usize) -> impl Strategy<Value = Tree> {
         let nodes = splits.len() + leaves.len();
         for (at, (feature, question, missing_true, far)) in splits.into_iter().enumerate() {
             let ahead = |far: u8| (at + 1 + far as usize % (nodes - at - 1)) as u32;
-            let (on_true, on_false) = (ahead(far.0), ahead(far.1));
+            let on_true = ahead(far.0);
+            let on_false = ahead(far.1);
             tree.nodes.push(match question {
                 Question::Compare(threshold, mode) => {
                     Node::Split { feature, threshold, mode, on_true, on_false, missing_true }
@@ -248,7 +249,8 @@ fn shared_children_are_not_copied() {
 fn stairs(depth: u32, leaf_on_true: bool) -> Tree {
     let leaf = |number| Node::Leaf { first: number, count: 1 };
     let step = |at: u32| {
-        let (on, off) = (2 * at + 1, 2 * at + 2);
+        let on = 2 * at + 1;
+        let off = 2 * at + 2;
         let (on_true, on_false) = if leaf_on_true { (on, off) } else { (off, on) };
         let mode = if leaf_on_true { Mode::Leq } else { Mode::Gt };
         Node::Split { feature: 0, threshold: f64::from(at), mode, on_true, on_false, missing_true: false }

@@ -301,7 +301,8 @@ fn placed(at: Option<i64>, count: usize, default: usize, end: usize) -> Result<u
 /// If the body only appends one tensor to its loop-carried input `at`, replaces that sequence by a scan
 /// output of the tensor and returns true.
 fn appends(body: &mut Body, at: usize) -> bool {
-    let (carried, given) = (body.graph.inputs[at].0, body.graph.outputs[at - 1].value);
+    let carried = body.graph.inputs[at].0;
+    let given = body.graph.outputs[at - 1].value;
     let uses = body.graph.uses();
     let insert = body.graph.nodes.iter().position(|node| node.outputs.first() == Some(&Some(given)));
     let Some(insert) = insert.filter(|_| uses[carried.index()] == 1 && uses[given.index()] == 1) else {
@@ -458,7 +459,8 @@ mod tests {
     fn few_nodes_do_not_hold_endless_tensors() {
         let mut nodes = vec![node("SequenceConstruct", &["x"; 50], "s0")];
         for round in 0..50 {
-            let (from, to) = (format!("s{round}"), format!("s{}", round + 1));
+            let from = format!("s{round}");
+            let to = format!("s{}", round + 1);
             nodes.push(node("SequenceInsert", &[&from, "x"], &to));
         }
         nodes.push(node("SequenceAt", &["s50", "0"], "y"));

@@ -108,7 +108,8 @@ mod tests {
             let known = known(infos, &format!("pandas_categorical:[{lists}]")).ok()?;
             known.iter().position(Option::is_some)
         };
-        let (five, quoted) = ("[1, 2, 3, 4, 5]", r#"["1", "2", "3", "4", "5"]"#);
+        let five = "[1, 2, 3, 4, 5]";
+        let quoted = r#"["1", "2", "3", "4", "5"]"#;
         assert_eq!(place("-1:0:1:2 [0:1]", "[1, 2, 3]"), Some(0));
         // Either column gives the same codes.
         assert_eq!(place("-1:0:1 [0:1]", "[false, true]"), Some(0));

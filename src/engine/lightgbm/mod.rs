@@ -131,7 +131,8 @@ impl Header {
     }
 
     fn boosted(self, trees: Vec<forest::Tree>) -> Result<Boosted, Error> {
-        let (count, targets) = (trees.len(), self.targets);
+        let count = trees.len();
+        let targets = self.targets;
         if let Some(expected) = self.trees.filter(|expected| *expected != count) {
             return Err(Error::invalid(
                 "`tree_sizes`",

@@ -158,7 +158,8 @@ fn align(
         let row = row.collect();
         table.push(row);
     }
-    let (mut places, mut skipped) = (vec![0; lists], spare);
+    let mut places = vec![0; lists];
+    let mut skipped = spare;
     for (at, place) in places.iter_mut().enumerate().rev() {
         let best = table[at + 1][skipped].ok_or(MISFIT)?;
         if best.is_tied {

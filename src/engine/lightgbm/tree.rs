@@ -133,15 +133,18 @@ impl<'b, 'a> Splits<'b, 'a> {
             let list: Vec<i64> = block.list(lines, key, count)?;
             list.into_iter().map(|node| child(block, key, node, count)).collect()
         };
-        let (left, right) = (children("left_child")?, children("right_child")?);
+        let left = children("left_child")?;
+        let right = children("right_child")?;
         Ok(Splits { block, features, thresholds, decisions, left, right, sets })
     }
 
     /// Converts split `index`. A numerical split that needs a set appends it to `sets`.
     fn node(&self, index: usize, sets: &mut Vec<Set>) -> Result<Node, Error> {
-        let (feature, threshold, decision) =
-            (self.features[index], self.thresholds[index], self.decisions[index]);
-        let (on_true, on_false) = (self.left[index], self.right[index]);
+        let feature = self.features[index];
+        let threshold = self.thresholds[index];
+        let decision = self.decisions[index];
+        let on_true = self.left[index];
+        let on_false = self.right[index];
         if decision & CATEGORICAL != 0 {
             let set = threshold as usize;
             if set as f64 != threshold || set >= self.sets {

@@ -93,7 +93,8 @@ impl Builder<'_, '_> {
     ) -> Result<(), Error> {
         let function = self.shared.functions.enter(number)?;
         if call.input.len() > function.input.len() || call.output.len() > function.output.len() {
-            let (inputs, outputs) = (function.input.len(), function.output.len());
+            let inputs = function.input.len();
+            let outputs = function.output.len();
             let reason = format!("expected at most {inputs} inputs and {outputs} outputs");
             return Err(Error::invalid(place, reason));
         }

@@ -137,7 +137,8 @@ fn listed(proto: &TensorProto, dtype: DType) -> Option<Data> {
     fn narrow<W: Copy, T: TryFrom<W>>(words: &[W]) -> Option<Vec<T>> {
         words.iter().map(|&word| T::try_from(word).ok()).collect()
     }
-    let (words, longs) = (&proto.int32_data, &proto.uint64_data);
+    let words = &proto.int32_data;
+    let longs = &proto.uint64_data;
     Some(match dtype {
         DType::F32 => Data::F32(proto.float_data.clone()),
         DType::F64 => Data::F64(proto.double_data.clone()),

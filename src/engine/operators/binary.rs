@@ -91,11 +91,13 @@ pub(super) fn logic_types(spec: &Spec<'_>) -> Result<Vec<DType>, Refusal> {
 /// Evaluates `$body` for the numeric type that two views share. Fails if they share none.
 macro_rules! numbers {
     ($left:expr, $right:expr, |$a:ident, $b:ident| $body:expr) => {{
-        let (left, right) = ($left, $right);
+        let left = $left;
+        let right = $right;
         let differ = || format!("expected one numeric type, got {} and {}", left.dtype(), right.dtype());
         each_number!(left, a => {
             let b = right.like(a).ok_or_else(differ)?;
-            let ($a, $b) = ((left.shape(), a), (right.shape(), b));
+            let $a = (left.shape(), a);
+            let $b = (right.shape(), b);
             Ok(Element::data($body))
         }, _other => Err(differ()))
     }};
@@ -209,7 +211,8 @@ pub(super) fn arithmetic(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
 pub(super) fn pow(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
     let limit = spec.limits().elements;
     Ok(Kernel::host(move |args| {
-        let (base, exponent) = (args.view(0)?, args.view(1)?);
+        let base = args.view(0)?;
+        let exponent = args.view(1)?;
         let shape = broadcast(base.shape(), exponent.shape())?;
         elements(&shape, limit)?;
         let data =
@@ -241,7 +244,8 @@ pub(super) fn comparison(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
     };
     let limit = spec.limits().elements;
     Ok(Kernel::host(move |args| {
-        let (left, right) = (args.view(0)?, args.view(1)?);
+        let left = args.view(0)?;
+        let right = args.view(1)?;
         let shape = broadcast(left.shape(), right.shape())?;
         elements(&shape, limit)?;
         let data = each_view!(left, a => {

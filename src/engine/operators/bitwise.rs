@@ -26,7 +26,8 @@ fn integer(spec: &Spec<'_>, input: usize) -> Result<DType, Refusal> {
 }
 
 pub(super) fn pair_types(spec: &Spec<'_>) -> Result<Vec<DType>, Refusal> {
-    let (left, right) = (integer(spec, 0)?, integer(spec, 1)?);
+    let left = integer(spec, 0)?;
+    let right = integer(spec, 1)?;
     if left != right {
         return Err(Refusal::invalid(format!("expected inputs of the same type, got {left} and {right}")));
     }
@@ -104,7 +105,8 @@ pub(super) fn pair(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
     };
     let limit = spec.limits().elements;
     Ok(Kernel::host(move |args| {
-        let (left, right) = (args.view(0)?, args.view(1)?);
+        let left = args.view(0)?;
+        let right = args.view(1)?;
         let shape = broadcast(left.shape(), right.shape())?;
         elements(&shape, limit)?;
         macro_rules! each {

@@ -114,7 +114,9 @@ pub(super) struct Runs<const N: usize> {
 
 impl<const N: usize> Runs<N> {
     pub(super) fn new(target: &[usize], strides: [&[usize]; N]) -> Self {
-        let (mut rank, mut len, mut steps) = (target.len(), 1, [1; N]);
+        let mut rank = target.len();
+        let mut len = 1;
+        let mut steps = [1; N];
         while let Some(axis) = rank.checked_sub(1) {
             let own = strides.map(|strides| strides[axis]);
             match target[axis] {
@@ -172,7 +174,8 @@ pub(super) fn zip_by<T, U>(
 ) -> Vec<U> {
     let mut out = Vec::with_capacity(target.iter().product());
     each_run_of_pair([left_shape, right_shape], target, &mut |[at_left, at_right], len, steps| {
-        let (left, right) = (&left[at_left..], &right[at_right..]);
+        let left = &left[at_left..];
+        let right = &right[at_right..];
         match steps {
             [_, 0] => out.extend(left[..len].iter().map(|left| f(left, &right[0]))),
             [0, _] => out.extend(right[..len].iter().map(|right| f(&left[0], right))),

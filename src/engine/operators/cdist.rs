@@ -25,7 +25,8 @@ pub(super) fn kernel(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
     };
     let limit = spec.limits().elements;
     Ok(Kernel::host(move |args| {
-        let (left, right) = (args.view(0)?, args.view(1)?);
+        let left = args.view(0)?;
+        let right = args.view(1)?;
         let (&[rows, columns], &[others, width]) = (left.shape(), right.shape()) else {
             return Err(format!(
                 "expected `A` and `B` of rank 2, got shapes {:?} and {:?}",
@@ -71,7 +72,8 @@ mod tests {
 
     #[test]
     fn distances_between_rows() {
-        let (left, right) = ([0.0_f32, 0.0, 3.0, 4.0], [3.0, 4.0]);
+        let left = [0.0_f32, 0.0, 3.0, 4.0];
+        let right = [3.0, 4.0];
         assert_eq!(distances(&left, &right, [2, 1, 2], true), [5.0, 0.0]);
         assert_eq!(distances(&left, &right, [2, 1, 2], false), [25.0, 0.0]);
         assert_eq!(distances::<f32>(&[], &[], [2, 1, 0], true), [0.0, 0.0]);

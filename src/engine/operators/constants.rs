@@ -60,7 +60,8 @@ pub(super) fn fill_types(spec: &Spec<'_>) -> Result<Vec<DType>, Refusal> {
 
 pub(super) fn fill(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
     let value = filler(spec)?;
-    let (limit, rank) = (spec.limits().elements, spec.limits().rank);
+    let limit = spec.limits().elements;
+    let rank = spec.limits().rank;
     Ok(Kernel::host(move |args| {
         let shape = sizes(args.i64(0)?, rank)?;
         let count = elements(&shape, limit)?;
@@ -85,7 +86,9 @@ pub(super) fn range_types(spec: &Spec<'_>) -> Result<Vec<DType>, Refusal> {
 pub(super) fn range(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
     let limit = spec.limits().elements;
     Ok(Kernel::host(move |args| {
-        let (start, end, step) = (args.view(0)?, args.view(1)?, args.view(2)?);
+        let start = args.view(0)?;
+        let end = args.view(1)?;
+        let step = args.view(2)?;
         macro_rules! count {
             ($kind:ident, $type:ty) => {{
                 let (

@@ -23,7 +23,8 @@ pub(super) struct Shuffle {
 pub(super) fn shuffle(
     spec: &Spec<'_>,
 ) -> Result<impl Fn(&[usize]) -> Result<Shuffle, Reason> + use<>, Refusal> {
-    let ((block, channels_first), limit) = (blocks(spec)?, spec.limits().elements);
+    let (block, channels_first) = blocks(spec)?;
+    let limit = spec.limits().elements;
     let of = if spec.op().name == "DepthToSpace" { depth_to_space } else { space_to_depth };
     Ok(move |shape: &[usize]| {
         let shuffle = of(shape.try_into().map_err(|_| not_images(shape))?, block, channels_first)?;
@@ -38,7 +39,8 @@ pub(super) fn move_blocks(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
         let view = args.view(0)?;
         let Shuffle { split, order, shape } = shuffle(view.shape())?;
         let steps = row_major(&split);
-        let (sizes, steps) = (order.map(|at| split[at]), order.map(|at| steps[at]));
+        let sizes = order.map(|at| split[at]);
+        let steps = order.map(|at| steps[at]);
         Ok(Tensor { shape, data: each_width!(view, data => Element::data(walked(data, &sizes, &steps))) })
     }))
 }
@@ -73,7 +75,8 @@ fn space_to_depth(old: [usize; 4], block: usize, channels_first: bool) -> Result
     if !height.is_multiple_of(block) || !width.is_multiple_of(block) {
         return Err(misfit(&old, block));
     }
-    let (rows, columns) = (height / block, width / block);
+    let rows = height / block;
+    let columns = width / block;
     Ok(Shuffle {
         split: [batch, channels, rows, block, columns, block],
         order: if channels_first { [0, 1, 3, 5, 2, 4] } else { [0, 3, 5, 1, 2, 4] },

@@ -15,7 +15,8 @@ pub(super) fn types(spec: &Spec<'_>) -> Result<Vec<DType>, Refusal> {
 }
 
 pub(super) fn kernel(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
-    let (at, stays) = (spec.int("axis", 0)?, spec.flag("new_axis", false)?);
+    let at = spec.int("axis", 0)?;
+    let stays = spec.flag("new_axis", false)?;
     Ok(Kernel::host(move |args| {
         let view = args.view(0)?;
         let Some((count, each)) = view.shape().split_first() else {

@@ -89,7 +89,8 @@ impl Factors {
         out: &mut [U],
         multiply: &mut impl FnMut(&[T], &[T], &mut [U]),
     ) -> Result<(), Reason> {
-        let (rows, [inner, columns]) = (self.rows.unwrap_or(1), self.right());
+        let rows = self.rows.unwrap_or(1);
+        let [inner, columns] = self.right();
         let count = if right.len() == inner * columns { 1 } else { self.batch.iter().product() };
         budget::work(count.saturating_mul(MATRIX_WORK + inner * (columns / 4 + ROW_WORK)))?;
         if count == 1 {
@@ -117,9 +118,12 @@ fn outer(shape: &[usize]) -> &[usize] {
 /// multiplications.
 pub(super) fn multiply(left: &DeviceTensor, right: &DeviceTensor) -> Result<DeviceTensor, Fault> {
     let factors = Factors::new(left.shape(), right.shape())?;
-    let (rows, inner, columns) = (factors.rows.unwrap_or(1), factors.inner, factors.columns.unwrap_or(1));
+    let rows = factors.rows.unwrap_or(1);
+    let inner = factors.inner;
+    let columns = factors.columns.unwrap_or(1);
     let matrices = |tensor: &DeviceTensor, matrix: [usize; 2]| {
-        let (own, batch) = (outer(tensor.shape()), &factors.batch);
+        let own = outer(tensor.shape());
+        let batch = &factors.batch;
         if batch.len() + 2 <= MAX_RANK {
             return tensor.reshape(&[own, &matrix].concat())?.with_rank(batch.len() + 2);
         }
@@ -163,7 +167,8 @@ pub(super) fn matmul(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
 
 /// MatMul of `f32` tensors, which packs each right matrix as if it were the weights of a layer.
 fn by_panels(args: &Args<'_, '_>, limit: usize) -> Result<Tensor, Reason> {
-    let (left, right) = (args.shape(0)?, args.shape(1)?);
+    let left = args.shape(0)?;
+    let right = args.shape(1)?;
     let factors = Factors::new(&left, &right)?;
     let shape = factors.product();
     let count = elements(&shape, limit)?;
@@ -207,7 +212,8 @@ impl Gemm {
     fn call(&self, operands: &mut Operands<'_, '_, '_>) -> Result<Output, Fault> {
         let args = &*operands.args;
         let [rows, inner, columns] = self.sizes(&args.shape(0)?, &args.shape(1)?)?;
-        let (shape, dtype) = ([rows, columns], args.dtype(0)?);
+        let shape = [rows, columns];
+        let dtype = args.dtype(0)?;
         let count = elements(&shape, self.limit)?;
         budget::products(count, inner)?;
         if args.has(2) && broadcast(&shape, &args.shape(2)?)?[..] != shape {
@@ -326,7 +332,8 @@ impl Dense {
     /// The shape of the result and its number of elements. Charges the budget for computing it.
     #[inline]
     fn output(&self, input: &[usize]) -> Result<(Vec<usize>, usize), Reason> {
-        let (inner, mut shape) = (self.inner, input.to_vec());
+        let inner = self.inner;
+        let mut shape = input.to_vec();
         match shape.last_mut() {
             Some(last) if *last == inner => *last = self.columns,
             _ => {

@@ -15,7 +15,8 @@ use super::{
 
 /// The scores and the weights share a float type; the labels are integers.
 pub(super) fn types(spec: &Spec<'_>) -> Result<Vec<DType>, Refusal> {
-    let (dtype, expected) = (spec.dtype(0)?, spec.dtype(1)?);
+    let dtype = spec.dtype(0)?;
+    let expected = spec.dtype(1)?;
     if !dtype.is_float() || (spec.has(2) && spec.dtype(2)? != dtype) {
         return Err(Refusal::invalid(format!(
             "expected floating-point scores and weights of one type, got {dtype} scores"
@@ -89,7 +90,8 @@ impl Loss {
             return Err(format!("expected scores of shape [N, C, ...], got {shape:?}"));
         };
         let outer = [&[batch], sizes].concat();
-        let (expected, weights) = (args.view(1)?, args.optional::<T>(2)?);
+        let expected = args.view(1)?;
+        let weights = args.optional::<T>(2)?;
         if expected.shape() != outer || weights.is_some_and(|weights| weights.len() != classes) {
             return Err(format!(
                 "expected labels of shape {outer:?} and, if any, {classes} weights, got labels of shape {:?}",
@@ -97,7 +99,8 @@ impl Loss {
             ));
         }
         let size: usize = sizes.iter().product();
-        let (mut losses, mut total) = (Vec::with_capacity(batch * size), 0.0);
+        let mut losses = Vec::with_capacity(batch * size);
+        let mut total = 0.0;
         for (index, class) in ints(expected)?.into_iter().enumerate() {
             if self.ignored == Some(class) {
                 losses.push(T::zero());

@@ -94,7 +94,8 @@ impl BoundingBox {
     /// Builds a box from two opposite corners or, if `centred` is set, from its centre, width and height.
     fn new([a, b, c, d]: [f32; 4], centred: bool) -> BoundingBox {
         if centred {
-            let (width, height) = (c / 2.0, d / 2.0);
+            let width = c / 2.0;
+            let height = d / 2.0;
             BoundingBox { low: [a - width, b - height], high: [a + width, b + height] }
         } else {
             BoundingBox { low: [a.min(c), b.min(d)], high: [a.max(c), b.max(d)] }
@@ -161,8 +162,8 @@ mod tests {
 
     #[test]
     fn corners_may_be_given_in_any_order() {
-        let (one, other) =
-            (BoundingBox::new([0.0, 0.0, 1.0, 1.0], false), BoundingBox::new([1.0, 1.0, 0.0, 0.0], false));
+        let one = BoundingBox::new([0.0, 0.0, 1.0, 1.0], false);
+        let other = BoundingBox::new([1.0, 1.0, 0.0, 0.0], false);
         assert_eq!(one.overlap(other), 1.0);
         assert_eq!(one.overlap(BoundingBox::new([1.0, 0.0, 2.0, 1.0], false)), 0.0);
         assert_eq!(one.overlap(BoundingBox::new([0.5, 0.5, 1.0, 1.0], true)), 1.0);

@@ -23,11 +23,13 @@ pub(super) fn types(spec: &Spec<'_>) -> Result<Vec<DType>, Refusal> {
 }
 
 pub(super) fn kernel(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
-    let (at, limits) = (spec.int("axis", -1)?, *spec.limits());
+    let at = spec.int("axis", -1)?;
+    let limits = *spec.limits();
     // Negative indices count from the end only since opset 11.
     let wraps = spec.version() >= 11;
     Ok(Kernel::host(move |args| {
-        let (chosen, values) = (args.view(0)?, args.view(2)?);
+        let chosen = args.view(0)?;
+        let values = args.view(2)?;
         let [depth] = truncated(args.view(1)?)?[..] else {
             return Err("expected a scalar `depth`".to_owned());
         };

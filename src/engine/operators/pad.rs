@@ -124,10 +124,12 @@ pub(super) fn pad_types(spec: &Spec<'_>) -> Result<Vec<DType>, Refusal> {
 }
 
 pub(super) fn pad(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
-    let (mode, limits) = (mode(spec)?, *spec.limits());
+    let mode = mode(spec)?;
+    let limits = *spec.limits();
     if spec.version() >= 11 {
         return Ok(Kernel::host(move |args| {
-            let (view, pads) = (args.view(0)?, ints(args.view(1)?)?);
+            let view = args.view(0)?;
+            let pads = ints(args.view(1)?)?;
             let axes = if args.has(3) { Some(ints(args.view(3)?)?) } else { None };
             let edges = edges(view.shape().len(), &pads, axes.as_deref())?;
             let fill = if args.has(2) { Some(args.view(2)?) } else { None };
@@ -167,7 +169,8 @@ pub(super) fn center(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
     let listed = spec.ints("axes")?.map(<[i64]>::to_vec);
     let limits = *spec.limits();
     Ok(Kernel::host(move |args| {
-        let (view, sizes) = (args.view(0)?, ints(args.view(1)?)?);
+        let view = args.view(0)?;
+        let sizes = ints(args.view(1)?)?;
         let rank = view.shape().len();
         let axes = listed.clone().unwrap_or_else(|| (0..rank as i64).collect());
         if sizes.len() != axes.len() {
@@ -210,7 +213,8 @@ mod tests {
 
     #[test]
     fn a_dimension_may_shrink_to_nothing_but_not_below() {
-        let (tensor, limits) = (Tensor::i64([3], vec![1, 2, 3]), Limits::default());
+        let tensor = Tensor::i64([3], vec![1, 2, 3]);
+        let limits = Limits::default();
         let cut = |before, after| padded(tensor.view(), &[(before, after)], Mode::Constant, None, &limits);
         assert_eq!(cut(-1, 1), Ok(Tensor::i64([3], vec![2, 3, 0])));
         assert_eq!(cut(-2, -1), Ok(Tensor::i64([0], vec![])));

@@ -12,7 +12,8 @@ use super::{
 };
 
 pub(super) fn types(spec: &Spec<'_>) -> Result<Vec<DType>, Refusal> {
-    let (dtype, slope) = (spec.dtype(0)?, spec.dtype(1)?);
+    let dtype = spec.dtype(0)?;
+    let slope = spec.dtype(1)?;
     match dtype {
         _ if slope != dtype => {
             Err(Refusal::invalid(format!("expected `slope` of type {dtype}, got {slope}")))
@@ -26,7 +27,8 @@ pub(super) fn types(spec: &Spec<'_>) -> Result<Vec<DType>, Refusal> {
 
 pub(super) fn kernel(_: &Spec<'_>) -> Result<Kernel, Refusal> {
     Ok(Kernel::host(|args| {
-        let (view, slope) = (args.view(0)?, args.view(1)?);
+        let view = args.view(0)?;
+        let slope = args.view(1)?;
         let shape = view.shape();
         if broadcast(shape, slope.shape())?[..] != *shape {
             return Err(format!("cannot broadcast `slope` of shape {:?} to {shape:?}", slope.shape()));

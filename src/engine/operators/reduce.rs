@@ -360,10 +360,12 @@ pub(super) fn top(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
 
 /// The `k` largest or smallest values along axis `at`, sorted, and their indices. Ties go to the lower index.
 fn best<T: Number>(data: &[T], shape: &[usize], at: usize, k: usize, largest: bool) -> (Vec<T>, Vec<i64>) {
-    let (along, after) = (shape[at], shape[at + 1..].iter().product::<usize>());
+    let along = shape[at];
+    let after = shape[at + 1..].iter().product::<usize>();
     let before: usize = shape[..at].iter().product();
     let Some(&first) = data.first() else { return (Vec::new(), Vec::new()) };
-    let (mut values, mut indices) = (vec![first; before * k * after], vec![0; before * k * after]);
+    let mut values = vec![first; before * k * after];
+    let mut indices = vec![0; before * k * after];
     let mut order: Vec<usize> = Vec::new();
     for block in 0..before {
         for offset in 0..after {

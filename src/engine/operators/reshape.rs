@@ -65,7 +65,8 @@ pub(super) fn new_shape(spec: &Spec<'_>) -> Result<NewShape, Refusal> {
 pub(super) fn reshape(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
     let new_shape = new_shape(spec)?;
     Ok(Kernel::host(move |args| {
-        let (shape, tensor) = (new_shape(args)?, args.take(0)?);
+        let shape = new_shape(args)?;
+        let tensor = args.take(0)?;
         if shape.iter().product::<usize>() != tensor.data.len() {
             return Err(format!("cannot reshape {:?} to {shape:?}", tensor.shape));
         }
@@ -186,7 +187,8 @@ fn unsqueeze(spec: &Spec<'_>) -> Result<NewShape, Refusal> {
 }
 
 pub(super) fn shape(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
-    let (start, end) = (spec.int("start", 0)?, spec.int("end", i64::MAX)?);
+    let start = spec.int("start", 0)?;
+    let end = spec.int("end", i64::MAX)?;
     Ok(Kernel::anywhere(move |args| {
         let shape = args.shape(0)?;
         let rank = shape.len() as i64;

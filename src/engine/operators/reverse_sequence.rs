@@ -20,7 +20,8 @@ pub(super) fn kernel(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
         return Err(Refusal::invalid("expected `sequence_lens` of type i64"));
     }
     Ok(Kernel::host(move |args| {
-        let (view, lengths) = (args.view(0)?, ints(args.view(1)?)?);
+        let view = args.view(0)?;
+        let lengths = ints(args.view(1)?)?;
         let [first, second, rest @ ..] = view.shape() else {
             return Err(format!("expected an input of rank 2 or more, got shape {:?}", view.shape()));
         };

@@ -51,7 +51,8 @@ impl Reduction {
 }
 
 pub(super) fn scatter_types(spec: &Spec<'_>) -> Result<Vec<DType>, Refusal> {
-    let (dtype, updates) = (spec.dtype(0)?, spec.dtype(2)?);
+    let dtype = spec.dtype(0)?;
+    let updates = spec.dtype(2)?;
     if dtype != updates {
         return Err(Refusal::invalid(format!("expected `updates` of type {dtype}, got {updates}")));
     }
@@ -101,11 +102,15 @@ fn reduced<T: Number>(
 }
 
 pub(super) fn scatter_elements(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
-    let (at, by) = (spec.int("axis", 0)?, Reduction::of(spec)?);
+    let at = spec.int("axis", 0)?;
+    let by = Reduction::of(spec)?;
     Ok(Kernel::host(move |args| {
-        let (view, chosen, updates) = (args.view(0)?, args.view(1)?, args.view(2)?);
+        let view = args.view(0)?;
+        let chosen = args.view(1)?;
+        let updates = args.view(2)?;
         if updates.shape() != chosen.shape() {
-            let (updates, chosen) = (updates.shape(), chosen.shape());
+            let updates = updates.shape();
+            let chosen = chosen.shape();
             return Err(format!(
                 "expected `updates` to have the shape of `indices`, {chosen:?}, got {updates:?}"
             ));
@@ -127,9 +132,11 @@ pub(super) fn slices(
     if batch > outer.len() || batch + depth > shape.len() || outer[..batch] != shape[..batch] {
         return Err(misfit());
     }
-    let (steps, indices) = (row_major(shape), ints(chosen)?);
+    let steps = row_major(shape);
+    let indices = ints(chosen)?;
     let entries: usize = shape[..batch].iter().product();
-    let (count, entry) = (outer.iter().product::<usize>(), shape[batch..].iter().product::<usize>());
+    let count = outer.iter().product::<usize>();
+    let entry = shape[batch..].iter().product::<usize>();
     let mut starts = Vec::with_capacity(count);
     for number in 0..count {
         let mut start = number / (count / entries) * entry;
@@ -145,7 +152,9 @@ pub(super) fn slices(
 pub(super) fn scatter_nd(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
     let by = Reduction::of(spec)?;
     Ok(Kernel::host(move |args| {
-        let (view, chosen, updates) = (args.view(0)?, args.view(1)?, args.view(2)?);
+        let view = args.view(0)?;
+        let chosen = args.view(1)?;
+        let updates = args.view(2)?;
         let (starts, size) = slices(view.shape(), chosen, 0)?;
         let (outer, depth) = chosen.shape().split_at(chosen.shape().len() - 1);
         let fitting = [outer, &view.shape()[depth[0]..]].concat();
@@ -161,7 +170,8 @@ pub(super) fn gather_nd(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
     let batch = batch.map_err(|_| Refusal::invalid("expected a non-negative `batch_dims`"))?;
     let limits = *spec.limits();
     Ok(Kernel::host(move |args| {
-        let (view, chosen) = (args.view(0)?, args.view(1)?);
+        let view = args.view(0)?;
+        let chosen = args.view(1)?;
         let (starts, size) = slices(view.shape(), chosen, batch)?;
         let (outer, depth) = chosen.shape().split_at(chosen.shape().len() - 1);
         let shape = [outer, &view.shape()[batch + depth[0]..]].concat();
@@ -172,7 +182,8 @@ pub(super) fn gather_nd(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
 }
 
 pub(super) fn update_types(spec: &Spec<'_>) -> Result<Vec<DType>, Refusal> {
-    let (dtype, updates) = (spec.dtype(0)?, spec.dtype(1)?);
+    let dtype = spec.dtype(0)?;
+    let updates = spec.dtype(1)?;
     if dtype != updates {
         return Err(Refusal::invalid(format!("expected `update` of type {dtype}, got {updates}")));
     }
@@ -190,8 +201,10 @@ pub(super) fn update(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
         }
     };
     Ok(Kernel::host(move |args| {
-        let (view, updates) = (args.view(0)?, args.view(1)?);
-        let (old, new) = (view.shape(), updates.shape());
+        let view = args.view(0)?;
+        let updates = args.view(1)?;
+        let old = view.shape();
+        let new = updates.shape();
         let at = axis(at, old.len())?;
         let fits = |axis: usize| if axis == at { new[axis] <= old[axis] } else { new[axis] == old[axis] };
         if at == 0 || new.len() != old.len() || !(0..old.len()).all(fits) {
@@ -245,7 +258,8 @@ mod tests {
 
     #[test]
     fn duplicate_indices_are_reduced() {
-        let (held, updates) = (Tensor::i64([2], vec![1, 1]), Tensor::i64([3], vec![5, 7, 9]));
+        let held = Tensor::i64([2], vec![1, 1]);
+        let updates = Tensor::i64([3], vec![5, 7, 9]);
         let sums = written(held.view(), updates.view(), [1, 1, 0].into_iter(), Reduction::Add).unwrap();
         assert_eq!(sums.data, Data::I64(vec![10, 13]));
         let last = written(held.view(), updates.view(), [1, 1, 0].into_iter(), Reduction::Replace).unwrap();

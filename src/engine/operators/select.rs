@@ -42,7 +42,9 @@ pub(super) fn split_types(spec: &Spec<'_>) -> Result<Vec<DType>, Refusal> {
 }
 
 pub(super) fn where_types(spec: &Spec<'_>) -> Result<Vec<DType>, Refusal> {
-    let (condition, yes, no) = (spec.dtype(0)?, spec.dtype(1)?, spec.dtype(2)?);
+    let condition = spec.dtype(0)?;
+    let yes = spec.dtype(1)?;
+    let no = spec.dtype(2)?;
     if condition != DType::Bool || yes != no {
         return Err(Refusal::invalid(format!(
             "expected a bool `condition` and `X` and `Y` of one type, got {condition}, {yes} and {no}"
@@ -52,9 +54,11 @@ pub(super) fn where_types(spec: &Spec<'_>) -> Result<Vec<DType>, Refusal> {
 }
 
 pub(super) fn gather(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
-    let (at, limits) = (spec.int("axis", 0)?, *spec.limits());
+    let at = spec.int("axis", 0)?;
+    let limits = *spec.limits();
     Ok(Kernel::host(move |args| {
-        let (view, chosen) = (args.view(0)?, args.view(1)?);
+        let view = args.view(0)?;
+        let chosen = args.view(1)?;
         let old = view.shape();
         let at = axis(at, old.len())?;
         let indices = indices(chosen, old[at])?;
@@ -70,7 +74,8 @@ pub(super) fn gather(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
 pub(super) fn gather_elements(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
     let at = spec.int("axis", 0)?;
     Ok(Kernel::host(move |args| {
-        let (view, chosen) = (args.view(0)?, args.view(1)?);
+        let view = args.view(0)?;
+        let chosen = args.view(1)?;
         let offsets = element_offsets(view.shape(), chosen, axis(at, view.shape().len())?)?;
         let data = each_width!(view, data => Element::data(found(data, &offsets)));
         Ok(Tensor::new(chosen.shape(), data))
@@ -78,7 +83,8 @@ pub(super) fn gather_elements(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
 }
 
 pub(super) fn concat(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
-    let (at, limit) = (spec.int("axis", 1)?, spec.limits().elements);
+    let at = spec.int("axis", 1)?;
+    let limit = spec.limits().elements;
     Ok(Kernel::host(move |args| {
         let views = (0..args.len()).map(|index| args.view(index)).collect::<Result<SmallVec<[_; 8]>, _>>()?;
         let (shape, at) = joined_shape(args, at)?;
@@ -220,7 +226,8 @@ pub(super) fn part_sizes(
 }
 
 pub(super) fn split(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
-    let (at, parts) = (spec.int("axis", 0)?, spec.outputs());
+    let at = spec.int("axis", 0)?;
+    let parts = spec.outputs();
     let fixed = spec.ints("split")?.map(<[i64]>::to_vec);
     Ok(Kernel::host_many(move |args| {
         let view = args.view(0)?;
@@ -288,7 +295,8 @@ pub(super) fn sizes(values: &[i64], rank: usize) -> Result<Dims, Reason> {
 }
 
 pub(super) fn expand(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
-    let (limit, rank) = (spec.limits().elements, spec.limits().rank);
+    let limit = spec.limits().elements;
+    let rank = spec.limits().rank;
     Ok(Kernel::host(move |args| {
         let view = args.view(0)?;
         let target = broadcast(view.shape(), &sizes(args.i64(1)?, rank)?)?;
@@ -299,7 +307,8 @@ pub(super) fn expand(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
 
 /// The repeats of a Tile along each axis. Charges the budget for the result.
 pub(super) fn repeats(args: &Args<'_, '_>, limits: &Limits) -> Result<Dims, Reason> {
-    let (shape, times) = (args.shape(0)?, sizes(args.i64(1)?, limits.rank)?);
+    let shape = args.shape(0)?;
+    let times = sizes(args.i64(1)?, limits.rank)?;
     if times.len() != shape.len() {
         return Err(format!("expected one value in `repeats` per axis of shape {shape:?}, got {times:?}"));
     }
@@ -337,7 +346,8 @@ fn chosen<T: Clone>(
     let [step, step_yes, step_no] = runs.steps;
     runs.each(&mut |[at, at_yes, at_no]| {
         out.extend((0..runs.len).map(move |index| {
-            let (yes, no) = (&yes[at_yes + index * step_yes], &no[at_no + index * step_no]);
+            let yes = &yes[at_yes + index * step_yes];
+            let no = &no[at_no + index * step_no];
             std::hint::select_unpredictable(condition[at + index * step], yes, no).clone()
         }));
     });
@@ -350,7 +360,8 @@ pub(super) fn choose(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
         let TensorView::Bool { shape, data: condition } = args.view(0)? else {
             return Err("expected a bool `condition`".to_owned());
         };
-        let (yes, no) = (args.view(1)?, args.view(2)?);
+        let yes = args.view(1)?;
+        let no = args.view(2)?;
         let target = broadcast(shape, &broadcast(yes.shape(), no.shape())?)?;
         elements(&target, limit)?;
         // A guard that replaces nothing, such as the one against NaN in PyTorch's attention, need not copy. The fold vectorizes.

@@ -145,8 +145,10 @@ impl Sliding {
     }
 
     fn axis(&self, at: usize, sizes: &[usize], kernel: usize) -> Result<Axis, Reason> {
-        let (size, rank) = (sizes[at], sizes.len());
-        let (stride, dilation) = (self.stride(at, rank)?, self.dilation(at, rank)?);
+        let size = sizes[at];
+        let rank = sizes.len();
+        let stride = self.stride(at, rank)?;
+        let dilation = self.dilation(at, rank)?;
         let span = Axis::span(kernel, dilation)?;
         let (before, after) = match &self.padding {
             Padding::Explicit(pads) => explicit(pads.as_deref(), at, rank)?,
@@ -245,7 +247,8 @@ fn explicit(pads: Option<&[usize]>, at: usize, rank: usize) -> Result<(usize, us
 
 /// Splits `total` padding between the start and the end. The end gets the larger half if `upper` is set.
 fn halves(total: usize, upper: bool) -> (usize, usize) {
-    let (less, more) = (total / 2, total.div_ceil(2));
+    let less = total / 2;
+    let more = total.div_ceil(2);
     if upper { (less, more) } else { (more, less) }
 }
 
@@ -279,7 +282,8 @@ pub(super) fn gather<T: Copy, U>(
     combine: &impl Fn(&mut U, T),
 ) {
     each_run(axes, element, (0, 0), &mut |first, stride, positions| {
-        let (input, output) = (&input[first..], &mut output[positions]);
+        let input = &input[first..];
+        let output = &mut output[positions];
         if stride == 1 {
             output.iter_mut().zip(input).for_each(|(output, input)| combine(output, *input));
         } else {

@@ -56,7 +56,8 @@ impl SoftmaxAxis {
 }
 
 pub(super) fn softmax(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
-    let (log, at) = (spec.op().name == "LogSoftmax", SoftmaxAxis::new(spec)?);
+    let log = spec.op().name == "LogSoftmax";
+    let at = SoftmaxAxis::new(spec)?;
     Ok(Kernel::host(move |args| {
         let (along, after) = at.split(args.view(0)?.shape())?;
         let mut tensor = args.take(0)?;
@@ -155,7 +156,8 @@ fn folded<T: Float>(values: &[T], start: T, fold: impl Fn(T, T) -> T) -> T {
 pub(super) fn clip(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
     // Before opset 11, the bounds are attributes.
     let fixed = spec.version() < 11;
-    let (low, high) = (spec.float("min", f32::MIN)?, spec.float("max", f32::MAX)?);
+    let low = spec.float("min", f32::MIN)?;
+    let high = spec.float("max", f32::MAX)?;
     Ok(Kernel::host(move |args| {
         let mut tensor = args.take(0)?;
         macro_rules! clip {

@@ -14,7 +14,8 @@ use super::{
 pub(super) fn swiglu(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
     let alpha = spec.float("alpha", 1.0)?;
     Ok(Kernel::host(move |args| {
-        let (gate, shape) = (args.shape(0)?, args.shape(1)?);
+        let gate = args.shape(0)?;
+        let shape = args.shape(1)?;
         if gate != shape {
             return Err(format!("expected inputs of the same shape, got {gate:?} and {shape:?}"));
         }

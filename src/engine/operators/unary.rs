@@ -156,7 +156,8 @@ fn with_attributes(spec: &Spec<'_>) -> Result<Loops, Refusal> {
             function!(|x: F| if x < 0.0 { F::from(alpha) * x } else { x })
         }
         "Selu" => {
-            let (alpha, gamma) = (alpha(1.673_263_2)?, spec.float("gamma", 1.050_701)?);
+            let alpha = alpha(1.673_263_2)?;
+            let gamma = spec.float("gamma", 1.050_701)?;
             function!(
                 |x: F| F::from(gamma) * if x <= 0.0 { F::from(alpha) * x.exp_m1() } else { x },
                 Elementary::Elu { above: gamma, below: gamma * alpha, width: 1.0 }
@@ -174,7 +175,8 @@ fn with_attributes(spec: &Spec<'_>) -> Result<Loops, Refusal> {
             function!(|x: F| x.max(0.0) + (F::from(alpha) * (x / F::from(alpha)).exp_m1()).min(0.0))
         }
         "HardSigmoid" => {
-            let (alpha, beta) = (alpha(0.2)?, spec.float("beta", 0.5)?);
+            let alpha = alpha(0.2)?;
+            let beta = spec.float("beta", 0.5)?;
             function!(|x: F| (F::from(alpha) * x + F::from(beta)).clamp(0.0, 1.0))
         }
         "ThresholdedRelu" => {
@@ -182,9 +184,11 @@ fn with_attributes(spec: &Spec<'_>) -> Result<Loops, Refusal> {
             function!(|x: F| if x > F::from(alpha) { x } else { 0.0 })
         }
         "Shrink" => {
-            let (bias, edge) = (spec.float("bias", 0.0)?, spec.float("lambd", 0.5)?);
+            let bias = spec.float("bias", 0.0)?;
+            let edge = spec.float("lambd", 0.5)?;
             function!(|x: F| {
-                let (bias, edge) = (F::from(bias), F::from(edge));
+                let bias = F::from(bias);
+                let edge = F::from(edge);
                 if x < -edge {
                     x + bias
                 } else if x > edge {

@@ -82,7 +82,8 @@ mod tests {
 
     #[test]
     fn each_tensor_is_packed_once() {
-        let (cache, packed) = (WeightCache::default(), std::cell::Cell::new(0));
+        let cache = WeightCache::default();
+        let packed = std::cell::Cell::new(0);
         let pack = || {
             packed.set(packed.get() + 1);
             Panels::new(&[1.0, 2.0], 2)

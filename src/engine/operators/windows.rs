@@ -64,7 +64,9 @@ pub(super) fn mel(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
     let dtype = types(spec)?[0];
     let limit = spec.limits().elements;
     Ok(Kernel::host(move |args| {
-        let (bands, length, rate) = (size(args.view(0)?)?, size(args.view(1)?)?, one(args.view(2)?)?);
+        let bands = size(args.view(0)?)?;
+        let length = size(args.view(1)?)?;
+        let rate = one(args.view(2)?)?;
         let ([low], [high]) = (&to_f64(args.view(3)?)?[..], &to_f64(args.view(4)?)?[..]) else {
             return Err("expected `lower_edge_hertz` and `upper_edge_hertz` to be scalars".to_owned());
         };

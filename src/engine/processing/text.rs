@@ -72,11 +72,13 @@ fn check_shape(input: &Declared) -> Result<()> {
 /// The rows of the smallest constant table that the input `ids` indexes; `None` if none is found.
 fn table_rows(graph: &GraphProto, ids: &str) -> Option<i64> {
     let sized = graph.initializer.iter().filter_map(|tensor| Some((&*tensor.name, *tensor.dims.first()?)));
-    let (mut tables, mut ids) = (HashMap::<&str, i64>::from_iter(sized), HashSet::from([ids]));
+    let mut tables = HashMap::<&str, i64>::from_iter(sized);
+    let mut ids = HashSet::from([ids]);
     let mut sizes = Vec::new();
     for node in &graph.node {
         let ([first, rest @ ..], [output, ..]) = (&node.input[..], &node.output[..]) else { continue };
-        let (operator, table) = (node.op_type.as_str(), tables.get(first.as_str()).copied());
+        let operator = node.op_type.as_str();
+        let table = tables.get(first.as_str()).copied();
         if KEEP_IDS.contains(&operator) && ids.contains(first.as_str()) {
             ids.insert(output);
         } else if KEEP_ROWS.contains(&operator) {

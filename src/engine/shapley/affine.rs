@@ -37,7 +37,8 @@ impl Affine {
     /// # Panics
     /// If `row` or `means` is shorter than the model's inputs together.
     pub fn explain(&self, row: &[f64], means: &[f64]) -> Attribution {
-        let (mut base, mut contributions) = (self.bias, vec![0.0; row.len()]);
+        let mut base = self.bias;
+        let mut contributions = vec![0.0; row.len()];
         for &(at, weight) in &self.terms {
             base += weight * means[at];
             contributions[at] += weight * (row[at] - means[at]);

@@ -93,7 +93,8 @@ impl Analysis<'_> {
         let (Some(x), operator) = (input(0), node.op.parts()) else {
             return self.with_constant_first(node.op.parts(), &row(spec, 0)?, input(1)?);
         };
-        let (width, axis) = (x.margins.len(), |default| spec.int("axis", default).ok());
+        let width = x.margins.len();
+        let axis = |default| spec.int("axis", default).ok();
         match (operator, x.link) {
             ((ONNX, "Identity" | "Cast"), _) | ((ONNX, "Abs"), Link::Logistic) => Some(x.clone()),
             (_, Link::RowSum) => None,
@@ -163,7 +164,8 @@ impl Analysis<'_> {
             _ => return None,
         };
         let factor = |name| spec.float(name, 1.0).ok().map(f64::from);
-        let (alpha, beta) = (factor("alpha")?, factor("beta")?);
+        let alpha = factor("alpha")?;
+        let beta = factor("beta")?;
         let product = self.project(x, &constant(spec, 1)?, spec.flag("transB", false).ok()?)?;
         let bias = if spec.has(2) { row(spec, 2)? } else { vec![0.0] };
         let bias: Vec<f64> = bias.iter().map(|value| value * beta).collect();

@@ -40,8 +40,10 @@ pub fn estimate<E>(
     references: usize,
     mut evaluate: impl FnMut(usize, &[Coalition<'_>]) -> Result<Vec<f64>, E>,
 ) -> Result<Attribution, E> {
-    let (mut base, mut contributions) = (0.0, vec![0.0; features]);
-    let (mut ranks, mut state) = (Vec::from_iter(0..features), 0);
+    let mut base = 0.0;
+    let mut contributions = vec![0.0; features];
+    let mut ranks = Vec::from_iter(0..features);
+    let mut state = 0;
     for reference in 0..references {
         shuffle(&mut ranks, &mut state);
         let ranks = &ranks[..];

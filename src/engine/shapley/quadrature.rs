@@ -43,7 +43,8 @@ fn point(at: usize, count: usize) -> (f64, f64) {
 
 /// The value and the derivative of a Legendre polynomial, by Bonnet's recursion.
 fn legendre(degree: usize, x: f64) -> (f64, f64) {
-    let (mut value, mut lower) = (1.0, 0.0);
+    let mut value = 1.0;
+    let mut lower = 0.0;
     for n in (1..=degree).map(|n| n as f64) {
         (value, lower) = (((2.0 * n - 1.0) * x * value - (n - 1.0) * lower) / n, value);
     }

@@ -40,9 +40,10 @@ fn add_leaf(tree: &mut Tree, value: f64, cover: f64) -> u32 {
 /// Splits a leaf. The second child gets `value`, and the first `share` of the cover.
 fn split(tree: &mut Tree, at: usize, (feature, threshold): (usize, f64), share: f64, value: f64) {
     let cover = tree.covers[at];
-    let (on_true, on_false) =
-        (add_leaf(tree, 1.0, cover * share), add_leaf(tree, value, cover * (1.0 - share)));
-    let (feature, missing_true) = (feature as u32, value > 0.0);
+    let on_true = add_leaf(tree, 1.0, cover * share);
+    let on_false = add_leaf(tree, value, cover * (1.0 - share));
+    let feature = feature as u32;
+    let missing_true = value > 0.0;
     tree.nodes[at] = Node::Split { feature, threshold, mode: Mode::Lt, on_true, on_false, missing_true };
 }
 
@@ -115,8 +116,8 @@ fn trees_without_valid_covers_or_with_shared_children_have_no_tree_shap() {
 
 #[test]
 fn permutations_are_exact_for_pairwise_interactions() {
-    let (row, references) =
-        ([1.0, -2.0, 0.5, 3.0, 7.0], [[0.0, 1.0, 2.0, -1.0, 4.0], [0.3, 0.1, -1.0, 2.0, 0.0]]);
+    let row = [1.0, -2.0, 0.5, 3.0, 7.0];
+    let references = [[0.0, 1.0, 2.0, -1.0, 4.0], [0.3, 0.1, -1.0, 2.0, 0.0]];
     let model = |reference: usize, is_known: &dyn Fn(usize) -> bool| {
         let x = |at| -> f64 { if is_known(at) { row[at] } else { references[reference][at] } };
         x(0) * x(1) + (x(1) * x(2)).sin() + x(0).max(x(3))
@@ -137,7 +138,8 @@ fn fixture(name: &str, backend: Backend) -> Model {
 
 /// Checks that `link` turns the explained margins into the model's last output.
 fn check_linear(model: &Model, link: fn(&[f64], usize) -> f64) {
-    let (port, last) = (&model.inputs()[0], model.outputs().len() - 1);
+    let port = &model.inputs()[0];
+    let last = model.outputs().len() - 1;
     let (Dim::Fixed(width), DType::F32 | DType::F64) = (&port.shape[1], port.dtype) else {
         panic!("{port:?}")
     };

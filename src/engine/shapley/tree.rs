@@ -84,7 +84,9 @@ impl ShapTree {
         let mut placed =
             vec![Placed { index, parent: None, feature: None, share: 1.0, probability: 1.0, features: 0 }];
         let mut splits: Vec<Split> = Vec::with_capacity(tree.nodes.len() / 2);
-        let (mut is_reached, mut mean, mut slot) = (vec![false; tree.nodes.len()], 0.0, 0);
+        let mut is_reached = vec![false; tree.nodes.len()];
+        let mut mean = 0.0;
+        let mut slot = 0;
         while let Some(&Placed { index, probability, .. }) = placed.get(slot) {
             if mem::replace(is_reached.get_mut(index)?, true) {
                 return None;
@@ -126,12 +128,14 @@ impl ShapTree {
     fn descend(&self, row: &[f64], block: &Block, slots: &mut [Slot]) {
         slots[0] = Slot { product: block.weights, inverse: [1.0; _], passes: 1.0, slope: 0.0 };
         for (at, split) in self.splits.iter().enumerate() {
-            let (own, previous) = (&slots[split.slot as usize], &slots[split.previous as usize]);
+            let own = &slots[split.slot as usize];
+            let previous = &slots[split.previous as usize];
             let others: Lanes = from_fn(|lane| own.product[lane] * previous.inverse[lane]);
             let holds = split.node.holds(row[split.feature as usize], &self.sets);
             let first = previous.passes * f64::from(u8::from(holds));
             for (side, passes) in [first, previous.passes - first].into_iter().enumerate() {
-                let (share, value) = (split.shares[side], split.values[side]);
+                let share = split.shares[side];
+                let value = split.values[side];
                 let slope = passes - share;
                 let factor: Lanes = from_fn(|lane| share + slope * block.points[lane]);
                 let product = from_fn(|lane| others[lane] * factor[lane] * value);
@@ -145,7 +149,8 @@ impl ShapTree {
     #[inline(always)]
     fn ascend(&self, slots: &mut [Slot], integrals: &mut [Lanes]) {
         for (at, split) in self.splits.iter().enumerate().rev() {
-            let (first, second) = (&slots[2 * at + 1], &slots[2 * at + 2]);
+            let first = &slots[2 * at + 1];
+            let second = &slots[2 * at + 2];
             let previous = &slots[split.previous as usize];
             let credit = |child: &Slot, lane: usize| {
                 child.product[lane]
@@ -166,7 +171,8 @@ impl Split {
         let mut path = successors(Some(slot), |at| placed[*at].parent);
         budget::work(path.clone().count()).ok()?;
         let previous = path.find(|at| placed[*at].feature == Some(feature)).unwrap_or(0);
-        let (node, mut shares) = (tree.nodes[own.index], [placed[previous].share; 2]);
+        let node = tree.nodes[own.index];
+        let mut shares = [placed[previous].share; 2];
         for (child, share) in node.children()?.into_iter().zip(&mut shares) {
             let ratio = tree.covers.get(child as usize)? / tree.covers.get(own.index)?;
             // Rounding may give a child more than its parent has.

@@ -59,7 +59,8 @@ impl TreeShap {
 
 /// The margin of each element of the output, if the graph is that of a [boosted model](crate::boosted) with covers.
 pub(super) fn margins(graph: &Graph, options: &Options) -> Option<Vec<Margin>> {
-    let (mut ensemble, mut scale) = (None, 1.0);
+    let mut ensemble = None;
+    let mut scale = 1.0;
     for node in &graph.nodes {
         let spec = Spec::new(graph, node, options);
         match node.op.parts() {

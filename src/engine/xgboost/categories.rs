@@ -31,7 +31,8 @@ fn of_column(encoding: Encoding) -> Result<Option<Categories>, Error> {
 fn texts(offsets: &[i64], bytes: &[i64]) -> Option<(CategoryValues, Vec<TruncatedText>)> {
     let bytes: Vec<u8> = bytes.iter().map(|byte| *byte as u8).collect();
     let mut characters = bytes.utf8_chunks().next().map_or("", |chunk| chunk.valid()).chars();
-    let (mut texts, mut alternatives) = (Vec::new(), Vec::new());
+    let mut texts = Vec::new();
+    let mut alternatives = Vec::new();
     for ends in offsets.windows(2) {
         let text = bytes.get(usize::try_from(ends[0]).ok()?..usize::try_from(ends[1]).ok()?)?;
         texts.push(String::from_utf8_lossy(text).into_owned());

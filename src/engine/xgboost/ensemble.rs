@@ -18,7 +18,8 @@ const NEWEST: Version = (3, 4);
 pub(super) fn boosted(document: Document) -> Result<Boosted, Error> {
     let Document { version: (major, minor, _), learner } = document;
     let version = (major, minor);
-    let (booster, name) = (learner.gradient_booster, learner.objective.name);
+    let booster = learner.gradient_booster;
+    let name = learner.objective.name;
     let parts = [format!("xgboost:{}", booster.name), format!("xgboost:{name}")];
     let targets = Targets::read(&learner.learner_model_param)?;
     let refused = refusals(version, &booster, &name, targets.outputs);

@@ -37,7 +37,9 @@ pub(super) fn read(bytes: &[u8], limits: &Limits) -> Result<Document, Error> {
 /// parsed.
 fn plain<'a>(bytes: &'a [u8], limits: &Limits) -> Result<Cow<'a, [u8]>, Error> {
     let mut text = Cow::Borrowed(bytes);
-    let (mut depth, mut values, mut strings) = (0_usize, 0, 0);
+    let mut depth = 0_usize;
+    let mut values = 0;
+    let mut strings = 0;
     let mut at = 0;
     while let Some(rest) = bytes.get(at..).filter(|rest| !rest.is_empty()) {
         at += match rest[0] {

@@ -112,7 +112,8 @@ fn an_estimator_that_stopped_early_uses_the_trees_up_to_its_best_iteration() {
         file["learner"]["attributes"] = attributes;
         run(&file, &[[0.0, 0.0]])
     };
-    let (one, both) = (Tensor::f32([1], vec![1.25]), Tensor::f32([1], vec![2.25]));
+    let one = Tensor::f32([1], vec![1.25]);
+    let both = Tensor::f32([1], vec![2.25]);
     let estimator = || json!({ "best_iteration": "0", "scikit_learn": "{}" });
     assert_eq!(scored(json!({ "best_iteration": "0" }), json!([0, 1, 2])), both);
     assert_eq!(scored(json!({ "scikit_learn": "{}" }), json!([0, 1, 2])), both);

@@ -39,7 +39,8 @@ impl Tree {
             }
             let child =
                 |node: i32| u32::try_from(node).map_err(|_| invalid(format!("invalid child index {node}")));
-            let (left, right) = (child(left)?, child(self.right_children[index])?);
+            let left = child(left)?;
+            let right = child(self.right_children[index])?;
             let feature = u32::try_from(self.split_indices[index]).ok();
             let Some(feature) = feature.filter(|&feature| (feature as usize) < columns) else {
                 let reason =
@@ -92,10 +93,12 @@ impl Tree {
     /// The set of each node that has one, in the order of `categories_nodes`.
     fn sets(&self, place: &str) -> Result<Vec<Set>, Error> {
         let invalid = |reason: String| Error::invalid(place, reason);
-        let (nodes, begins, sizes) =
-            (&self.categories_nodes, &self.categories_segments, &self.categories_sizes);
+        let nodes = &self.categories_nodes;
+        let begins = &self.categories_segments;
+        let sizes = &self.categories_sizes;
         if begins.len() != nodes.len() || sizes.len() != nodes.len() {
-            let (begins, sizes) = (begins.len(), sizes.len());
+            let begins = begins.len();
+            let sizes = sizes.len();
             return Err(invalid(format!(
                 "expected {} entries in `categories_segments` and `categories_sizes`, got {begins} and {sizes}",
                 nodes.len()

@@ -84,7 +84,8 @@ pub(crate) async fn listen(shared: Arc<Shared>) {
 
 async fn accept(shared: Arc<Shared>, socket: TcpStream) -> io::Result<()> {
     let mut stream: Stream = shared.identity.acceptor.accept(configure(socket)?).await?.into();
-    let (node, slot) = (NodeId(stream.read_u64_le().await?), stream.read_u8().await?);
+    let node = NodeId(stream.read_u64_le().await?);
+    let slot = stream.read_u8().await?;
     if let Some(remote) = shared.remotes.find(node)
         && let Some(slot) = remote.tcp.get(usize::from(slot))
     {

@@ -71,7 +71,8 @@ impl Slot {
     }
 
     async fn keep_dialling(&self, quic: &Connection, receiver: &Receiver) -> Result<(), Refusal> {
-        let (mut backoff, mut failing_since) = (REDIAL, None);
+        let mut backoff = REDIAL;
+        let mut failing_since = None;
         loop {
             let started = Instant::now();
             let dialled = timeout(HANDSHAKE, handshake::dial(&receiver.shared, quic, self.index)).await;
@@ -123,7 +124,8 @@ impl Slot {
 
     /// Sends and receives until the connection is lost, and returns the cause. Fails if the peer violates the protocol.
     async fn serve(&self, stream: Stream, receiver: &Receiver) -> Result<String, Refusal> {
-        let ((reader, writer), metrics) = (split(stream), &receiver.shared.tcp);
+        let (reader, writer) = split(stream);
+        let metrics = &receiver.shared.tcp;
         self.outbox.open(vec![writer]);
         metrics.connections.rise();
         let _open = CloseOnDrop { slot: self, metrics };

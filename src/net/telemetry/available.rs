@@ -22,7 +22,8 @@ pub fn available_bytes() -> Option<u64> {
 fn group_limit(groups: &str, read: impl Fn(&Path) -> Option<String>) -> Option<u64> {
     let limits = groups.lines().flat_map(|line| {
         let mut parts = line.splitn(3, ':').skip(1);
-        let (controllers, path) = (parts.next().unwrap_or_default(), parts.next().unwrap_or_default());
+        let controllers = parts.next().unwrap_or_default();
+        let path = parts.next().unwrap_or_default();
         let (mount, file) = match controllers {
             "" => ("", "memory.max"),
             _ if controllers.split(',').any(|name| name == "memory") => ("memory", "memory.limit_in_bytes"),

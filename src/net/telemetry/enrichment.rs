@@ -125,8 +125,11 @@ impl EnrichmentMetrics {
     /// Keeps the counters of these maps and drops all others; call it before rendering. Missing counters start at 0, because
     /// Prometheus does not see the increase with which a series first appears.
     pub fn observe_maps(&self, maps: &[EnrichedMap<'_>]) {
-        let (mut sections, mut delivering, mut computed) = (vec![], vec![], vec![]);
-        let (mut conditional, mut labelled) = (vec![], vec![]);
+        let mut sections = vec![];
+        let mut delivering = vec![];
+        let mut computed = vec![];
+        let mut conditional = vec![];
+        let mut labelled = vec![];
         for map in maps {
             conditional.extend(map.conditional_features.iter().map(|feature| vec![map.name, *feature]));
             sections.extend(map.sections.iter().map(|section| vec![map.name, section.as_str()]));

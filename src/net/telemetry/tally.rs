@@ -143,7 +143,8 @@ mod tests {
     #[test]
     fn a_flush_hands_over_once() {
         let metrics = Arc::new(Metrics::new());
-        let (mut tally, map) = (Tally::new(&metrics), Some((MapId(1), "m")));
+        let mut tally = Tally::new(&metrics);
+        let map = Some((MapId(1), "m"));
         tally.count(map, Kind::Put, Outcome::Ok, 15);
         tally.count(map, Kind::Put, Outcome::Ok, 40);
         tally.count(map, Kind::Put, Outcome::Refused(Class::Overloaded), 1);

@@ -87,7 +87,8 @@ async fn many_calls_are_under_way_at_once() {
     let (one, two) = pair().await;
     two.net.answer(repeat);
     let calls = (0..600).map(|number| {
-        let (net, to) = (one.net.clone(), two.id);
+        let net = one.net.clone();
+        let to = two.id;
         tokio::spawn(async move { net.call(to, &request(&number.to_string(), 2), HANGS).await })
     });
     for (number, call) in calls.collect::<Vec<_>>().into_iter().enumerate() {

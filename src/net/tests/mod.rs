@@ -43,7 +43,8 @@ impl Node {
     }
 
     fn try_start(options: Options) -> embergrid_types::Result<Node> {
-        let (id, metrics) = (options.node, Arc::new(Metrics::new()));
+        let id = options.node;
+        let metrics = Arc::new(Metrics::new());
         let net = Net::start(options, Arc::clone(&metrics))?;
         Ok(Node { id, net, metrics })
     }
@@ -122,7 +123,8 @@ impl Node {
 
 /// Starts two members that are connected on the control lane. The other lanes may open later.
 async fn pair() -> (Node, Node) {
-    let (one, two) = (Node::start(options(1, &[])), Node::start(options(2, &[])));
+    let one = Node::start(options(1, &[]));
+    let two = Node::start(options(2, &[]));
     one.list(&two);
     two.list(&one);
     one.sees(two.id).await;

@@ -32,7 +32,8 @@ async fn a_node_may_be_its_own_seed() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_secret_is_changed_node_by_node() {
-    let (new, old) = (b"a new secret".to_vec(), SECRET.to_vec());
+    let new = b"a new secret".to_vec();
+    let old = SECRET.to_vec();
     let one = Node::start(options(1, &[]));
     let with_both = |id, seed: &Node| Options {
         secret: new.clone(),
@@ -123,7 +124,8 @@ async fn a_restarted_process_resets_the_connections_of_the_old_one() {
 /// Otherwise a connection to the old process could take seconds to time out.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_new_process_replaces_the_connections_to_the_old_one() {
-    let (one, two) = (Node::start(options(1, &[])), Node::start(options(2, &[])));
+    let one = Node::start(options(1, &[]));
+    let two = Node::start(options(2, &[]));
     one.list(&two);
     one.sees(two.id).await;
     let before = one.connection(two.id, Lane::Control);
@@ -239,7 +241,8 @@ async fn both_directions_share_the_connection_that_the_lower_id_dials() {
 
 #[tokio::test]
 async fn a_lane_that_only_the_higher_id_needs_is_connected_too() {
-    let (one, two) = (Node::start(options(1, &[])), Node::start(options(2, &[])));
+    let one = Node::start(options(1, &[]));
+    let two = Node::start(options(2, &[]));
     two.list(&one);
     one.opens(two.id, Lane::Bulk, &(0, 0)).await;
     one.list(&two);

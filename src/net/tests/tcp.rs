@@ -19,8 +19,8 @@ async fn blocked_pair() -> (Node, Node, TcpListener) {
             taken,
         ))
     };
-    let (one, (two, taken)) =
-        (Node::start(options(1, &[])), std::iter::repeat_with(start).flatten().next().unwrap());
+    let one = Node::start(options(1, &[]));
+    let (two, taken) = std::iter::repeat_with(start).flatten().next().unwrap();
     one.list(&two);
     two.list(&one);
     until(|| one.net.reaches(two.id, Lane::Data) && two.net.reaches(one.id, Lane::Data)).await;
@@ -65,7 +65,8 @@ async fn claim(from: &Node, to: &Node, slot: u8) -> Option<TlsStream<TcpStream>>
 async fn messages_stay_in_order_in_both_directions_when_the_socket_is_full() {
     let (one, two) = connected_pair().await;
     for (from, to) in [(&one, &two), (&two, &one)] {
-        let (mut arrived, sent) = (lengths(to), [1, 6 << 20, 2, 70_000, 0]);
+        let mut arrived = lengths(to);
+        let sent = [1, 6 << 20, 2, 70_000, 0];
         assert!(sent.iter().all(|length| from.net.send_by_tcp(to.id, 5, &"z".repeat(*length))));
         for length in sent {
             assert_eq!(soon(arrived.recv()).await, Some(length));
@@ -101,7 +102,8 @@ async fn only_the_connected_process_can_claim_a_slot() {
 #[tokio::test]
 async fn a_malformed_message_ends_all_connections_of_the_lane() {
     let (one, two) = connected_pair().await;
-    let (_arrived, quic) = (lengths(&two), one.connection(two.id, Lane::Data));
+    let _arrived = lengths(&two);
+    let quic = one.connection(two.id, Lane::Data);
     assert!(one.net.send_by_tcp(two.id, 0, &u64::MAX));
     soon(quic.closed()).await;
     two.refuses("protocol", 1).await;

@@ -72,7 +72,8 @@ impl Holds {
         if self.unsent <= threshold {
             return Vec::new();
         }
-        let (mut tenants, mut longest) = (BTreeMap::<Tenant, usize>::new(), 0);
+        let mut tenants = BTreeMap::<Tenant, usize>::new();
+        let mut longest = 0;
         for hold in self.by_id.values() {
             *tenants.entry(hold.tenant).or_default() += hold.unsent;
             longest = longest.max(hold.unsent);

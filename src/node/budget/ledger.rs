@@ -103,8 +103,8 @@ impl Ledger {
     /// Whether a tenant may take `bytes` more.
     pub(super) fn admits(&self, owner: Owner, tenant: Tenant, bytes: usize) -> bool {
         let Account { share, held, tenants, .. } = &self.accounts[owner as usize];
-        let (own, total) =
-            (tenants.get(&tenant).unwrap_or(&0).saturating_add(bytes), held.saturating_add(bytes));
+        let own = tenants.get(&tenant).unwrap_or(&0).saturating_add(bytes);
+        let total = held.saturating_add(bytes);
         let fits_beside =
             |(other, theirs): (&Tenant, &usize)| *other != tenant && total - theirs <= share.spare;
         own <= share.per_tenant && (total <= self.capacity(owner) || tenants.iter().any(fits_beside))
@@ -113,7 +113,8 @@ impl Ledger {
     /// Records the refusal of a reservation that would have had `bytes` in all. The error is `invalid` if no retry can succeed.
     #[cold]
     pub(super) fn refuse(&mut self, owner: Owner, bytes: usize) -> Error {
-        let (name, largest) = (owner.name(), self.by_owner().describe_largest());
+        let name = owner.name();
+        let largest = self.by_owner().describe_largest();
         let size = |bytes: usize| match bytes {
             ..1_048_576 => format!("{} KiB", bytes.div_ceil(1_024)),
             _ => format!("{:.1} MiB", bytes as f64 / 1_048_576.0),

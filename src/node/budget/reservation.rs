@@ -84,7 +84,8 @@ impl Reservation {
     }
 
     fn charge(&self, needed: usize) -> Result<()> {
-        let (tenant, ledger) = (self.tenant(), &mut self.budget.0.state.lock().ledger);
+        let tenant = self.tenant();
+        let ledger = &mut self.budget.0.state.lock().ledger;
         let before = self.charged.load(Relaxed);
         let sizes = [before + (before / 8).min(MAX_AHEAD_BYTES), before].map(|size| size.max(needed));
         let after = sizes.into_iter().find(|size| ledger.admits(self.owner, tenant, size - before));

@@ -60,7 +60,8 @@ fn a_refusal_names_the_largest_owners_and_says_whether_to_retry() {
 
 #[test]
 fn too_many_answers_evict_the_oldest_of_the_largest_tenant() {
-    let (budget, closed) = (node(0), Arc::default());
+    let budget = node(0);
+    let closed = Arc::default();
     drop(budget.hold_answer(ANN, 500 * MIB, client("alone", &closed)));
     let held = [(BOB, "bob"), (ANN, "first"), (ANN, "second"), (ANN, "third"), (ANN, "fourth")]
         .map(|(user, name)| budget.hold_answer(user, 50 * MIB, client(name, &closed)));
@@ -72,7 +73,8 @@ fn too_many_answers_evict_the_oldest_of_the_largest_tenant() {
 
 #[test]
 fn a_stalled_client_is_evicted_only_when_its_memory_is_needed() {
-    let (budget, closed) = (node(0), Arc::default());
+    let budget = node(0);
+    let closed = Arc::default();
     let hold =
         |name| budget.reserve(Owner::Requests, ANN, 128 * MIB).unwrap().revocable(client(name, &closed));
     let _old = (hold("stalled"), budget.hold_answer(BOB, MIB, client("uninvolved", &closed)));

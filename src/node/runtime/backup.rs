@@ -121,7 +121,8 @@ impl Grid {
         partition: PartitionId,
         cursor: Option<BackupCursor>,
     ) -> Result<BackupPage> {
-        let (shared, backups) = (&self.inner.shared, &self.inner.backups);
+        let shared = &self.inner.shared;
+        let backups = &self.inner.backups;
         if let Some(page) = cursor.and_then(|cursor| backups.read(cursor, self.mono_us())) {
             return Ok(page);
         }
@@ -150,7 +151,8 @@ impl Grid {
     /// A dry run of the commands that restore a backup's metadata. Checks that the cluster can take it, the bindings compile, and
     /// the new models load, except those that the backup has skipped.
     pub async fn try_restore(&self, commands: &[Command], skipped: &[String]) -> Result<()> {
-        let (before, mut catalog) = (self.catalog(), Catalog::clone(&self.catalog()));
+        let before = self.catalog();
+        let mut catalog = Catalog::clone(&self.catalog());
         commands.iter().try_for_each(|command| catalog.apply(command).map(drop))?;
         View::compile(&catalog)?;
         for version in

@@ -65,7 +65,9 @@ impl Grid {
         local: impl Future<Output = Result<C::Answer>>,
     ) -> (Vec<(Node, C::Answer)>, Vec<String>) {
         let answers = self.call_members(call, within, local).await;
-        let (health, mut parts, mut warnings) = (self.health(), Vec::new(), Vec::new());
+        let health = self.health();
+        let mut parts = Vec::new();
+        let mut warnings = Vec::new();
         for (node, answer) in answers {
             let mut warn = |why: &str| warnings.push(format!("the node `{}` is left out: {why}", node.name));
             match (answer, health.node(node.id)) {

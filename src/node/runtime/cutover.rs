@@ -19,7 +19,8 @@ const PEER_TIMEOUT: Duration = Duration::from_secs(2);
 pub(super) async fn follow(grid: Grid, view: watch::Sender<Arc<View>>) {
     let mut catalog = grid.inner.catalog.clone();
     let mut backoff = RETRY;
-    let (mut served, mut freeing) = (BTreeSet::new(), JoinSet::new());
+    let mut served = BTreeSet::new();
+    let mut freeing = JoinSet::new();
     loop {
         let latest = catalog.borrow_and_update().clone();
         let mut is_behind = false;
@@ -53,7 +54,8 @@ pub(super) async fn follow(grid: Grid, view: watch::Sender<Arc<View>>) {
 /// Loads the new models if possible, and switches all partitions to the new view. Only then publishes the
 /// view to the servers, so that the partitions know everything that a request was validated against.
 async fn cut_over(grid: &Grid, catalog: &Catalog, view: &watch::Sender<Arc<View>>) -> Result<()> {
-    let (shared, engine) = (&grid.inner.shared, &grid.inner.options.engine);
+    let shared = &grid.inner.shared;
+    let engine = &grid.inner.options.engine;
     reference::follow(grid, catalog).await;
     processors::follow(grid, catalog).await;
     models::load_missing(&shared.models, &grid.inner.control, engine, catalog).await;

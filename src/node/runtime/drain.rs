@@ -115,7 +115,8 @@ impl Grid {
 
     /// Whether exiting would lose rows, in a cluster whose other nodes may come back.
     fn holds_last_copy(&self) -> bool {
-        let (catalog, health) = (self.catalog(), self.health());
+        let catalog = self.catalog();
+        let health = self.health();
         let stays = |node| node != self.me() && health.node(node) == NodeState::Up;
         let is_last = |held: &Configuration| {
             let nodes = || held.in_sync.iter().map(|replica| replica.node);
@@ -140,7 +141,8 @@ impl Grid {
     /// Announces the stop, and waits until neither a partition nor the control group needs this node.
     async fn give_away(&self, progress: &mut impl FnMut(ReplicaCounts)) -> Result<()> {
         self.commit_command(self.announcement()?).await?;
-        let (mut polls, mut reports) = (interval(POLL_INTERVAL), interval(PROGRESS_INTERVAL));
+        let mut polls = interval(POLL_INTERVAL);
+        let mut reports = interval(PROGRESS_INTERVAL);
         while self.health().node(self.me()) != NodeState::Drained {
             tokio::select! {
                 biased;

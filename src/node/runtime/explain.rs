@@ -52,7 +52,8 @@ impl Grid {
                 begin(&shared.models, &version, &Compiled::unbound(&schema, &version)?, score)?;
             let width: usize = version.inputs.iter().map(|input| input.width).sum();
             // Only expressions read the key, and the plan has none.
-            let (key, end_us) = (Key::from(0), shared.clock.mono_us() + RUN_US);
+            let key = Key::from(0);
+            let end_us = shared.clock.mono_us() + RUN_US;
             for (at, row) in (0..).zip(&rows) {
                 let in_row =
                     |error: Error| error.within(format_args!("row {}", first_row.saturating_add(at)));
@@ -78,7 +79,9 @@ impl Grid {
         record: Record,
         column: Option<String>,
     ) -> Result<Explanation> {
-        let (shared, catalog, bytes) = (self.inner.shared.clone(), self.catalog(), record.value().len());
+        let shared = self.inner.shared.clone();
+        let catalog = self.catalog();
+        let bytes = record.value().len();
         let run = move || explain_record(&shared.models, &catalog, &map, &record, column.as_deref());
         self.inner.inference.run(&self.inner.shared.runtime, bytes, run).await
     }
@@ -175,7 +178,8 @@ fn begin(
     score: OutputPlan,
 ) -> Result<(Explainer, Explanation)> {
     let explainer = Explainer::new(models, version, binding, score)?;
-    let (method, cost_us) = (explainer.method(), explainer.cost_us());
+    let method = explainer.method();
+    let cost_us = explainer.cost_us();
     if cost_us > MAX_ROW_US {
         let [expected, limit] = [cost_us, MAX_ROW_US].map(|us| us / 1_000_000);
         return Err(Error::invalid(format!(

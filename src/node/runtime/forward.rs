@@ -107,8 +107,10 @@ pub(super) async fn run(grid: Grid, mut waiting: mpsc::UnboundedReceiver<Vec<For
 
 /// Groups requests into calls by destination and size, keeping their order.
 fn calls(grid: &Grid, forwards: Vec<Forward>) -> Vec<Outgoing> {
-    let (now_us, catalog) = (grid.mono_us(), grid.view().version);
-    let (mut full, mut open) = (Vec::new(), BTreeMap::new());
+    let now_us = grid.mono_us();
+    let catalog = grid.view().version;
+    let mut full = Vec::new();
+    let mut open = BTreeMap::new();
     for Forward { to, partition, placement, request } in forwards {
         let origin = request.origin;
         let packed = Packed::pack(partition, *request, now_us);
@@ -181,7 +183,8 @@ async fn carry_out(grid: Grid, forwarded: Forwarded) -> Result<Vec<Result<Outcom
     let mut placed = grid.inner.shared.placed.subscribe();
     // After a timeout, the worker rejects the requests.
     let _ = timeout(CATCH_UP_TIMEOUT, placed.wait_for(|told| *told >= placement)).await;
-    let (view, now) = (grid.view(), grid.inner.shared.now());
+    let view = grid.view();
+    let now = grid.inner.shared.now();
     let requests = requests.into_iter().map(|packed| packed.unpack(&view, now)).collect();
     Ok(grid.call_all(requests).await)
 }

@@ -119,7 +119,8 @@ impl Grid {
 
     /// Whether this node serves every partition that it leads in the latest catalog.
     pub(super) fn is_settled(&self) -> bool {
-        let (shared, catalog) = (&self.inner.shared, self.catalog());
+        let shared = &self.inner.shared;
+        let catalog = self.catalog();
         shared.primaries.load().placement() > PlacementVersion(0)
             && self.adopted() >= catalog.version
             && shared.unserved(&catalog).is_empty()
@@ -128,7 +129,8 @@ impl Grid {
     /// The current health of the cluster, as a read or write through this node would find it. Status, health
     /// checks and metrics all report this.
     pub fn health(&self) -> ClusterHealth {
-        let (shared, catalog) = (&self.inner.shared, self.catalog());
+        let shared = &self.inner.shared;
+        let catalog = self.catalog();
         let mut observed = Observations::clone(&shared.observed.load());
         let unserved = shared.outages(&catalog);
         observed.unserved.extend(unserved.into_iter().map(|partition| (self.me(), partition)));
@@ -155,11 +157,13 @@ impl Grid {
     /// Cause and remedy if there is no leader because this node reaches too few voters.
     pub fn lost_majority(&self) -> Option<String> {
         let voters = self.leader().is_none().then(|| self.voters())?;
-        let (catalog, observed) = (self.catalog(), self.inner.shared.observed.load());
+        let catalog = self.catalog();
+        let observed = self.inner.shared.observed.load();
         let up = BTreeSet::from_iter(
             voters.difference(&observed.silent).copied().filter(|node| catalog.is_up(*node)),
         );
-        let (reached, all) = (up.len(), voters.len());
+        let reached = up.len();
+        let all = voters.len();
         (!is_majority(&[voters], &up)).then(|| {
             format!("the majority is lost, as this node reaches {reached} of {all} voters: start the others")
         })
@@ -251,7 +255,8 @@ impl Grid {
 
     /// The partitions of which this node is the primary.
     pub(super) fn led(&self) -> impl Iterator<Item = PartitionId> + use<> {
-        let (primaries, me) = (self.primaries(), self.me());
+        let primaries = self.primaries();
+        let me = self.me();
         self.partitions().filter(move |partition| primaries.node(*partition) == Some(me))
     }
 

@@ -178,7 +178,9 @@ impl Grid {
         // Charge for all rows: they share the buffer of their message, which stays allocated.
         let bytes = rows.iter().map(|row| size_of::<Bytes>() + row.len()).sum();
         rows.truncate(ROWS.rows(version, &*self.loaded_model(version)?));
-        let (shared, model, count) = (self.inner.shared.clone(), version.clone(), rows.len());
+        let shared = self.inner.shared.clone();
+        let model = version.clone();
+        let count = rows.len();
         let run = move || {
             let plan = Arc::new(Compiled::unbound(&schema, &model)?);
             let in_row =
@@ -207,8 +209,10 @@ impl Grid {
         predictor: &Predictor,
         records: Arc<[Record]>,
     ) -> Result<(Vec<Result<Scores>>, u64)> {
-        let (shared, count) = (self.inner.shared.clone(), records.len());
-        let (plan, schema) = (predictor.compiled.clone(), predictor.schema.clone());
+        let shared = self.inner.shared.clone();
+        let count = records.len();
+        let plan = predictor.compiled.clone();
+        let schema = predictor.schema.clone();
         let bytes = records.iter().map(Record::size).sum();
         let run = move || {
             let start_us = shared.clock.mono_us();
@@ -226,7 +230,9 @@ impl Grid {
         version: &Arc<ModelVersion>,
         request: ScoreRequest,
     ) -> Result<ScoreValue> {
-        let (shared, model, bytes) = (self.inner.shared.clone(), version.clone(), request.size());
+        let shared = self.inner.shared.clone();
+        let model = version.clone();
+        let bytes = request.size();
         let run = move || {
             let (plan, schema, row) = request.prepare(&model)?;
             let row = RowRef::trusted(&schema, &row).map(|row| (row, KeyRef::I64(0)));
@@ -247,7 +253,8 @@ impl Grid {
         run: impl FnOnce() -> Result<T> + Send + 'static,
     ) -> Result<T> {
         let shared = &self.inner.shared;
-        let (metrics, clock) = (shared.metrics.model(&version.name, version.version), shared.clock);
+        let metrics = shared.metrics.model(&version.name, version.version);
+        let clock = shared.clock;
         let since_us = clock.mono_us();
         let measured = move || {
             let start_us = clock.mono_us();
@@ -277,7 +284,8 @@ mod tests {
 
     #[tokio::test]
     async fn a_full_queue_refuses_and_a_cancelled_request_releases_its_capacity() {
-        let (queue, runtime) = (InferenceQueue::new(0), Handle::current());
+        let queue = InferenceQueue::new(0);
+        let runtime = Handle::current();
         tokio::select! {
             biased;
             _ = queue.run(&runtime, QUEUE_BYTES, || Ok(())) => panic!("it has no turn"),

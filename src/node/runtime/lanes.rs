@@ -51,7 +51,8 @@ mod tests {
             let options =
                 Options { secret: secret.into(), peer_listen, workers: Some(2), ..Options::default() };
             let node = Node::start(options).await.unwrap();
-            let (lanes, mut is_shared) = (Lanes::start(&node.grid()).unwrap(), Vec::new());
+            let lanes = Lanes::start(&node.grid()).unwrap();
+            let mut is_shared = Vec::new();
             for runtime in lanes.runtimes() {
                 let thread = runtime.spawn(async { thread::current().id() }).await.unwrap();
                 is_shared.push(thread == thread::current().id());

@@ -89,7 +89,8 @@ impl Meters {
         if let Some(meter) = self.known.read().get(&of) {
             return Arc::clone(meter);
         }
-        let (name, version) = (&binding.model.name, binding.model.version);
+        let name = &binding.model.name;
+        let version = binding.model.version;
         let meter = Meter {
             binding: self.metrics.binding(&binding.name, name, version),
             model: self.metrics.model(name, version),

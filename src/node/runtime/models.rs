@@ -130,12 +130,15 @@ pub(super) async fn load(
 
 /// Compiles the file of a version for its backend.
 async fn compile(bytes: Bytes, engine: &embergrid_engine::Options, version: &ModelVersion) -> Result<Loaded> {
-    let (engine, format, backend) = (*engine, format_of(version.kind), version.backend);
+    let engine = *engine;
+    let format = format_of(version.kind);
+    let backend = version.backend;
     let inputs = version.inputs.clone();
     let load = move || -> Result<Loaded> {
         let mut model = Model::load(&bytes, format, &options_for(backend, &engine)?)?;
         isolate_rows(&mut model, &inputs);
-        let (loaded, clock) = (Loaded::new(model), Clock::start());
+        let loaded = Loaded::new(model);
+        let clock = Clock::start();
         // The model has passed this trial at its deploy. If it fails now, the rows report that.
         drop(loaded.measure(&inputs, || clock.mono_us()));
         Ok(loaded)

@@ -44,7 +44,8 @@ struct Tasks {
 impl Pool {
     /// Starts `threads` threads, at least one, and the spare one.
     pub(super) fn start(name: &str, threads: usize) -> std::io::Result<Self> {
-        let (queues, count) = (Arc::new(Queues::default()), threads.max(1));
+        let queues = Arc::new(Queues::default());
+        let count = threads.max(1);
         let start = |number: usize| {
             let queues = queues.clone();
             thread::Builder::new().name(format!("{name}-{number}")).spawn(move || queues.work(count))
@@ -254,7 +255,8 @@ mod tests {
         let pool = Pool::start("test", 1).expect("threads");
         let (events, seen) = mpsc::channel();
         let _gates = [(); 2].map(|()| {
-            let ((release, released), events) = (mpsc::channel::<()>(), events.clone());
+            let (release, released) = mpsc::channel::<()>();
+            let events = events.clone();
             pool.run_later(move || {
                 events.send("later").ok();
                 released.recv().ok();

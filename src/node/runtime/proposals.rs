@@ -19,7 +19,8 @@ pub(super) async fn run(
     control: Arc<Control>,
     mut asked: mpsc::UnboundedReceiver<Proposed>,
 ) {
-    let (mut proposals, mut under_way) = (Proposals::default(), JoinSet::new());
+    let mut proposals = Proposals::default();
+    let mut under_way = JoinSet::new();
     let mut arrived = Vec::new();
     loop {
         tokio::select! {

@@ -83,8 +83,9 @@ pub(super) fn answer(grid: &Grid, net: &Net) {
 ///
 /// Every node runs these timers, so a failover does not restart them. The first proposal takes effect.
 pub(super) async fn enforce(grid: Grid) {
-    let (mut catalog, mut timers, mut last) =
-        (grid.follow(), JoinSet::new(), grid.catalog().purge.enforced());
+    let mut catalog = grid.follow();
+    let mut timers = JoinSet::new();
+    let mut last = grid.catalog().purge.enforced();
     while catalog.wait_for(|now| now.purge.begun() > last).await.is_ok() {
         last = catalog.borrow().purge.begun();
         timers.spawn(enforce_after_grace(grid.clone(), last));
@@ -94,7 +95,8 @@ pub(super) async fn enforce(grid: Grid) {
 }
 
 async fn enforce_after_grace(grid: Grid, purge: CatalogVersion) {
-    let (mut catalog, mut pause) = (grid.follow(), grid.inner.options.purge_grace);
+    let mut catalog = grid.follow();
+    let mut pause = grid.inner.options.purge_grace;
     while timeout(pause, catalog.wait_for(|now| now.purge.enforced() >= purge)).await.is_err() {
         if let Err(error) = grid.inner.control.propose(Command::EnforcePurge(purge)).await {
             tracing::debug!(%error, "failed to enforce a purge");

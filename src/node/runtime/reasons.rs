@@ -60,7 +60,8 @@ impl Grid {
 
 /// Queues the request of a partition, which always gets a result.
 pub(super) fn request(shared: &Arc<Shared>, partition: PartitionId, task: ReasonsTask) {
-    let (node, ticket) = (Arc::downgrade(shared), task.ticket);
+    let node = Arc::downgrade(shared);
+    let ticket = task.ticket;
     // Deferred, or the throttled thread would run the worker, and be charged for the writes of clients.
     let answer = move |shared: &Shared, result| {
         shared.defer_to(shared.worker_of(partition), Input::Explained(partition, ticket, result).into());
@@ -106,7 +107,8 @@ type RevisionKey = (MapId, Arc<str>, u32);
 
 impl Revisions {
     fn find(&self, models: &Models, task: &ReasonsTask) -> Result<Arc<Revision>> {
-        let (key, mut compiled) = ((task.map, task.binding.clone(), task.revision), self.compiled.lock());
+        let key = (task.map, task.binding.clone(), task.revision);
+        let mut compiled = self.compiled.lock();
         if let Some(known) = compiled.get(&key) {
             return Ok(known.clone());
         }
@@ -128,8 +130,8 @@ impl Revision {
         // A binding of the same name may have replaced it since the request.
         let deleted = || Error::not_found(format!("the binding `{}` was deleted", task.binding));
         let binding = catalog.binding_at(&task.binding, task.revision)?;
-        let (map, model) =
-            (catalog.map(&binding.spec.map)?, catalog.model_of(&binding)?.ok_or_else(deleted)?);
+        let map = catalog.map(&binding.spec.map)?;
+        let model = catalog.model_of(&binding)?.ok_or_else(deleted)?;
         let schema = map.schema().filter(|_| map.id == task.map).ok_or_else(deleted)?.clone();
         let compiled = compile_to_explain(&binding, map, model)?;
         let plan = compiled.reasons.clone().ok_or_else(deleted)?;
@@ -137,7 +139,8 @@ impl Revision {
     }
 
     fn explain(&self, ReasonsTask { record, revision, .. }: &ReasonsTask) -> Result<StoredReasons> {
-        let (row, key) = (RowRef::trusted(&self.schema, record.value())?, Key::from_packed(record.key())?);
+        let row = RowRef::trusted(&self.schema, record.value())?;
+        let key = Key::from_packed(record.key())?;
         if row.is_stale(self.plan.score.column) {
             return Err(Error::conflict("the inputs have changed since the row was scored"));
         }

@@ -118,7 +118,8 @@ pub(super) struct Calls<T> {
 impl<T> Calls<T> {
     /// Registers a call.
     pub(super) fn open(&self) -> PendingCall<'_, T> {
-        let (tag, (sender, answer)) = (self.next.fetch_add(1, Ordering::Relaxed), oneshot::channel());
+        let tag = self.next.fetch_add(1, Ordering::Relaxed);
+        let (sender, answer) = oneshot::channel();
         self.callers.lock().insert(tag, sender);
         PendingCall { calls: self, origin: Origin { connection: CALLS, tag }, answer }
     }

@@ -244,7 +244,8 @@ impl Shared {
         if batch.rows() == 0 {
             return Vec::new();
         }
-        let (model, binding) = (batch.model().clone(), batch.binding().clone());
+        let model = batch.model().clone();
+        let binding = batch.binding().clone();
         let start_us = self.clock.mono_us();
         let scores = batch.run();
         let infer_us = self.clock.mono_us().saturating_sub(start_us);

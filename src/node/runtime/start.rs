@@ -89,7 +89,9 @@ impl Node {
         Box::pin(async move {
             let metrics = Arc::new(Metrics::new());
             let opened = Control::open(options.data_dir.clone()).await?;
-            let (settings, node, cluster) = (options.clone(), opened.node(), opened.cluster());
+            let settings = options.clone();
+            let node = opened.node();
+            let cluster = opened.cluster();
             let limits = options.limits(opened.partition_count());
             let recovered = blocking(move || storage::recover(&settings, limits, node, cluster)).await?;
             let net = start_net(&options, &opened, &metrics).await?;

@@ -190,7 +190,8 @@ impl Supervision {
         if !latest.is_me {
             return self.handle(Input::NotLeading);
         }
-        let (control, back) = (self.control.clone(), self.back.clone());
+        let control = self.control.clone();
+        let back = self.back.clone();
         self.under_way.spawn(async move {
             while let Err(error) = control.confirm_quorum().await {
                 tracing::debug!(%error, "the control leader is not confirmed yet");
@@ -299,7 +300,8 @@ impl Supervision {
     where
         F: Future<Output = Input> + Send + 'static,
     {
-        let (doing, back) = (what(self.control.clone()), self.back.clone());
+        let doing = what(self.control.clone());
+        let back = self.back.clone();
         self.under_way.spawn(async move {
             // Fails only during shutdown.
             let _ = back.send(Arrived::Input(doing.await));
@@ -313,7 +315,8 @@ mod tests {
 
     #[test]
     fn a_leader_is_logged_once_when_its_name_is_known() {
-        let (mut log, id) = (LeaderLog::default(), NodeId(1));
+        let mut log = LeaderLog::default();
+        let id = NodeId(1);
         let known = |_: NodeId| Some("a".to_owned());
         assert_eq!(log.line(Some(id), |_| None), None);
         assert_eq!(log.line(Some(id), known), Some(format!("a ({id}) leads the control group")));

@@ -121,7 +121,8 @@ async fn a_full_mailbox_congests_the_node_until_it_is_drained() {
 async fn large_batches_keep_their_order_whichever_threads_run_them() {
     let options = Options { workers: Some(3), score_threads: Some(1), ..Options::default() };
     let (node, grid, map) = with_plain_map(Node::start(options).await.unwrap()).await;
-    let (mut connection, mut answers) = (grid.connect(), Vec::new());
+    let mut connection = grid.connect();
+    let mut answers = Vec::new();
     for value in ["first", "second", "last"] {
         let requests = (0..400).map(|key| Box::new(put(map, key, value)));
         connection.submit(&mut requests.map(|request| (grid.partition_of(&request.key), request)).collect());

@@ -41,7 +41,8 @@ pub struct RuntimeThread {
 impl RuntimeThread {
     /// Starts the thread. Fails with `internal` if the system refuses that.
     pub fn start(name: &str, runtime: Runtime) -> Result<Self> {
-        let (handle, (_keep, ended)) = (runtime.handle().clone(), oneshot::channel());
+        let handle = runtime.handle().clone();
+        let (_keep, ended) = oneshot::channel();
         let started = thread::Builder::new().name(name.to_owned()).spawn(move || {
             // Resolves when the sender is dropped.
             let _ = runtime.block_on(ended);

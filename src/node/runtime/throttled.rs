@@ -102,8 +102,9 @@ mod tests {
     #[test]
     fn a_full_queue_refuses_tasks_and_a_panic_ends_only_its_own() {
         let thread = Throttled::start("test", 100, 1).unwrap();
-        let ((began, has_begun), (release, released), (done, is_done)) =
-            (channel(), channel::<()>(), channel());
+        let (began, has_begun) = channel();
+        let (release, released) = channel::<()>();
+        let (done, is_done) = channel();
         assert!(thread.try_run(move || {
             began.send(()).unwrap();
             released.recv().expect("this panics when the sender is dropped");

@@ -34,7 +34,8 @@ mod tests {
 
     #[test]
     fn a_hand_over_is_an_outage_only_if_it_lasts() {
-        let (mut since, [moved, failed]) = (UnservedSince::default(), [0, 1].map(PartitionId));
+        let mut since = UnservedSince::default();
+        let [moved, failed] = [0, 1].map(PartitionId);
         let mut outages = |unserved, now_us| since.outages(unserved, |partition| partition == moved, now_us);
         assert_eq!(outages(vec![moved, failed], 0), [failed]);
         assert_eq!(outages(vec![moved], GRACE_US), [moved]);

@@ -72,8 +72,9 @@ impl Entry {
             self.result = msgpack::encode(&self.row().map_or(ValueRef::Nil, ValueRef::Binary));
             return Ok(());
         };
-        let (columns, row, stored) =
-            (columns(schema, names)?, read(schema, self.row())?, read(schema, self.stored())?);
+        let columns = columns(schema, names)?;
+        let row = read(schema, self.row())?;
+        let stored = read(schema, self.stored())?;
         let member = |at: usize| {
             let source = if at < schema.data_columns() { row } else { stored };
             (schema.columns()[at].name.as_str(), source.map_or(Scalar::Null, |row| row.value(at)))
@@ -102,7 +103,8 @@ impl Entry {
     }
 
     pub(super) fn read_result(&self, buffer: &mut [u8]) -> Result<()> {
-        let (needed, given) = (self.result.len(), buffer.len());
+        let needed = self.result.len();
+        let given = buffer.len();
         let short = || {
             Error::invalid(format!(
                 "the result has {needed} bytes, but the buffer of `read_result` only {given}"
@@ -124,7 +126,8 @@ impl Entry {
 
     /// The packed row with these columns set. A new row takes its affinity from the key.
     fn with_columns(&self, schema: &Schema, columns: &ValueRef<'_>) -> Result<Vec<u8>> {
-        let (before, mut builder) = (read(schema, self.row())?, Builder::new(schema));
+        let before = read(schema, self.row())?;
+        let mut builder = Builder::new(schema);
         let mut is_set = vec![false; schema.data_columns()];
         for (name, value) in msgpack::members(columns)? {
             let at = schema.require(name)?;

@@ -91,7 +91,8 @@ mod tests {
                 ValueRef::Ext(1, text.as_bytes()),
             ]);
         }
-        let (count, encoded) = (values.len(), encode(&ValueRef::Array(values)));
+        let count = values.len();
+        let encoded = encode(&ValueRef::Array(values));
         assert_eq!(of_value(&encoded), 2 * encoded.len() + ARRAY_BYTES + count * VALUE_BYTES);
     }
 }

@@ -92,7 +92,8 @@ impl From<Error> for Interrupt {
 pub(super) fn linker(engine: &Engine) -> std::result::Result<Linker<Host>, wasmi::Error> {
     use Import::*;
     type Guest<'a> = Caller<'a, Host>;
-    let (mut linker, length) = (Linker::new(engine), |bytes: i64| bytes as u32);
+    let mut linker = Linker::new(engine);
+    let length = |bytes: i64| bytes as u32;
     for (name, import) in [("get_key", GetKey), ("get_argument", GetArgument)] {
         linker
             .func_wrap(IMPORT_MODULE, name, move |guest: Guest<'_>| enter(guest, import, 0, 0).map(length))?;

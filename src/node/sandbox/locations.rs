@@ -66,7 +66,9 @@ impl FunctionNames {
 impl Instrumented {
     /// Instruments a valid module that has exports, and imports only functions.
     pub(super) fn new(module: &[u8]) -> wasmparser::Result<Self> {
-        let (mut out, mut functions, mut global) = (Instrumented::default(), 0, None);
+        let mut out = Instrumented::default();
+        let mut functions = 0;
+        let mut global = None;
         for payload in Parser::new(0).parse_all(module) {
             let payload = payload?;
             match &payload {

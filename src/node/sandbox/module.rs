@@ -137,7 +137,8 @@ fn check_interface(bytes: &[u8]) -> Result<()> {
                 if let Some(import) =
                     imports.find(|it| it.module != IMPORT_MODULE || !matches!(it.ty, TypeRef::Func(_)))
                 {
-                    let (name, module) = (shown_name(import.name), shown_name(import.module));
+                    let name = shown_name(import.name);
+                    let module = shown_name(import.module);
                     return Err(Error::invalid(format!(
                         "the module imports `{name}` from `{module}`, but a processor has only the functions of `{IMPORT_MODULE}`"
                     ))

@@ -69,7 +69,8 @@ impl ScoreRequest {
         for (name, value) in values {
             schema.column(name).map_or(Ok(()), |at| msgpack::set_column(&mut row, at, value))?;
         }
-        let (row, mut plan) = (row.finish()?, Compiled::unbound(&schema, model)?);
+        let row = row.finish()?;
+        let mut plan = Compiled::unbound(&schema, model)?;
         let location = Quantity::select(&self.output, model)
             .and_then(|quantity| quantity.locate(model))
             .map_err(|error| Error { class: Class::NotFound, ..error })?;

@@ -50,7 +50,8 @@ impl<T> Batch<T> {
         tagged: impl ExactSizeIterator<Item = (T, InputRow<'a>)>,
         mut refuse: impl FnMut(T, Error),
     ) -> Self {
-        let (mut rows, mut tags) = (Vec::with_capacity(tagged.len()), Vec::with_capacity(tagged.len()));
+        let mut rows = Vec::with_capacity(tagged.len());
+        let mut tags = Vec::with_capacity(tagged.len());
         for (tag, row) in tagged {
             match row {
                 Ok(row) => {

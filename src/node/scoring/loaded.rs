@@ -58,7 +58,8 @@ impl Loaded {
     /// The shortest of a few runs, in microseconds.
     fn time_runs(&self, inputs: &[Tensor], now_us: impl Fn() -> u64) -> Result<u64> {
         let inputs = Vec::from_iter(inputs.iter().map(Tensor::view));
-        let (mut total_us, mut shortest_us) = (0, u64::MAX);
+        let mut total_us = 0;
+        let mut shortest_us = u64::MAX;
         for _ in 0..TRIALS {
             let start_us = now_us();
             self.model.run(&inputs)?;

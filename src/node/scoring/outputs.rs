@@ -58,7 +58,8 @@ fn are_margins(scores: &Data, has_label: bool) -> bool {
 
 /// `named` are the manifest's labels. `of_numbers` is the role of floats that are not probabilities.
 fn output(port: &Port, trial: &Tensor, named: &[String], of_numbers: OutputRole) -> Result<OutputSignature> {
-    let (kind, width) = (kind(port, trial)?, trial.data.len());
+    let kind = kind(port, trial)?;
+    let width = trial.data.len();
     let is_float = matches!(kind, ElementKind::F32 | ElementKind::F64);
     // For two classes, a sigmoid gives only the probability of the second.
     let fits = |labels: usize| labels == width || (is_float && (labels, width) == (2, 1));
@@ -128,7 +129,8 @@ mod tests {
     fn role_of_scores(file: &[u8]) -> OutputRole {
         let model = Model::load(file, Format::Onnx, &Options::default()).unwrap();
         let Dim::Fixed(width) = model.inputs()[0].shape[1] else { panic!("the input has no fixed width") };
-        let (shape, zeros) = ([1, width], vec![0.0_f32; width]);
+        let shape = [1, width];
+        let zeros = vec![0.0_f32; width];
         let trial = model.run(&[TensorView::F32 { shape: &shape, data: &zeros }]).unwrap();
         describe(&model, &trial, &[]).unwrap()[1].role
     }

@@ -30,7 +30,8 @@ impl Signature {
     /// the file, `model` is the result.
     pub fn of(model: &Model, manifest: Option<&Manifest>) -> Result<Signature> {
         let Some(manifest) = manifest else { return Signature::described(model, &[], &[]) };
-        let (inputs, outputs) = (processing::inputs(manifest), processing::outputs(manifest));
+        let inputs = processing::inputs(manifest);
+        let outputs = processing::outputs(manifest);
         check_names(model, &inputs, &outputs)?;
         Signature::described(model, &inputs, &outputs)
     }

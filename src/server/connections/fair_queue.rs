@@ -102,7 +102,8 @@ mod tests {
 
     #[test]
     fn a_light_connection_goes_before_a_flood_of_its_own_user() {
-        let (mut queue, mut light) = (FairQueue::default(), Flow::new(Tenant::of(&"a")));
+        let mut queue = FairQueue::default();
+        let mut light = Flow::new(Tenant::of(&"a"));
         shares(&mut queue, &[("a", 2_000); 50]);
         queue.charge(&mut light, 100);
         queue.push(&light, 50);

@@ -188,9 +188,11 @@ mod tests {
 
     #[tokio::test]
     async fn other_tasks_wait_for_one_slice_however_many_clients_are_busy() {
-        let (scheduler, slices) = (Arc::<Scheduler>::default(), Arc::new(AtomicUsize::new(0)));
+        let scheduler = Arc::<Scheduler>::default();
+        let slices = Arc::new(AtomicUsize::new(0));
         for _ in 0..200 {
-            let (mut gate, slices) = (Gate::new(TimeShare::new(scheduler.clone())), slices.clone());
+            let mut gate = Gate::new(TimeShare::new(scheduler.clone()));
+            let slices = slices.clone();
             tokio::spawn(async move {
                 for _ in 0..3 {
                     poll_fn(|cx| gate.poll_turn(cx)).await;

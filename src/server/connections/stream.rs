@@ -64,7 +64,8 @@ impl ClientStream {
         let Accepted { socket, mut place } = accepted;
         place.connection.address = socket.peer_addr().ok().map(|address| address.ip().to_canonical());
         let socket = TcpStream::from_std(socket)?;
-        let (mut gate, mut handshake) = (place.connection.gate(), pin!(tls.accept(socket)));
+        let mut gate = place.connection.gate();
+        let mut handshake = pin!(tls.accept(socket));
         let transport = tokio::select! {
             transport = poll_fn(|cx| gate.poll(cx, |cx| handshake.as_mut().poll(cx))) => transport?,
             () = place.closed() => return Err(ErrorKind::ConnectionAborted.into()),
@@ -103,8 +104,8 @@ impl AsyncRead for ClientStream {
         if !self.head.is_http1() && self.gate.poll_turn(cx).is_pending() {
             return self.unless_closed(cx, Poll::Pending);
         }
-        let (before, limit) =
-            (buffer.filled().len(), if self.head.is_http1() { MAX_READ_BYTES } else { u64::MAX });
+        let before = buffer.filled().len();
+        let limit = if self.head.is_http1() { MAX_READ_BYTES } else { u64::MAX };
         let read = Pin::new(&mut (&mut self.transport).take(limit)).poll_read(cx, buffer);
         if read.is_ready() {
             self.gate.charge((buffer.filled().len() - before).div_ceil(PARSED_BYTES_PER_US) as u64);

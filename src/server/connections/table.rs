@@ -211,7 +211,8 @@ mod tests {
     #[test]
     fn the_longest_idle_connection_is_evicted() {
         let mut port = Port::new(3);
-        let (early, working) = (port.connect(), port.work());
+        let early = port.connect();
+        let working = port.work();
         let late = port.connect();
         // Between requests, a connection is as idle as one that has made none.
         assert!(port.begin(early.unwrap()));
@@ -228,7 +229,8 @@ mod tests {
     fn health_checks_are_answered_while_all_connections_are_in_use() {
         let mut port = Port::new(2);
         let working = [port.work(), port.work()];
-        let (first, second) = (port.connect().unwrap(), port.connect().unwrap());
+        let first = port.connect().unwrap();
+        let second = port.connect().unwrap();
         assert!(port.is_open(Some(first)), "it may be about to ask");
         assert!(!port.begin(first), "it may ask for the node's health alone");
         port.table.close(working[0]);
@@ -285,7 +287,9 @@ mod tests {
     #[test]
     fn a_first_request_has_to_come_in_time() {
         let mut port = Port::new(9);
-        let (silent, idle, working) = (port.connect(), port.work(), port.work());
+        let silent = port.connect();
+        let idle = port.work();
+        let working = port.work();
         port.end(idle);
         for _ in 0..=FIRST_REQUEST_SWEEPS {
             assert!(port.is_open(silent));

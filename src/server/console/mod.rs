@@ -153,7 +153,8 @@ mod tests {
     #[test]
     fn every_file_is_embedded() {
         let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("console/assets");
-        let (mut unread, mut files) = (vec![root.clone()], BTreeSet::new());
+        let mut unread = vec![root.clone()];
+        let mut files = BTreeSet::new();
         while let Some(path) = unread.pop() {
             match fs::read_dir(&path) {
                 Ok(entries) => unread.extend(entries.map(|entry| entry.unwrap().path())),

@@ -28,7 +28,8 @@ pub(super) async fn put(
     idempotency_key: Option<IdempotencyKey>,
     request: v1::PutAllRequest,
 ) -> Result<v1::WriteAllReply> {
-    let (put, bytes) = (put_options(&request)?, request.encoded_len());
+    let put = put_options(&request)?;
+    let bytes = request.encoded_len();
     let is_conditional = matches!(put.mode(), PutMode::IfAbsent | PutMode::IfPresent);
     let action = if is_conditional { Action::Update } else { Action::Write };
     let map = open_map(service, caller, "Grid/PutAll", action, &request.map)?;
@@ -183,7 +184,9 @@ async fn run<R: Message>(
     encode: impl Fn(&MapView, Done) -> Result<R>,
     refuse: fn(v1::Error) -> R,
 ) -> (Vec<R>, u32) {
-    let (mut results, mut failed, mut bytes) = (Vec::new(), 0, 0);
+    let mut results = Vec::new();
+    let mut failed = 0;
+    let mut bytes = 0;
     while let Some(next) = batch.next((bytes >= max_bytes).then_some("half of `server.frame_bytes`")).await {
         let result = match next {
             ElementResult::Done(map, _, done) => encode(map, done),

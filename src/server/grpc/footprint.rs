@@ -70,7 +70,8 @@ impl Descriptors {
         name: &str,
         mut message: &[u8],
     ) -> std::result::Result<usize, DecodeError> {
-        let (fields, mut bytes) = (self.messages.get(name).map_or(&[][..], Vec::as_slice), 0);
+        let fields = self.messages.get(name).map_or(&[][..], Vec::as_slice);
+        let mut bytes = 0;
         while !message.is_empty() {
             let (tag, wire_type) = decode_key(&mut message)?;
             let start = message;

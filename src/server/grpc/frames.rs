@@ -81,7 +81,8 @@ impl Reader {
         let [0, a, b, c, d] = self.take(PREFIX_BYTES).await?[..] else {
             return Err(Error::invalid("the frames of a session cannot be compressed"));
         };
-        let (length, max) = (u32::from_be_bytes([a, b, c, d]) as usize, self.max_bytes);
+        let length = u32::from_be_bytes([a, b, c, d]) as usize;
+        let max = self.max_bytes;
         if length > max {
             return Err(Error::invalid(format!("a frame has more than the {max} bytes allowed"))
                 .hint("send fewer operations at a time"));

@@ -258,7 +258,8 @@ async fn remove(
     request: v1::RemoveRequest,
 ) -> Result<v1::RemoveReply> {
     let map = open_map(service, caller, "Grid/Remove", Action::Write, &request.map)?;
-    let (key, expected) = (rows::key(request.key)?, request.expected_version);
+    let key = rows::key(request.key)?;
+    let expected = request.expected_version;
     let options = WriteOptions { deadline_ms: request.deadline_ms, idempotency_key };
     let outcome = service.remove(caller, &map, &key, expected, options).await?;
     let old = old(&service.latest(&map), outcome.old.as_ref())?;

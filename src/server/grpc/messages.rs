@@ -89,7 +89,8 @@ impl Call {
     /// Reserves the memory for a message with its prefix, and returns it decompressed.
     async fn admit(&self, mut framed: Bytes) -> Result<Bytes> {
         if let (1, Some(encoding)) = (framed[0], &self.encoding) {
-            let (compressed, most) = (framed.slice(PREFIX_BYTES..), self.admission.max_bytes);
+            let compressed = framed.slice(PREFIX_BYTES..);
+            let most = self.admission.max_bytes;
             let message = inflate(encoding.as_bytes(), compressed, most, self.share.clone()).await?;
             self.check_length(message.len())?;
             let mut plain = BytesMut::with_capacity(PREFIX_BYTES + message.len());
@@ -99,8 +100,9 @@ impl Call {
             framed = plain.freeze();
         }
         if framed.len() > SMALL_BYTES {
-            let (admission, name, message) =
-                (self.admission.clone(), self.name.clone(), framed.slice(PREFIX_BYTES..));
+            let admission = self.admission.clone();
+            let name = self.name.clone();
+            let message = framed.slice(PREFIX_BYTES..);
             let estimate = move || {
                 let bytes = admission.descriptors.footprint(&name, &message);
                 bytes.map_err(|error| Error::invalid(format!("the request is malformed: {error}")))

@@ -146,7 +146,8 @@ impl Methods {
     /// Serves the methods. Any other method of the service is `UNIMPLEMENTED`.
     pub(super) fn into_router(self, adapter: Arc<Adapter>) -> Router {
         let Methods { service, encodings, routes, .. } = self;
-        let (routes, prefix) = (Arc::new(routes), format!("/{service}/"));
+        let routes = Arc::new(routes);
+        let prefix = format!("/{service}/");
         let path = format!("{prefix}{{*rest}}");
         let dispatch = move |request: extract::Request| match request
             .uri()

@@ -51,7 +51,8 @@ pub(super) async fn sql(
     request: v1::SqlRequest,
     timeout: Option<Duration>,
 ) -> Result<BoxStream<v1::SqlReply>> {
-    let (only_columns, query) = (request.only_columns, sql_messages::query(request)?);
+    let only_columns = request.only_columns;
+    let query = sql_messages::query(request)?;
     if only_columns {
         let columns = service.sql_columns(caller, query).await?;
         return Ok(iter([Ok(first_reply(&columns, Vec::new(), Bytes::new()))]).boxed());

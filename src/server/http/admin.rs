@@ -95,7 +95,8 @@ impl AdminRoute {
     }
 
     async fn answer(&self, call: Call) -> Result<Response> {
-        let (kind, body) = (self.body_kind(), call.body().await?);
+        let kind = self.body_kind();
+        let body = call.body().await?;
         let mut fields = offload(body.len(), move || kind.decode(&body)).await?;
         for (name, schema) in self.fields() {
             let text = if self.is_in_path(name) { Some(call.segment(name)) } else { call.query(name) };

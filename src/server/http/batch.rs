@@ -36,7 +36,8 @@ use embergrid_service::{
 
 pub(super) async fn put(call: Call) -> Result<Response> {
     let map = call.map()?;
-    let ((options, mode), unit) = (put_mode(&call)?, call.parse(parameter::TIME_UNIT)?);
+    let (options, mode) = put_mode(&call)?;
+    let unit = call.parse(parameter::TIME_UNIT)?;
     let plan = plan_load(&call, &map, mode)?;
     let writable = plan.writable().to_vec();
     let decode = move |view: &MapView, text: &[u8]| {
@@ -78,7 +79,8 @@ fn plan_load(call: &Call, map: &MapView, mode: LoadMode) -> Result<LoadPlan> {
 pub(super) async fn update(call: Call) -> Result<Response> {
     let map = call.map()?;
     let patcher = Patcher::new(map.map.schema_to_update()?.clone())?;
-    let (plan, unit) = (plan_load(&call, &map, LoadMode::Update)?, call.parse(parameter::TIME_UNIT)?);
+    let plan = plan_load(&call, &map, LoadMode::Update)?;
+    let unit = call.parse(parameter::TIME_UNIT)?;
     let decode = move |view: &MapView, text: &[u8]| {
         let (key, patch) = decode::keyed_patch(&view.map, &patcher, unit, text)?;
         Ok((key, Verb::from(patch)))
@@ -203,7 +205,8 @@ impl JsonBatch {
         decode: impl FnMut(&MapView, &[u8]) -> Element + Send + 'static,
         encode: Encode,
     ) -> Result<Self> {
-        let (map, body) = (call.map()?, call.batch_body().await?);
+        let map = call.map()?;
+        let body = call.batch_body().await?;
         JsonBatch::decode(call, map, body, None, decode, encode).await
     }
 
@@ -215,8 +218,9 @@ impl JsonBatch {
         mut decode: impl FnMut(&MapView, &[u8]) -> Element + Send + 'static,
         encode: Encode,
     ) -> Result<Self> {
-        let (service, caller, idempotency_key) =
-            (call.service.clone(), call.caller.clone(), call.idempotency_key);
+        let service = call.service.clone();
+        let caller = call.caller.clone();
+        let idempotency_key = call.idempotency_key;
         let is_load = plan.is_some();
         let decoding = offload(body.len(), move || {
             decode::batch(&body, |texts| {
@@ -232,7 +236,8 @@ impl JsonBatch {
     async fn write(mut self) -> Result<Response> {
         let page = self.next_page(usize::MAX).await?;
         let report = self.batch.report().await;
-        let (warnings, report) = (&report.warnings, self.is_load.then_some(&report));
+        let warnings = &report.warnings;
+        let report = self.is_load.then_some(&report);
         let reply = BatchReply::<()> { failed: self.failed, warnings, report, rows: Vec::new() };
         let status = if self.failed == 0 { StatusCode::OK } else { StatusCode::MULTI_STATUS };
         Ok((status, page.respond(&reply)?).into_response())

@@ -43,7 +43,8 @@ pub(super) async fn read(
     limit: BodyLimit,
     memory: &Arc<Reservation>,
 ) -> Result<Bytes> {
-    let (mut pieces, mut body) = (body.into_data_stream(), Vec::new());
+    let mut pieces = body.into_data_stream();
+    let mut body = Vec::new();
     let broken = |error| Error::invalid(format!("the body did not arrive: {error}"));
     while let Some(piece) = pieces.try_next().await.map_err(broken)? {
         limit.check(body.len() + piece.len())?;

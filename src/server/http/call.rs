@@ -57,10 +57,12 @@ impl Call {
     ) -> Result<Call> {
         let path = RawPathParams::from_request_parts(&mut head, &()).await;
         let path = path.map_err(|rejection| Error::invalid(rejection.body_text()))?;
-        let (query, body) = (query(route, &head.uri)?, Mutex::new(Some(body)));
+        let query = query(route, &head.uri)?;
+        let body = Mutex::new(Some(body));
         let memory =
             head.extensions.remove().ok_or_else(|| Error::internal("the request has no reservation"))?;
-        let (headers, name) = (head.headers, route.name);
+        let headers = head.headers;
+        let name = route.name;
         let idempotency_key = idempotency::key(&caller, &headers)?;
         if idempotency_key.is_some() && !route.is_keyed && !route.is_read() {
             return Err(IdempotencyKey::unsupported());
@@ -84,7 +86,8 @@ impl Call {
 
     /// Refuses a caller who may not do this to the map or model in the path.
     pub(super) fn check(&self, need: Need) -> Result<()> {
-        let (map, model) = (|| self.segment("map"), || unversioned(self.segment("model")));
+        let map = || self.segment("map");
+        let model = || unversioned(self.segment("model"));
         let action = match need {
             Need::Connect | Need::Select | Need::ByKind => Action::Connect,
             Need::Describe => Action::Describe(map()),

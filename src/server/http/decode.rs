@@ -94,7 +94,8 @@ pub(super) fn keyed_patch(
     unit: Option<TimeUnit>,
     text: &[u8],
 ) -> Result<(Key, Patch)> {
-    let (schema, mut members) = (patcher.schema(), KeyMembers::default());
+    let schema = patcher.schema();
+    let mut members = KeyMembers::default();
     let (values, columns) =
         read_partial_json(schema, unit, text, |name, value| members.offer(map, name, value))?;
     patcher.patch(members.key(map)?, &columns, values)
@@ -110,7 +111,8 @@ fn key_of<'a>(map: &Map, text: &'a [u8], mut other: impl FnMut(&str, &'a RawValu
     if !text.starts_with(b"{") {
         return KeyMembers { key: parse(text)?, ..KeyMembers::default() }.key(map);
     }
-    let (mut members, mut taken) = (KeyMembers::default(), Ok(()));
+    let mut members = KeyMembers::default();
+    let mut taken = Ok(());
     let mut take = |name: &str, value: &'a RawValue| {
         if other(name, value) || members.offer(map, name, parse(value.get().as_bytes())?) {
             return Ok(());

@@ -42,7 +42,8 @@ pub(super) async fn subscribe(call: Call) -> Result<Response> {
     let snapshot = call.parse(parameter::SNAPSHOT)?.unwrap_or(true);
     let names = call.text(parameter::KINDS).into_iter().flat_map(|names| names.split(','));
     let kinds: Vec<i32> = names.map(|name| event_kind(name).map(i32::from)).collect::<Result<_>>()?;
-    let (condition, kinds) = (call.condition()?, event_kinds(&kinds)?);
+    let condition = call.condition()?;
+    let kinds = event_kinds(&kinds)?;
     let request = Subscribe { map, condition: condition.as_deref(), kinds, from, snapshot };
     let events = call.service.subscribe(&call.caller, request, encode).await?;
     let last = |error| vec![marker("error", &json!(error::to_json(&error)))];

@@ -23,7 +23,8 @@ pub(super) async fn rows(call: Call) -> Result<Response> {
     let Packed { schema, rows, memory } =
         pack_batch(&call.service, &call.caller, &model, call.batch_body().await?).await?;
     let explain_from = |first: usize| {
-        let (output, schema) = (call.text(parameter::SCORE).map(str::to_owned), schema.clone());
+        let output = call.text(parameter::SCORE).map(str::to_owned);
+        let schema = schema.clone();
         let rows = rows[first..].iter().take(RUN_ROWS).cloned().collect();
         call.service.explain(
             &call.caller,

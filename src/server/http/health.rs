@@ -171,8 +171,10 @@ pub(crate) fn not_started(reason: &str) -> Response {
 /// Whether the node can be stopped safely: every partition has an in-sync replica on another live node, and the others have a
 /// quorum without the node's vote.
 pub(super) fn safe_to_stop(service: &Service) -> Response {
-    let (catalog, health) = (service.grid().catalog(), service.grid().health());
-    let (me, has_leader) = (service.grid().me(), service.grid().leader().is_some());
+    let catalog = service.grid().catalog();
+    let health = service.grid().health();
+    let me = service.grid().me();
+    let has_leader = service.grid().leader().is_some();
     // A single-node cluster restarts from its disk, and has no other node to wait for.
     let is_kept = catalog.members().all(|member| member.node.id == me && member.is_durable());
     let alone = if is_kept { Vec::new() } else { held_alone(&catalog, &health, me) };
@@ -246,7 +248,8 @@ pub(super) async fn metrics(call: Call) -> Result<Response> {
 
 /// Sets the metrics of the cluster's health.
 fn measure(grid: &Grid) {
-    let (catalog, health) = (grid.catalog(), grid.health());
+    let catalog = grid.catalog();
+    let health = grid.health();
     let nodes = catalog.members().map(|member| &member.node);
     let present =
         nodes.filter(|node| !matches!(health.node(node.id), NodeState::Left | NodeState::Restarting));
@@ -319,7 +322,8 @@ mod tests {
     use embergrid_core::catalog::{Command, Founding, Node, Observations};
 
     fn named(id: u64) -> Node {
-        let (name, address) = (format!("n{id}"), format!("127.0.0.1:{id}"));
+        let name = format!("n{id}");
+        let address = format!("127.0.0.1:{id}");
         Node { id: NodeId(id), name, address: address.clone(), peer_address: address, ..Node::default() }
     }
 

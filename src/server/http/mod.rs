@@ -61,7 +61,8 @@ use embergrid_service::Service;
 pub(super) fn routes(authenticator: &Arc<Authenticator>) -> Router {
     let service = Arc::new(authenticator.service.clone());
     table::table().iter().fold(Router::new(), |router, route| {
-        let (service, authenticator) = (service.clone(), authenticator.clone());
+        let service = service.clone();
+        let authenticator = authenticator.clone();
         let handler = move |request: Request| async move {
             dispatch(route, service, &authenticator, request).await.map_err(Refusal)
         };

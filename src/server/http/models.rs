@@ -52,7 +52,8 @@ pub(super) async fn deploy(call: Call) -> Result<Response> {
 }
 
 async fn package(call: &Call) -> Result<Package> {
-    let (version, alias) = (call.parse(parameter::VERSION)?, call.text(parameter::ALIAS).map(str::to_owned));
+    let version = call.parse(parameter::VERSION)?;
+    let alias = call.text(parameter::ALIAS).map(str::to_owned);
     let trained_until = call.text(parameter::TRAINED_UNTIL).map(Training::parse_end).transpose()?;
     let force = call.flag(parameter::FORCE)?;
     let Upload { mut files } = receive(call).await?;
@@ -91,7 +92,8 @@ async fn receive(call: &Call) -> Result<Upload> {
         SizeLimit::new().whole_stream(limits.model_bytes.saturating_add(limits.frame_bytes) as u64);
     let body = call.take_body().into_data_stream();
     let mut form = Multipart::with_constraints(body, boundary, Constraints::new().size_limit(with_framing));
-    let (mut files, mut paths) = (IncomingFiles::new(limits.model_bytes), Vec::new());
+    let mut files = IncomingFiles::new(limits.model_bytes);
+    let mut paths = Vec::new();
     while let Some(mut part) = form.next_field().await.map_err(refuse)? {
         let path = part.file_name().map(str::to_owned).filter(|path| !paths.contains(path));
         let path = path.ok_or_else(|| Error::invalid("each part needs a distinct file name").hint(UPLOAD))?;

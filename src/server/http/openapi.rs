@@ -26,7 +26,8 @@ pub(super) fn serve() -> Response {
 }
 
 fn description() -> Value {
-    let (mut schemas, mut paths) = (Schemas::new(), json!({}));
+    let mut schemas = Schemas::new();
+    let mut paths = json!({});
     for route in table() {
         paths[route.path][route.method.to_lowercase()] = schemas.operation(route);
     }
@@ -102,8 +103,8 @@ impl Schemas {
         let error = json!({ JSON: { "schema": self.responses.subschema_for::<ErrorBody>().to_value() } });
         let mut responses = json!({ "default": { "description": "Error", "content": error } });
         for &(status, (media_type, schema)) in &route.responses {
-            let (response, schema) =
-                (&mut responses[status.to_string()], schema(&mut self.responses).to_value());
+            let response = &mut responses[status.to_string()];
+            let schema = schema(&mut self.responses).to_value();
             let is_admin = matches!(route.handler, Handler::Guarded(Need::Admin(_), _));
             let may_lack_body = status == 204 || is_admin && may_be_empty(resolve(&self.responses, &schema));
             response["description"] =
@@ -140,7 +141,8 @@ impl Schemas {
 /// that is free for it, or else in the query.
 fn admin_operation(route: &Route, call: &AdminRoute) -> (Value, Vec<Value>) {
     let has_body = route.request.is_none() && !["GET", "DELETE"].contains(&route.method);
-    let (mut parameters, mut required) = (Vec::new(), Vec::new());
+    let mut parameters = Vec::new();
+    let mut required = Vec::new();
     let mut body = json!({ "type": "object", "additionalProperties": false });
     for (name, schema) in call.fields() {
         let is_required = call.request["required"].as_array().is_some_and(|all| all.contains(&name.into()));

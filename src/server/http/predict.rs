@@ -43,7 +43,8 @@ pub(super) async fn predict(call: Call) -> Result<Response> {
     response.take(
         rows.len() * model.outputs.iter().map(|output| NUMBER_BYTES * output.elements.len()).sum::<usize>(),
     )?;
-    let (mut page, mut done) = (Page::default(), 0);
+    let mut page = Page::default();
+    let mut done = 0;
     while done < rows.len() {
         let part = rows[done..].iter().take(RUN_ROWS).cloned().collect();
         let scored = call.service.predict(&call.caller, &model, schema.clone(), part, done as u64).await?;
@@ -71,7 +72,9 @@ pub(crate) async fn pack_batch(
     model: &Arc<ModelVersion>,
     body: Bytes,
 ) -> Result<Packed> {
-    let (service, caller, model) = (service.clone(), caller.clone(), model.clone());
+    let service = service.clone();
+    let caller = caller.clone();
+    let model = model.clone();
     let packing = offload(body.len(), move || {
         decode::batch(&body, |texts| pack(&model, texts, service.request_memory(&caller)))
     });

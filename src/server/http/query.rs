@@ -20,7 +20,8 @@ use embergrid_service::{
 };
 
 pub(super) async fn rows(call: Call) -> Result<Response> {
-    let (map, limit) = (call.map()?, call.parse(parameter::LIMIT)?.unwrap_or(u64::MAX));
+    let map = call.map()?;
+    let limit = call.parse(parameter::LIMIT)?.unwrap_or(u64::MAX);
     let condition = call.condition()?.unwrap_or_default().into_owned();
     let Call { service, caller, .. } = call;
     let replies =

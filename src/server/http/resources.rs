@@ -80,7 +80,8 @@ pub(super) async fn put_binding(call: Call) -> Result<Response> {
 }
 
 pub(super) async fn delete_binding(call: Call) -> Result<Response> {
-    let (map, name) = (call.map()?, call.segment("binding"));
+    let map = call.map()?;
+    let name = call.segment("binding");
     if call.service.grid().catalog().binding(name)?.map != map.map.id {
         return Err(Error::not_found(format!("the map `{}` has no binding `{name}`", map.map.name)));
     }

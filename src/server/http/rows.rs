@@ -45,7 +45,9 @@ pub(super) async fn get(call: Call) -> Result<Response> {
 
 pub(super) async fn put(call: Call) -> Result<Response> {
     let (map, key) = locate(&call)?;
-    let (put, want_old, options) = (put_options(&call)?, call.flag(parameter::OLD)?, write_options(&call)?);
+    let put = put_options(&call)?;
+    let want_old = call.flag(parameter::OLD)?;
+    let options = write_options(&call)?;
     // The body is read last, so that no memory is spent on a request that is refused anyway.
     let put = v1::PutOp { value: value(&call, &map).await?, want_old, ..put };
     let outcome = call.service.put(&call.caller, &map, &key, put, options).await?;
@@ -101,7 +103,9 @@ pub(super) struct EntityFeatures<'a> {
 }
 
 pub(super) async fn features(call: Call) -> Result<Response> {
-    let (map, name, entity) = (call.map()?, call.text(parameter::ENTITY), call.segment("entity"));
+    let map = call.map()?;
+    let name = call.text(parameter::ENTITY);
+    let entity = call.segment("entity");
     let record =
         computed(call.service.features(&call.caller, &map, name, entity, call.parse(parameter::AT)?).await?)?;
     let map = call.service.latest(&map);
@@ -114,7 +118,8 @@ pub(super) struct Forgotten {
 }
 
 pub(super) async fn forget(call: Call) -> Result<Response> {
-    let (map, name) = (call.map()?, call.text(parameter::ENTITY));
+    let map = call.map()?;
+    let name = call.text(parameter::ENTITY);
     let forgotten = call.service.forget_entity(&call.caller, &map, name, call.segment("entity")).await?;
     respond(&Forgotten { forgotten })
 }
@@ -136,7 +141,8 @@ pub(super) async fn forget_idle(call: Call) -> Result<Response> {
 /// The value in the body.
 async fn value(call: &Call, map: &Arc<MapView>) -> Result<Bytes> {
     let unit = call.parse(parameter::TIME_UNIT)?;
-    let (body, map) = (call.body().await?, map.clone());
+    let body = call.body().await?;
+    let map = map.clone();
     offload(body.len(), move || decode::value(&map.map, unit, &body)).await
 }
 

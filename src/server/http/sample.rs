@@ -62,7 +62,8 @@ async fn sample(call: Call) -> Result<Response> {
         limit: call.parse(SIZE)?.unwrap_or(DEFAULT_LIMIT),
     };
     let sample = call.service.sample(&call.caller, &map, options).await?;
-    let (map, bytes) = (call.service.latest(&map), sample.rows.iter().map(|row| row.record.size()).sum());
+    let map = call.service.latest(&map);
+    let bytes = sample.rows.iter().map(|row| row.record.size()).sum();
     let text = offload(bytes, move || encode_sample(&map, &sample, columns.as_deref())).await?;
     Ok(encode::response(text.into()))
 }

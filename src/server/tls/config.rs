@@ -74,7 +74,8 @@ mod tests {
             let issued = issue(&generate_authority().unwrap().key, vec!["localhost".to_owned()]).unwrap();
             (issued.certificate, issued.key)
         };
-        let ((certificate, key), (_, other_key)) = (pair(), pair());
+        let (certificate, key) = pair();
+        let (_, other_key) = pair();
         let refusal = |chain: &str, key: &str, ca: Option<&str>| {
             configure(chain.as_bytes(), key.as_bytes(), ca.map(str::as_bytes))
                 .err()

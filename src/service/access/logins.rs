@@ -140,7 +140,8 @@ mod tests {
     }
 
     fn founded() -> Catalog {
-        let (name, address) = ("n1".to_owned(), "127.0.0.1:1".to_owned());
+        let name = "n1".to_owned();
+        let address = "127.0.0.1:1".to_owned();
         let node =
             Node { id: NodeId(1), name, address: address.clone(), peer_address: address, ..Node::default() };
         let mut catalog = Catalog::default();
@@ -161,7 +162,8 @@ mod tests {
 
     impl World {
         fn new() -> Self {
-            let (catalog, shutdown) = (founded(), CancellationToken::new());
+            let catalog = founded();
+            let shutdown = CancellationToken::new();
             let logins = Logins::default().renewed(&catalog, Timestamp(0), &shutdown);
             World { catalog, logins, shutdown }
         }

@@ -61,7 +61,8 @@ impl Access {
     }
 
     async fn login(&self, token: impl FnOnce() -> Result<AccessToken>) -> Result<Arc<Login>> {
-        let (version, mut logins) = (self.grid.catalog().version, self.logins.borrow().clone());
+        let version = self.grid.catalog().version;
+        let mut logins = self.logins.borrow().clone();
         // A user may have been added, changed or removed a moment ago.
         if logins.version() < version {
             let mut following = self.logins.clone();

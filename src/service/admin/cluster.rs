@@ -81,7 +81,8 @@ mod tests {
     use embergrid_core::catalog::{Founding, Node};
 
     fn node(id: u64, name: &str) -> Node {
-        let (name, address) = (name.to_owned(), format!("127.0.0.1:{id}"));
+        let name = name.to_owned();
+        let address = format!("127.0.0.1:{id}");
         Node { id: NodeId(id), name, address: address.clone(), peer_address: address, ..Node::default() }
     }
 

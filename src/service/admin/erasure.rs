@@ -25,7 +25,8 @@ impl Handle<StartErasure> for Service {
         let StartErasure { map: name, values, entity, also, expected } = request;
         cx.act.set_subject(format!("erasure in {}", shown_name(&name)));
         self.expected_map(&name, expected)?;
-        let (map, mut subjects) = (self.map(&name)?.map.clone(), Subjects::default());
+        let map = self.map(&name)?.map.clone();
+        let mut subjects = Subjects::default();
         let entity = entity.unwrap_or_else(|| map.shape().affinity().unwrap_or(KEY).to_owned());
         for (kind, values) in std::iter::once((entity, values)).chain(also) {
             subjects.add(
@@ -108,7 +109,8 @@ impl Places<'_> {
     fn add_windows(&mut self, map: &Map, subjects: &Subjects) {
         let is_erased = |name: &str| subjects.kinds.contains(name);
         let own = map.shape().affinity().filter(|_| map.rolling.is_some());
-        let (mut others, mut namesakes) = (BTreeSet::from_iter(own), BTreeSet::new());
+        let mut others = BTreeSet::from_iter(own);
+        let mut namesakes = BTreeSet::new();
         for windows in map.enrichment.sections.iter().filter_map(Section::windows) {
             others.insert(windows.entity.as_str());
             if windows.entity_names().any(is_erased) {
@@ -147,7 +149,8 @@ impl Places<'_> {
     }
 
     fn add_connectors(&mut self, map: &Map) {
-        let (catalog, mut letters) = (self.catalog, BTreeSet::new());
+        let catalog = self.catalog;
+        let mut letters = BTreeSet::new();
         for (name, sink) in catalog.sinks().iter().filter(|(_, sink)| sink.connector.map == map.id) {
             letters.insert(sink.connector.dead_letters);
             self.add(

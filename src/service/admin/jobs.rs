@@ -45,7 +45,8 @@ impl Handle<StartBackfill> for Service {
         let StartBackfill { map, recompute, expected } = request;
         let task = if recompute { "recompute" } else { "backfill" };
         cx.act.set_subject(format!("{task} of {}", shown_name(&map)));
-        let (id, catalog) = (self.expected_map(&map, expected)?, self.grid.catalog());
+        let id = self.expected_map(&map, expected)?;
+        let catalog = self.grid.catalog();
         // A request without features joins the backfill that is under way.
         let joins = catalog.jobs().any(|job| job.map == id && job.is_backfill() && !job.state.is_over());
         let features = if joins && !recompute { Vec::new() } else { catalog.map(&map)?.features_added(None) };

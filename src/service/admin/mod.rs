@@ -28,7 +28,8 @@ use embergrid_node::{
 impl Service {
     /// Refuses a change that lets the definitions outgrow their share of this node's memory.
     fn check_footprint(&self, before: &Catalog, after: &Catalog) -> Result<()> {
-        let (budget, held) = (self.grid.budget(), definition_bytes(before));
+        let budget = self.grid.budget();
+        let held = definition_bytes(before);
         budget.report(Owner::Definitions, held);
         match definition_bytes(after).saturating_sub(held) {
             0 => Ok(()),

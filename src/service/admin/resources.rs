@@ -27,7 +27,8 @@ const MAX_ATTEMPTS: usize = 16;
 impl Handle<Apply> for Service {
     async fn handle(&self, cx: &mut Context, request: Apply) -> Result<AllApplied> {
         let Apply { documents, dry_run, create_only, force, target } = request;
-        let (caller, bytes) = (&cx.caller, documents.iter().map(|document| document.text.len()).sum());
+        let caller = &cx.caller;
+        let bytes = documents.iter().map(|document| document.text.len()).sum();
         // Each resource gets an audit record of its own.
         cx.act.discard();
         let set = offload(bytes, move || ChangeSet::parse(&documents, target.as_ref())).await;
@@ -50,7 +51,8 @@ impl Handle<Apply> for Service {
 
 impl Handle<Get> for Service {
     async fn handle(&self, cx: &mut Context, Get { kind, name }: Get) -> Result<Resource> {
-        let (kind, catalog) = (kind_named(&kind)?, cx.catalog.clone());
+        let kind = kind_named(&kind)?;
+        let catalog = cx.catalog.clone();
         cx.check(kind.to_see(&catalog, &name))?;
         self.observe_one(&cx.caller, &catalog, kind, &name).await
     }
@@ -66,7 +68,8 @@ impl Handle<List> for Service {
 
 impl Handle<Delete> for Service {
     async fn handle(&self, cx: &mut Context, Delete { kind, name }: Delete) -> Result<Leftovers> {
-        let (kind, catalog) = (kind_named(&kind)?, cx.catalog.clone());
+        let kind = kind_named(&kind)?;
+        let catalog = cx.catalog.clone();
         cx.check(kind.to_change(&catalog, &name))?;
         cx.act.set_subject(subject(kind, &name));
         cx.act.add_details(detail::deleted(&catalog, kind.name(), &name));
@@ -129,7 +132,8 @@ impl Service {
     ) -> Result<Option<Vec<Applied>>> {
         let tokens = issue_tokens(&mut set)?;
         self.request_backfills(&mut set);
-        let (catalog, now) = (before.clone(), self.grid.time_of_day());
+        let catalog = before.clone();
+        let now = self.grid.time_of_day();
         set.at = now;
         let preview = offload(bytes, move || {
             let after = admit(&catalog, &Command::Apply(set.clone()))?;

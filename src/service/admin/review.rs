@@ -31,13 +31,15 @@ impl Handle<SetLabel> for Service {
         let change = LabelChange::new(&map.map, label, value, previous.unwrap_or(Parameter::Null))?;
         cx.act.add_details([format!("row {row_hash}: {}", change.describe())]);
         // The grant `label` allows no operation on rows.
-        let (node, update) = (cx.caller.elevated(), change.update()?);
+        let node = cx.caller.elevated();
+        let update = change.update()?;
         match self.execute(&node, &map, &key, update, WriteOptions::default()).boxed().await {
             Ok(_) => return Ok(Labelled { changed: true, row_hash }),
             Err(error) if error.class == Class::Conflict => {}
             Err(error) => return Err(error),
         }
-        let (row, map) = (self.get(&node, &map, &key).boxed().await?, self.latest(&map));
+        let row = self.get(&node, &map, &key).boxed().await?;
+        let map = self.latest(&map);
         if change.has(&map.map, &row, "value")? {
             Ok(Labelled { changed: false, row_hash })
         } else if change.has(&map.map, &row, "previous")? {
@@ -89,8 +91,8 @@ impl LabelChange {
             Parameter::Bool(false) => "false",
             _ => "?",
         };
-        let (column, parameters) =
-            (format!("\"{}\"", label.replace('"', "\"\"")), [("value", value), ("previous", previous)]);
+        let column = format!("\"{}\"", label.replace('"', "\"\""));
+        let parameters = [("value", value), ("previous", previous)];
         Ok(LabelChange { label, column, parameters: Parameters::from_iter(parameters), shown })
     }
 
@@ -154,7 +156,8 @@ fn as_stored(schema: &Schema, at: usize, value: &Parameter) -> Result<Parameter>
 
 impl Handle<DraftRules> for Service {
     async fn handle(&self, cx: &mut Context, request: DraftRules) -> Result<RulesDraft> {
-        let (catalog, stable) = (cx.catalog.clone(), cx.catalog.binding(&request.binding)?.clone());
+        let catalog = cx.catalog.clone();
+        let stable = cx.catalog.binding(&request.binding)?.clone();
         check_stable(&stable, request.revision)?;
         always_offload(move || draft_rules(&catalog, &stable, request)).await
     }

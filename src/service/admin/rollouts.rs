@@ -53,8 +53,11 @@ impl Handle<Rollback> for Service {
 
 impl Handle<BindingRevisions> for Service {
     async fn handle(&self, cx: &mut Context, request: BindingRevisions) -> Result<RevisionLog> {
-        let (caller, catalog, call) = (&cx.caller, &cx.catalog, cx.info.audit_name);
-        let (name, map) = (request.binding.as_str(), request.map.as_deref());
+        let caller = &cx.caller;
+        let catalog = &cx.catalog;
+        let call = cx.info.audit_name;
+        let name = request.binding.as_str();
+        let map = request.map.as_deref();
         let is_granted = |map: &str| caller.may(Action::Define(map)) || caller.may(Action::Read(map));
         let last =
             || catalog.maps_of_revisions(name).map(|map| map.name.as_str()).find(|map| is_granted(map));
@@ -104,7 +107,9 @@ impl Service {
         let catalog = cx.catalog.clone();
         let binding = catalog.binding(name)?.clone();
         cx.act.set_subject(format!("binding {name}, revision {}: {action}", binding.newest_revision()));
-        let (service, caller, now) = (self.clone(), cx.caller.clone(), self.grid.time_of_day());
+        let service = self.clone();
+        let caller = cx.caller.clone();
+        let now = self.grid.time_of_day();
         let bytes = match &action {
             RolloutAction::Shadow(CandidateSource::File(text)) => text.len(),
             _ => 0,

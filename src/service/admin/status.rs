@@ -163,7 +163,8 @@ fn backlog(accounts: &BTreeMap<PartitionId, Account>) -> Option<Backlog> {
 
 /// Adds the state of their time to the nodes that are up.
 fn add_clocks(status: &mut ClusterStatus, catalog: &Catalog, grid: &Grid) {
-    let (clocks, health) = (grid.clocks(), grid.health());
+    let clocks = grid.clocks();
+    let health = grid.health();
     for (member, node) in catalog.members().zip(&mut status.nodes) {
         let clock = clocks.get(&member.node.id).filter(|_| health.node(member.node.id).is_up());
         node.clock = clock.map(|clock| NodeClock {
@@ -234,7 +235,8 @@ mod tests {
     use embergrid_core::catalog::{Command, ConfigurationChange, Founding, Node, Observations, Step};
 
     fn named(id: u64) -> Node {
-        let (name, address) = (format!("n{id}"), format!("127.0.0.1:{id}"));
+        let name = format!("n{id}");
+        let address = format!("127.0.0.1:{id}");
         Node { id: NodeId(id), name, address: address.clone(), peer_address: address, ..Node::default() }
     }
 
@@ -295,8 +297,8 @@ mod tests {
     fn a_status_says_where_replicas_share_a_zone() {
         for (backup_count, sharing, zone) in [(1, 0, None), (2, 6, Some("west"))] {
             let node = |id, zone: &str| Node { zone: Some(zone.to_owned()), ..named(id) };
-            let (alone, others) =
-                (Founding::alone(9, 6, node(1, "east")), vec![node(2, "west"), node(3, "west")]);
+            let alone = Founding::alone(9, 6, node(1, "east"));
+            let others = vec![node(2, "west"), node(3, "west")];
             let mut catalog = Catalog::default();
             catalog.apply(&Command::Found(Founding { backup_count, others, ..alone })).unwrap();
             let shown = status(&catalog, None, true);
@@ -334,7 +336,8 @@ mod tests {
         catalog.apply(&Command::StartNode { node: named(2), after: None, found: None }).unwrap();
         let step = |catalog: &mut Catalog, step: Step| {
             let held = &catalog.configurations()[0];
-            let (generation, epoch) = (held.generation, held.epoch);
+            let generation = held.generation;
+            let epoch = held.epoch;
             let change = ConfigurationChange { partition: PartitionId(0), generation, epoch, step };
             catalog.apply(&Command::Configure(vec![change])).unwrap();
         };

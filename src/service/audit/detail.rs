@@ -59,7 +59,8 @@ pub(crate) fn revisions(catalog: &Catalog, name: &str) -> Vec<String> {
 
 /// The outcome of an apply, the digest of the spec, and the versions or rows that it refers to in the catalog `after` it.
 pub(crate) fn applied(after: &Catalog, Applied { resource, outcome, .. }: &Applied) -> Vec<String> {
-    let (name, spec) = (&resource.name, &resource.spec);
+    let name = &resource.name;
+    let spec = &resource.spec;
     let mut details =
         vec![outcome.name().to_owned(), format!("spec {}", Digest::of(spec.to_string().as_bytes()))];
     match resource.kind.as_str() {

@@ -125,7 +125,8 @@ impl Audit {
 impl Log {
     /// Writes on a blocking thread, so that a slow disk does not stall clients.
     async fn write(self: Arc<Self>, records: Vec<(Record, u64)>) {
-        let (at, count) = (self.grid.time_of_day(), records.len() as u64);
+        let at = self.grid.time_of_day();
+        let count = records.len() as u64;
         let lost = self.grid.metrics().lost_audit_lines();
         let written =
             tokio::task::spawn_blocking(move || self.file.lock().append(lines(at, &records).as_bytes()));

@@ -60,7 +60,8 @@ async fn read(path: Option<PathBuf>, limit: usize) -> Result<Vec<AuditLine>> {
 
 /// The last lines of the file and its predecessor, newest first. Lines that are cut off are skipped.
 fn newest_lines(path: &Path, limit: usize) -> Result<Vec<AuditLine>> {
-    let (mut lines, mut bytes_left) = (Vec::new(), MAX_BYTES);
+    let mut lines = Vec::new();
+    let mut bytes_left = MAX_BYTES;
     for path in [path.to_owned(), file::rotated(path, 1)] {
         let missing = limit - lines.len();
         let tail = match file::tail(&path, bytes_left) {

@@ -167,7 +167,8 @@ impl Backup {
 
     /// Reads the next part of the current partition; `None` if the partition is skipped, or has no more rows.
     async fn read_partition(&mut self) -> Result<Option<BackupFile>> {
-        let (catalog, partition) = (self.grid.catalog(), self.partition);
+        let catalog = self.grid.catalog();
+        let partition = self.partition;
         let primary = catalog.configuration(partition).and_then(|held| held.primary_node());
         if self.cursor.is_some() || primary.is_some_and(|node| catalog.is_up(node)) {
             return self.read_part().await;
@@ -196,8 +197,10 @@ impl Backup {
     }
 
     async fn read_part(&mut self) -> Result<Option<BackupFile>> {
-        let (partition, mut content) = (self.partition, Vec::new());
-        let (prefix, part) = (format!("{:04}-", partition.0), self.parts);
+        let partition = self.partition;
+        let mut content = Vec::new();
+        let prefix = format!("{:04}-", partition.0);
+        let part = self.parts;
         self.parts += 1;
         while self.partition == partition && content.len() < PART_BYTES {
             let BackupPage { is_first, seq, ready_series, next } = self.read_page().await?;

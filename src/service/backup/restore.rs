@@ -199,8 +199,8 @@ impl Restore {
                 [vec![RestoreStep::BeginMap { backup: id, map, ready_series }], revisions].concat()
             }
             None => {
-                let (files, revisions) =
-                    (metadata.split_off_finished_files(id), metadata.split_off_revisions(id));
+                let files = metadata.split_off_finished_files(id);
+                let revisions = metadata.split_off_revisions(id);
                 [
                     vec![RestoreStep::Begin { backup: id, metadata: Box::new(metadata), ready_series }],
                     files,
@@ -304,7 +304,8 @@ impl Open {
 }
 
 fn count_rows(grid: &Grid, block: &Block, reply: &mut RestoreReply) {
-    let (catalog, now) = (grid.catalog(), grid.time_of_day());
+    let catalog = grid.catalog();
+    let now = grid.time_of_day();
     let Some(map) = catalog.map_by_id(block.table) else { return };
     reply.rows += block.rows.len() as u64;
     // A latest row that is due may only turn silent.

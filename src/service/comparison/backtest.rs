@@ -17,7 +17,8 @@ use embergrid_core::{
 impl Handle<admin::Backtest> for Service {
     async fn handle(&self, cx: &mut Context, request: admin::Backtest) -> Result<Job> {
         let request = bound(request)?;
-        let (catalog, now) = (cx.catalog.clone(), self.grid.cluster_time().known()?);
+        let catalog = cx.catalog.clone();
+        let now = self.grid.cluster_time().known()?;
         let stable = catalog.binding(&request.binding)?;
         let other_model = match CandidateSource::from_parts(request.model.as_deref(), request.file.clone())? {
             Some(source) => cx.caller.check_candidate(stable, &source)?,
@@ -51,14 +52,15 @@ impl Handle<admin::Backtest> for Service {
 fn bound(mut request: admin::Backtest) -> Result<admin::Backtest> {
     let parameters = std::mem::take(&mut request.parameters);
     let bind = |field, text| bind_field(text, &parameters).map_err(|error| error.within(field));
-    let (condition, label) =
-        (bind("where", request.condition.as_deref())?, bind("label", request.label.as_deref())?);
+    let condition = bind("where", request.condition.as_deref())?;
+    let label = bind("label", request.label.as_deref())?;
     Ok(admin::Backtest { condition, label, ..request })
 }
 
 impl Handle<BacktestReport> for Service {
     async fn handle(&self, cx: &mut Context, BacktestReport { job }: BacktestReport) -> Result<Comparison> {
-        let (id, mut catalogs) = (JobId(job), self.grid.follow());
+        let id = JobId(job);
+        let mut catalogs = self.grid.follow();
         if !cx.catalog.job(id)?.is_backtest() {
             return Err(Error::invalid(format!("job {id} is no backtest, and has no report")));
         }

@@ -47,11 +47,13 @@ impl Call for RunProbes {
 pub(super) fn serve(grid: &Grid, net: &Net, host: Arc<dyn ConnectorHost>) {
     let grid = grid.downgrade();
     net.answer(move |_, call: RunProbes| {
-        let (grid, host) = (grid.upgrade(), host.clone());
+        let grid = grid.upgrade();
+        let host = host.clone();
         async move {
             let grid = grid?;
             grid.adopt(call.catalog).await?;
-            let (catalog, set) = (grid.catalog(), call.set);
+            let catalog = grid.catalog();
+            let set = call.set;
             let after = offload(set.len(), move || match Json::parse_str::<Option<ChangeSet>>(&set)? {
                 Some(set) => Ok(Arc::new(admit(&catalog, &Command::Apply(set))?)),
                 None => Ok(catalog),
@@ -79,7 +81,8 @@ impl Service {
         }
         let Some(host) = &self.connectors else { return Ok(()) };
         let is_changed = |name: &str| before.connection(name).ok() != after.connection(name).ok();
-        let (mut connections, mut connectors) = (Vec::new(), Vec::new());
+        let mut connections = Vec::new();
+        let mut connectors = Vec::new();
         for Applied { resource, .. } in report.iter() {
             if resource.kind == ConnectionSpec::KIND && is_changed(&resource.name) {
                 let node = connection_node(after, after.connection(&resource.name)?, self.grid.me());

@@ -45,14 +45,16 @@ impl RunRetry {
 pub(super) fn serve(grid: &Grid, net: &Net, host: Arc<dyn ConnectorHost>) {
     let grid = grid.downgrade();
     net.answer(move |_, call: RunRetry| {
-        let (grid, host) = (grid.upgrade(), host.clone());
+        let grid = grid.upgrade();
+        let host = host.clone();
         async move { call.run(grid?, host).await }
     });
 }
 
 impl Handle<RetryConnector> for Service {
     async fn handle(&self, cx: &mut Context, request: RetryConnector) -> Result<Retried> {
-        let (catalog, name) = (cx.catalog.clone(), &request.connector);
+        let catalog = cx.catalog.clone();
+        let name = &request.connector;
         let adopter = self.authorize_action(cx, name, ConnectorAction::Retry { force: request.force })?;
         let node = catalog.connector_node(name).ok_or_else(|| {
             Error::conflict(format!("no node can run the connector `{name}`"))

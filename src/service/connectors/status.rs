@@ -55,7 +55,8 @@ impl Service {
         if counts.is_empty() {
             return Ok(());
         }
-        let (mut names, mut reports) = (Vec::new(), Vec::new());
+        let mut names = Vec::new();
+        let mut reports = Vec::new();
         for member in catalog.members().filter(|member| member.is_up() && member.node.connectors.is_enabled) {
             names.push(&member.node.name);
             reports.push(self.reports_of(member.node.id));
@@ -107,7 +108,9 @@ impl Service {
 
     /// Updates this node's metrics of connectors; call it before rendering them.
     pub fn measure_connectors(&self) {
-        let (catalog, reports, idle) = (self.grid.catalog(), self.local_reports(), TaskReport::default());
+        let catalog = self.grid.catalog();
+        let reports = self.local_reports();
+        let idle = TaskReport::default();
         let sources = catalog.sources().values().map(|one| (&one.connector, catalog.source_node(one)));
         let sinks = catalog.sinks().values().map(|one| (&one.connector, catalog.sink_node(one)));
         let mut samples = Vec::new();
@@ -188,7 +191,8 @@ fn merge(status: &mut ConnectorStatus, name: &str, reports: &[(&str, &TaskReport
         status.overruns += report.overruns;
     }
     let tasks: Vec<_> = reports.iter().filter(|(_, report)| report.is_assigned).collect();
-    let (mut entities, mut is_scattered) = (BTreeMap::new(), false);
+    let mut entities = BTreeMap::new();
+    let mut is_scattered = false;
     for (node, task) in &tasks {
         // The task of a stopped source only measures its WAL.
         if should_run(status) {
@@ -314,7 +318,8 @@ mod tests {
 
     #[test]
     fn one_retrying_task_shows_unless_the_connector_has_stopped() {
-        let (good, bad) = (task(1, 0.0), TaskReport { error: Some("refused".into()), ..task(1, 0.0) });
+        let good = task(1, 0.0);
+        let bad = TaskReport { error: Some("refused".into()), ..task(1, 0.0) };
         let tasks = [("a", &good), ("b", &bad)];
         assert_eq!(merged(ConnectorState::Running, &tasks).state, ConnectorState::Retrying);
         assert_eq!(merged(ConnectorState::Paused, &tasks).state, ConnectorState::Paused);

@@ -100,8 +100,8 @@ impl RowShape {
 /// Returns the shapes of the inputs and of the outputs.
 fn shapes(grid: &Grid, model: &ModelVersion) -> Result<[Vec<RowShape>; 2]> {
     let graph = &grid.loaded_model(model)?.model;
-    let (inputs, outputs) =
-        (graph.inputs().iter().zip(&model.inputs), graph.outputs().iter().zip(&model.outputs));
+    let inputs = graph.inputs().iter().zip(&model.inputs);
+    let outputs = graph.outputs().iter().zip(&model.outputs);
     Ok([
         inputs.map(|(port, input)| RowShape::new(port, input.kind, input.width)).collect(),
         outputs.map(|(port, output)| RowShape::new(port, output.kind, output.elements.len())).collect(),

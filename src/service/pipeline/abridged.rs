@@ -41,7 +41,8 @@ mod tests {
             Column::new("blob", Kind::Bytes),
             Column::score("decision", Kind::Str),
         ];
-        let (schema, long) = (Schema::new(SchemaId(1), columns).unwrap(), "x".repeat(MIN_BYTES));
+        let schema = Schema::new(SchemaId(1), columns).unwrap();
+        let long = "x".repeat(MIN_BYTES);
         let mut row = Editor::blank(&schema);
         row.set_all(&[
             (0, Scalar::Str(&long)),

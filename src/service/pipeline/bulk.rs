@@ -98,7 +98,8 @@ impl Bulk {
         puts: &[BulkOperation],
     ) -> Vec<Result<Done>> {
         // The partitions whose last row has failed. Their rows get no turns, for which each window would wait in vain.
-        let (grid, mut down) = (self.service.grid.clone(), HashSet::<PartitionId>::new());
+        let grid = self.service.grid.clone();
+        let mut down = HashSet::<PartitionId>::new();
         while let Some(mut batch) = load.next_batch(self.max_writes()) {
             if load.plan().needs_batch_times()
                 && let Some(now_us) = grid.now().cluster_us()

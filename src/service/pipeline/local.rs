@@ -121,7 +121,10 @@ impl LocalExecutor {
         operation: Operation<'_>,
         answers: &mut impl AnswerSink,
     ) {
-        let (tag, kind, bytes, since_us) = (operation.tag, operation.kind(), operation.size(), env.now_us);
+        let tag = operation.tag;
+        let kind = operation.kind();
+        let bytes = operation.size();
+        let since_us = env.now_us;
         let id = operation.map;
         let redact = matches!(&operation.verb, Verb::Put(put) if put.redact);
         match env.check(operation, self.under_way.vacant_key(), &mut self.last_update) {

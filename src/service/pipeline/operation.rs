@@ -66,7 +66,8 @@ impl<'a> Operation<'a> {
         cluster: u64,
     ) -> std::result::Result<Decoded<'a>, DecodeError> {
         let op = OpRef::read(element)?;
-        let (tag, idempotency_key) = (op.tag, op.idempotency_key.map(|key| (key, op.occurrence)));
+        let tag = op.tag;
+        let idempotency_key = op.idempotency_key.map(|key| (key, op.occurrence));
         let refused = |error| Ok(Decoded { tag, idempotency_key, operation: Err(error) });
         if let Some(Err(error)) = op.cluster.map(|opened_in| check_cluster(opened_in, cluster)) {
             return refused(error);
@@ -76,8 +77,11 @@ impl<'a> Operation<'a> {
             Err(error) => return refused(error.into()),
         };
         let Some(verb) = op.verb else { return refused(no_verb(op.is_too_long)) };
-        let (number, map, deadline_ms) = (op.number, MapId(op.map), op.deadline_ms);
-        let (has_final_key, encoded) = (true, Some(element));
+        let number = op.number;
+        let map = MapId(op.map);
+        let deadline_ms = op.deadline_ms;
+        let has_final_key = true;
+        let encoded = Some(element);
         let operation =
             Operation { tag, number, keyed: None, map, key, has_final_key, deadline_ms, verb, encoded };
         Ok(Decoded { tag, idempotency_key, operation: Ok(operation) })

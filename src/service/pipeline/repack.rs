@@ -33,7 +33,8 @@ fn repack(put: &mut PutOp, opened: &MapView, view: &View) -> Result<()> {
         && added_since(schema, older).next().is_some()
     {
         RowRef::new(schema, &put.value)?;
-        let (columns, inputs) = (schema.columns(), &map.model_inputs);
+        let columns = schema.columns();
+        let inputs = &map.model_inputs;
         let is_needed = |at: &usize| columns[*at].since() <= first.id() || inputs.contains(at);
         if let Some(at) = added_since(schema, older).find(is_needed) {
             return Err(outdated_row(&columns[at]));

@@ -309,7 +309,8 @@ mod tests {
     #[test]
     fn a_write_that_may_have_taken_effect_is_not_refused_as_overloaded() {
         let view = view_of(&[MapFile::plain("m")]);
-        let (map, key) = (view.maps.values().next().unwrap(), Key::from(1));
+        let map = view.maps.values().next().unwrap();
+        let key = Key::from(1);
         let mut sink = SingleAnswer::new(map, &key, &Verb::Remove(v1::RemoveOp::default()), true);
         let mut failure = |answer| {
             sink.push(0, answer);
@@ -324,7 +325,8 @@ mod tests {
     #[test]
     fn only_reads_keyed_writes_and_operations_that_changed_nothing_are_retried() {
         let view = view_of(&[MapFile::plain("m")]);
-        let (map, key) = (view.maps.values().next().unwrap(), Key::from(1));
+        let map = view.maps.values().next().unwrap();
+        let key = Key::from(1);
         let failure = |safety: Safety, answer: Answer<'_>| {
             let mut sink = SingleAnswer { map, key: &key, safety, is_in_doubt: false, result: None };
             sink.push(0, answer);

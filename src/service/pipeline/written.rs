@@ -138,7 +138,8 @@ impl ReplyEncoder {
             old_omitted,
             ref value,
         } = *outcome;
-        let (missed, record) = (map.missed_read(outcome), record.as_ref());
+        let missed = map.missed_read(outcome);
+        let record = record.as_ref();
         let has_flags = !applied || too_late || overwrote || unordered || old_omitted || missed;
         let has_values =
             with_row || old.is_some() || uncounted.is_some() || ignored.is_some() || value.is_some();

@@ -143,7 +143,8 @@ fn not_running(id: QueryId, warnings: &[String]) -> Error {
 
 /// Answers other nodes from now on.
 pub(super) fn serve(net: &Net, open: &OpenQueries) {
-    let (for_lists, for_cancels) = (open.clone(), open.clone());
+    let for_lists = open.clone();
+    let for_cancels = open.clone();
     net.answer(move |_, list: List| list.answer(for_lists.clone()));
     net.answer(move |_, cancel: Cancel| cancel.answer(for_cancels.clone()));
 }

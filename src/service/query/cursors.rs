@@ -27,9 +27,11 @@ pub(super) struct Cursors(Arc<Mutex<VecDeque<(CursorId, ScanCursor)>>>);
 impl Cursors {
     /// Adds a cursor, and drops the oldest ones that do not fit into `max_bytes`.
     pub(super) fn keep(&self, cursor: ScanCursor, max_bytes: usize) -> CursorId {
-        let (id, cursors) = (CursorId(fastrand::u64(..)), self.clone());
+        let id = CursorId(fastrand::u64(..));
+        let cursors = self.clone();
         let evicted: Vec<_> = {
-            let (mut kept, mut bytes) = (self.0.lock(), 0);
+            let mut kept = self.0.lock();
+            let mut bytes = 0;
             kept.push_back((id, cursor));
             let fits = |(_, cursor): &&(CursorId, ScanCursor)| {
                 bytes += cursor.bytes();

@@ -67,7 +67,8 @@ struct Read<P> {
 impl<S: Scanner> DistributedScan<S> {
     /// Fails if one of the partitions is lost, or the node has no memory for another query.
     pub(super) fn new(service: &Service, caller: &Caller, scan: CompiledScan<S>) -> Result<Self> {
-        let (grid, scans) = (service.grid.clone(), service.scans.clone());
+        let grid = service.grid.clone();
+        let scans = service.scans.clone();
         let partitions = scan.access.partitions(grid.partition_count());
         let subject = Subject {
             user: caller.user().cloned(),
@@ -261,7 +262,9 @@ impl<S: Scanner> DistributedScan<S> {
             from: self.positions.get(partition).cloned(),
         };
         let splits: Vec<Split> = partitions.iter().map(split).collect();
-        let (grid, scans, scan) = (self.grid.clone(), self.scans.clone(), self.scan.clone());
+        let grid = self.grid.clone();
+        let scans = self.scans.clone();
+        let scan = self.scan.clone();
         async move {
             if node == grid.me() {
                 return page::read(grid, scans, scan, limit, splits).await;

@@ -46,7 +46,8 @@ mod tests {
 
     #[tokio::test]
     async fn a_scan_beyond_the_limit_waits_or_is_refused() {
-        let (scans, mut running) = (KeyScans::default(), Vec::new());
+        let scans = KeyScans::default();
+        let mut running = Vec::new();
         for _ in 0..MAX_RUNNING {
             running.push(scans.admit(Duration::ZERO).await.unwrap());
         }

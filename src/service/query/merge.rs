@@ -42,7 +42,8 @@ pub(super) async fn start(
     scan: CompiledScan<SelectScanner>,
 ) -> Result<(Bytes, BoxStream<'static, Result<Bytes>>)> {
     let is_lookup = scan.access.is_lookup(&map.map);
-    let (mut merge, mut first) = (Merge::new(service, caller, scan)?, BytesMut::new());
+    let mut merge = Merge::new(service, caller, scan)?;
+    let mut first = BytesMut::new();
     if is_lookup {
         let is_complete = tokio::select! {
             biased;
@@ -117,7 +118,8 @@ impl Merge {
         if self.merger()?.is_empty() {
             return Ok(None);
         }
-        let (work, max_bytes) = (self.merger()?.bytes(), self.scan.page_bytes());
+        let work = self.merger()?.bytes();
+        let max_bytes = self.scan.page_bytes();
         self.scan.set_working(true);
         let batch = self.step(work, move |merger| merger.drain(max_bytes)).await;
         self.scan.set_working(false);

@@ -30,7 +30,8 @@ impl OpenQueries {
     pub(super) fn begin(&self, subject: Subject, max_bytes: usize, slow_ms: u32) -> OpenQuery {
         let running = Arc::new(Running::new(subject));
         self.0.lock().insert(running.id, running.clone());
-        let (stopwatch, total_bytes) = (Stopwatch::start(), max_bytes.min(MAX_BYTES));
+        let stopwatch = Stopwatch::start();
+        let total_bytes = max_bytes.min(MAX_BYTES);
         OpenQuery { all: self.clone(), running, stopwatch, slow_ms, total_bytes }
     }
 

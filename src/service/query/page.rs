@@ -90,9 +90,11 @@ pub(super) enum Stop {
 
 /// Registers the handler for page requests from other nodes.
 pub(super) fn serve<S: Scanner>(grid: &Grid, net: &Net, scans: &Scans) {
-    let (grid, scans) = (grid.downgrade(), scans.clone());
+    let grid = grid.downgrade();
+    let scans = scans.clone();
     net.answer(move |_, request: PageRequest<S>| {
-        let (grid, scans) = (grid.upgrade(), scans.clone());
+        let grid = grid.upgrade();
+        let scans = scans.clone();
         async move {
             let grid = grid?;
             // The parameters, such as looked-up values, exist twice while the page is read: in the request and in the plan.
@@ -127,7 +129,8 @@ pub(super) async fn read<S: Scanner>(
         reader = in_turns(reader, |reader, steps| reader.work(steps, usize::MAX).map(|()| reader.is_done()))
             .await?;
     }
-    let (grid, scan) = (reader.grid.clone(), reader.scan.clone());
+    let grid = reader.grid.clone();
+    let scan = reader.scan.clone();
     let Finished { page, truncated_after } = scan.scanner.finish(&grid, mem::take(&mut reader.page)).await?;
     Ok((page, reader.progress(truncated_after)?))
 }

@@ -134,7 +134,8 @@ impl Service {
             began_under: map.as_ref().and_then(|map| schema_id(&map.map)),
             predicted: Vec::new(),
         };
-        let (grid, spec) = (self.grid.clone(), SelectSpec { statement, arguments, models: Vec::new() });
+        let grid = self.grid.clone();
+        let spec = SelectSpec { statement, arguments, models: Vec::new() };
         let mut compilation =
             Box::new(Compilation { catalog, grid, caller: caller.clone(), parsed, map, spec });
         loop {

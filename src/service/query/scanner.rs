@@ -117,7 +117,8 @@ impl<S: Scanner> CompiledScan<S> {
 
     /// Like [`compile`](Self::compile), on a blocking thread if the spec is large.
     pub(super) async fn compile_offloaded(node: LocalNode<'_>, id: MapId, spec: S::Spec) -> Result<Self> {
-        let (grid, scans) = (node.grid.clone(), node.scans.clone());
+        let grid = node.grid.clone();
+        let scans = node.scans.clone();
         offload(S::compile_bytes(&spec), move || {
             Self::compile(LocalNode { grid: &grid, scans: &scans }, id, spec)
         })

@@ -157,7 +157,8 @@ impl Scanner for SelectScanner {
         let catalog = grid.catalog();
         self.models.iter().try_for_each(|model| model.find(&catalog).map(drop))?;
         let records: Arc<[Record]> = page.candidates.into();
-        let (mut scores, mut work) = (Vec::new(), ModelWork::default());
+        let mut scores = Vec::new();
+        let mut work = ModelWork::default();
         for predictor in self.plan.predictors() {
             let (of_rows, elapsed_us) = grid.predict_stored(predictor, records.clone()).await?;
             scores.push(of_rows);

@@ -62,9 +62,10 @@ mod tests {
 
     #[test]
     fn a_statement_in_use_outlasts_a_flood_of_others() {
-        let (cache, usual) = (StatementCache::default(), "SELECT * FROM m WHERE id = :id");
-        let (first, unused) =
-            (cache.parse(usual).unwrap(), Arc::downgrade(&cache.parse("SELECT 1").unwrap()));
+        let cache = StatementCache::default();
+        let usual = "SELECT * FROM m WHERE id = :id";
+        let first = cache.parse(usual).unwrap();
+        let unused = Arc::downgrade(&cache.parse("SELECT 1").unwrap());
         for number in 0..100 {
             cache.parse(&format!("SELECT {number} {}", " ".repeat(2_000))).unwrap();
             assert!(Arc::ptr_eq(&first, &cache.parse(usual).unwrap()));

@@ -75,7 +75,8 @@ impl Lines {
 
     /// Refuses a key that is a marker of `--null`. Any other common marker is a valid key, but only once: `NA` is Namibia.
     fn check_null_word(&mut self, cell: Cell<'_>) -> Result<()> {
-        let (text, column) = (cell.text.trim(), &self.shape.key);
+        let text = cell.text.trim();
+        let column = &self.shape.key;
         if cell.is_quoted || self.shape.dialect.verbatim.contains(column) {
             return Ok(());
         }

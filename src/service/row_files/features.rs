@@ -46,7 +46,8 @@ impl RowFile for FeatureFile {
 
     fn vector_lens(&self, columns: &[&str]) -> Result<Vec<Option<u32>>> {
         let of_lens = columns.iter().map(|name| Column::new(*name, Kind::I64).nullable());
-        let (schema, mut lens) = (Schema::new(SchemaId(0), of_lens.collect())?, vec![None; columns.len()]);
+        let schema = Schema::new(SchemaId(0), of_lens.collect())?;
+        let mut lens = vec![None; columns.len()];
         self.read_with(&schema, set_len, &mut |row| {
             let row = RowRef::trusted(&schema, &row)?;
             for (at, len) in lens.iter_mut().enumerate() {

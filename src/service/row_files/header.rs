@@ -14,7 +14,9 @@ const MAX_HEAD_BYTES: usize = 1 << 20;
 
 /// Reads up to the end of the second line, or a little further.
 pub(super) fn head(source: &mut impl Read) -> io::Result<Vec<u8>> {
-    let (mut head, mut part, mut lines) = (Vec::new(), [0; 4096], 0);
+    let mut head = Vec::new();
+    let mut part = [0; 4096];
+    let mut lines = 0;
     while head.len() < MAX_HEAD_BYTES && lines < 2 {
         let read = source.read(&mut part)?;
         if read == 0 {
@@ -45,7 +47,8 @@ pub(super) fn find_delimiter(head: &[u8]) -> Result<u8> {
         })
         .collect();
     let mut lines = unquoted.split(|byte| b"\r\n".contains(byte)).filter(|line| !line.is_empty());
-    let (header, row) = (lines.next().unwrap_or_default(), lines.next().unwrap_or_default());
+    let header = lines.next().unwrap_or_default();
+    let row = lines.next().unwrap_or_default();
     let count = |line: &[u8], delimiter: u8| line.iter().filter(|byte| **byte == delimiter).count();
     let seen: Vec<u8> = DELIMITERS.into_iter().filter(|delimiter| header.contains(delimiter)).collect();
     let steady: Vec<u8> =
@@ -54,7 +57,8 @@ pub(super) fn find_delimiter(head: &[u8]) -> Result<u8> {
         ([], _) => Ok(b','),
         ([one], _) | (_, [one]) => Ok(*one),
         ([other, one, ..], _) => {
-            let (one, other) = (one.escape_ascii(), other.escape_ascii());
+            let one = one.escape_ascii();
+            let other = other.escape_ascii();
             Err(Error::invalid(format!("the header may be separated by `{one}` or by `{other}`"))
                 .hint(format!("choose one, such as `--delimiter '{one}'`")))
         }

@@ -12,8 +12,10 @@ pub fn uuid_text(uuid: u128) -> String {
 
 /// A time of day as `12:30:01.5`. MySQL's may be negative, or exceed a day.
 pub fn time_text(ticks: i64, places: u32) -> String {
-    let (sign, per_second) = (if ticks < 0 { "-" } else { "" }, 10_u64.pow(places));
-    let (seconds, fraction) = (ticks.unsigned_abs() / per_second, ticks.unsigned_abs() % per_second);
+    let sign = if ticks < 0 { "-" } else { "" };
+    let per_second = 10_u64.pow(places);
+    let seconds = ticks.unsigned_abs() / per_second;
+    let fraction = ticks.unsigned_abs() % per_second;
     let fraction = format!(".{fraction:0width$}", width = places as usize);
     let fraction = fraction.trim_end_matches(['0', '.']);
     format!("{sign}{:02}:{:02}:{:02}{fraction}", seconds / 3_600, seconds / 60 % 60, seconds % 60)
@@ -25,7 +27,8 @@ pub fn decimal_text(bytes: &[u8], scale: i64) -> Option<String> {
         return None;
     }
     let is_negative = bytes.first().is_some_and(|first| *first >= 0x80);
-    let (mut text, places) = (magnitude(bytes, is_negative), scale.unsigned_abs() as usize);
+    let mut text = magnitude(bytes, is_negative);
+    let places = scale.unsigned_abs() as usize;
     if scale > 0 {
         text = format!("{text:0>width$}", width = places + 1);
         text.insert(text.len() - places, '.');

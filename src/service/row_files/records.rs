@@ -167,7 +167,8 @@ impl RecordParser {
         record: &mut Record,
         max_cells: usize,
     ) -> io::Result<Vec<u8>> {
-        let (mut bytes, mut part) = (Vec::new(), [0; 256]);
+        let mut bytes = Vec::new();
+        let mut part = [0; 256];
         record.line = self.reader.line();
         while let Some(end @ [b'\r' | b'\n']) = source.fill_buf()?.get(..1) {
             self.reader.read_field(end, &mut part);
@@ -175,7 +176,8 @@ impl RecordParser {
             record.line = self.reader.line();
         }
         loop {
-            let (start, is_quoted) = (bytes.len(), source.fill_buf()?.starts_with(b"\""));
+            let start = bytes.len();
+            let is_quoted = source.fill_buf()?.starts_with(b"\"");
             let Some(is_last) = self.cell(source, is_quoted, &mut part, &mut bytes)? else {
                 return Ok(bytes);
             };

@@ -169,7 +169,8 @@ async fn a_draft_is_checked_tested_and_rolled_out_only_under_guards() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_restored_cluster_has_its_users_but_a_restored_map_brings_none() {
-    let ((guarded, ann), folder) = (start().await, tempfile::tempdir().unwrap());
+    let (guarded, ann) = start().await;
+    let folder = tempfile::tempdir().unwrap();
     let file = RESOURCES.replace("amount > 8", "amount > 6");
     assert_eq!(post(&guarded, &ann, "bindings/limits/shadow", json!({ "file": file })).await.0, 200);
     guarded.client(&admin()).await.backup(folder.path(), drop).await.unwrap();

@@ -41,7 +41,8 @@ async fn an_act_whose_client_hangs_up_is_noted() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_backup_is_noted_at_its_end_and_a_lost_line_is_counted() {
     let guarded = Guarded::start().await;
-    let (client, file) = (guarded.client(&admin()).await, audit_file(&guarded.folder));
+    let client = guarded.client(&admin()).await;
+    let file = audit_file(&guarded.folder);
     fs::remove_file(&file).unwrap();
     fs::create_dir(&file).unwrap();
     client.create_map("blobs", None).await.unwrap();
@@ -92,7 +93,8 @@ async fn acts_and_refusals_are_noted_without_secrets() {
         };
         lines.iter().filter(is_it).map(|line| line["count"].as_u64().unwrap()).sum::<u64>()
     };
-    let (admin_, checkout) = (json!("admin"), json!("checkout"));
+    let admin_ = json!("admin");
+    let checkout = json!("checkout");
     assert_eq!(noted(admin_.clone(), "Admin/Apply", json!("map payments"), "done"), 1, "{lines:?}");
     assert_eq!(noted(admin_.clone(), "Admin/Delete", json!("map paymnts"), "not_found"), 20, "{lines:?}");
     assert_eq!(noted(admin_, "Admin/Apply", json!("user checkout: write:payments"), "done"), 1, "{lines:?}");

@@ -20,7 +20,9 @@ use crate::{nodes::soon, scoring::text};
 fn samples() -> Vec<(&'static str, Value, &'static str)> {
     let apply = |text: &str| json!({ "documents": [{ "place": "test", "text": text }] });
     let resource = |kind: &str, name: &str| json!({ "kind": kind, "name": name });
-    let (binding, job, none) = (|| json!({ "binding": BINDING }), || json!({ "job": 1 }), || json!({}));
+    let binding = || json!({ "binding": BINDING });
+    let job = || json!({ "job": 1 });
+    let none = || json!({});
     let connector = || json!({ "connector": "nobody" });
     vec![
         ("Apply", apply("[map.screening]\nkind = 'plain'"), "definer"),
@@ -105,9 +107,11 @@ async fn over_grpc(address: &str, call: &CallInfo, request: &Value, token: Optio
 
 /// The same with the fields in the path and the query.
 async fn over_http(address: &str, call: &CallInfo, request: &Value, token: Option<&AccessToken>) -> bool {
-    let (mut target, mut body) = (format!("{} {}?", call.method, call.path), "");
+    let mut target = format!("{} {}?", call.method, call.path);
+    let mut body = "";
     for (name, value) in request.as_object().unwrap() {
-        let (text, segment) = (value.to_string().replace('"', ""), format!("{{{name}}}"));
+        let text = value.to_string().replace('"', "");
+        let segment = format!("{{{name}}}");
         match name.as_str() {
             "documents" => body = value[0]["text"].as_str().unwrap(),
             "values" => body = r#"{"values": []}"#,
@@ -123,7 +127,8 @@ async fn over_http(address: &str, call: &CallInfo, request: &Value, token: Optio
 
 async fn walk(is_authorized: impl AsyncFn(&str, &CallInfo, &Value, Option<&AccessToken>) -> bool) {
     let guarded = Guarded::start().await;
-    let (roles, mut audited) = (roles(&guarded).await, BTreeSet::new());
+    let roles = roles(&guarded).await;
+    let mut audited = BTreeSet::new();
     for (name, request, expected) in samples() {
         let call = CallInfo::named(name).unwrap();
         // Refused roles come first: a deleted binding has no map to check their grants against.

@@ -64,7 +64,8 @@ async fn a_user_without_read_neither_sees_nor_defines_expressions() {
 #[tokio::test(flavor = "multi_thread")]
 async fn the_revisions_of_a_deleted_binding_stay_with_its_map() {
     let guarded = Guarded::start().await;
-    let (client, definitions) = (guarded.client(&admin()).await, format!("{MAP}{BINDING}"));
+    let client = guarded.client(&admin()).await;
+    let definitions = format!("{MAP}{BINDING}");
     assert_eq!(guarded.http(&admin(), "POST", "/v1/apply", &definitions).await.0, 200);
     let owner = guarded.client(&client.add_user("owner", ["read:pay"]).await.unwrap()).await;
     let intern = client.add_user("intern", ["admin:sandbox", "read:sandbox"]).await.unwrap();

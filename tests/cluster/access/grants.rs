@@ -28,7 +28,8 @@ async fn lists_leave_out_what_a_user_may_not_see() {
     let counts = async |grant: &str| {
         let token = client.add_user(&grant.replace([':', '*'], "-"), [grant]).await.unwrap();
         let user = guarded.client(&token).await;
-        let (maps, models) = (user.maps().await.unwrap().len(), user.models().await.unwrap().len());
+        let maps = user.maps().await.unwrap().len();
+        let models = user.models().await.unwrap().len();
         let bindings = user.bindings().await.unwrap().len();
         let header = format!("authorization: Bearer {}\r\n", token.reveal());
         for (method, path, list, count) in [

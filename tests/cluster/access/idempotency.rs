@@ -21,7 +21,8 @@ async fn a_key_reveals_only_what_its_user_may_read() {
         assert_eq!(status, 200, "{answer}");
         answer.parse().unwrap()
     };
-    let (of_ann, of_bob) = (put(&ann).await, put(&bob).await);
+    let of_ann = put(&ann).await;
+    let of_bob = put(&bob).await;
     assert_eq!(
         (&of_ann["old"], &of_bob["old"]["country"]),
         (&Value::Null, &json!("DE")),

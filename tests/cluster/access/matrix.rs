@@ -35,7 +35,8 @@ pub(super) async fn calls(address: &str, call: &str, token: Option<&AccessToken>
 /// Every gRPC call, with a message that is about [`MAP`] and [`MODEL`] and changes as little as can be; and the roles that may
 /// make it beside the administrator. `users` stands for all that have a token.
 fn table() -> Vec<(&'static str, Vec<u8>, &'static str)> {
-    let (map, model) = (|| MAP.to_owned(), || MODEL.to_owned());
+    let map = || MAP.to_owned();
+    let model = || MODEL.to_owned();
     let hello = ClientFrame { hello: Some(v1::Hello::default()), goodbye: true, ..Default::default() };
 
     let head = v1::DeployHead { name: model(), ..Default::default() };
@@ -134,7 +135,8 @@ fn inference_table() -> Vec<(&'static str, Vec<u8>, &'static str)> {
     // The model is the first field of a request, or in the repository the second.
     let named = || v2::ModelReadyRequest { name: MODEL.into(), ..Default::default() }.encode_to_vec();
     let in_repository = || v2::RepositoryModelUnloadRequest { model_name: MODEL.into() }.encode_to_vec();
-    let (see, run) = ("predictor deployer monitor operator", "predictor deployer");
+    let see = "predictor deployer monitor operator";
+    let run = "predictor deployer";
     vec![
         ("GRPCInferenceService/ServerLive", Vec::new(), "users"),
         ("GRPCInferenceService/ServerReady", Vec::new(), "users"),

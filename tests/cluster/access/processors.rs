@@ -35,10 +35,8 @@ async fn a_processor_runs_with_the_grants_of_its_caller_on_any_node() {
         ("manager", "read:* write:* admin:* predict:*", 200, Some(JobState::Done)),
     ] {
         let token = client.add_user(user, grants.split(' ')).await.unwrap();
-        let (header, body) = (
-            format!("authorization: Bearer {}\r\n", token.reveal()),
-            r#"{"processor": "balance-check", "argument": {"cents": 5}}"#,
-        );
+        let header = format!("authorization: Bearer {}\r\n", token.reveal());
+        let body = r#"{"processor": "balance-check", "argument": {"cents": 5}}"#;
         for node in &cluster.nodes {
             let (found, reply) =
                 request_with(&node.address, "POST", "/v1/maps/accounts/rows/ann/invoke", &header, body).await;

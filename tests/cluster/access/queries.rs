@@ -16,7 +16,8 @@ async fn a_query_is_seen_and_cancelled_by_its_user_and_by_operators() {
     long_cards(&administrator).await;
     let user =
         async |name, grant| guarded.client(&administrator.add_user(name, [grant]).await.unwrap()).await;
-    let (ann, bob) = (user("ann", "read:cards").await, user("bob", "read:cards").await);
+    let ann = user("ann", "read:cards").await;
+    let bob = user("bob", "read:cards").await;
     let operator = user("olga", "operate").await;
     for (canceller, name) in [(&ann, "ann"), (&operator, "olga")] {
         let rows = ann.sql("SELECT note FROM cards").await.unwrap();
@@ -41,7 +42,8 @@ async fn a_short_statement_and_a_lookup_do_not_reveal_a_map() {
     cards(&administrator, 100, "").await;
     administrator.create_map("open", None).await.unwrap();
     let token = administrator.add_user("ann", ["read:open"]).await.unwrap();
-    let (ann, text) = (guarded.client(&token).await, "SELECT count(*) FROM open");
+    let ann = guarded.client(&token).await;
+    let text = "SELECT count(*) FROM open";
     for map in ["cards", "absent"] {
         let short = ann.sql(format!("SELECT id FROM {map} WHERE card = 3")).await;
         assert_eq!(short.unwrap_err().class, Class::Denied);

@@ -55,7 +55,8 @@ async fn of_a_burst_from_many_writers_exactly_as_many_pass_as_the_limit_allows()
     let map = create(&client, "transfers", "device").await;
     let mut writers = JoinSet::new();
     for writer in 0..50_i64 {
-        let (map, time) = (map.clone(), payments.start.to_string());
+        let map = map.clone();
+        let time = payments.start.to_string();
         writers.spawn(async move {
             for id in [writer, writer + 50] {
                 let row = json!({ "sender": id, "receiver": 0, "device": "d", "time": time });
@@ -121,8 +122,10 @@ async fn the_rows_of_a_batch_count_in_the_order_of_time_and_key() {
 #[tokio::test(flavor = "multi_thread")]
 async fn the_window_key_of_an_expression_cannot_be_reproduced_in_another_map() {
     let node = node::start().await;
-    let (client, (sender, mut replies)) = (node.client().await, session(&node.address).await);
-    let (key, mut located) = (Key::new(KeyRef::I64(1), Some(b"1")).unwrap(), Vec::new());
+    let client = node.client().await;
+    let (sender, mut replies) = session(&node.address).await;
+    let key = Key::new(KeyRef::I64(1), Some(b"1")).unwrap();
+    let mut located = Vec::new();
     let row = json!({ "sender": 1, "receiver": 2, "device": "d", "time": "2026-01-01T00:00:00Z" });
     for name in ["withheld", "guess"] {
         let map = create(&client, name, "lower(device)").await;

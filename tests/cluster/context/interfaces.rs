@@ -118,7 +118,8 @@ async fn events_before_replayed_rows_give_warnings_and_need_a_recompute() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn history_requires_the_grant_admin() {
-    let (admin, directory) = (AccessToken::new([7; 32]), tempfile::tempdir().unwrap());
+    let admin = AccessToken::new([7; 32]);
+    let directory = tempfile::tempdir().unwrap();
     let node = node::start_with_users(admin.clone(), directory.path().join("audit.log")).await;
     let client = Client::with_options(Options { token: Some(admin.into()), ..Options::new([&node.address]) })
         .await

@@ -64,7 +64,8 @@ async fn a_lost_partition_gives_nulls_and_gets_its_events_after_a_reset() {
     let has_lost = |grid: &Grid| grid.catalog().configurations().iter().any(|held| held.is_lost());
     cluster.wait_until("the partitions of the restarted node are lost", has_lost).await;
 
-    let (map, time) = (&payments.map, payments.start.to_string());
+    let map = &payments.map;
+    let time = payments.start.to_string();
     let row = |merchant: i64, payer: i64| json!({ "card": card, "merchant": merchant, "payer": payer, "time": time, "amount": 2.0 });
     let columns = ["customer", "seen_1d", "frauds", "weight"];
     assert!(map.put(1, &row(merchant, lost_payer)).await.unwrap().missed);

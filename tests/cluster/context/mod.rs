@@ -90,7 +90,9 @@ impl Payments {
     }
 
     fn row(&self, id: i64) -> Value {
-        let (card, merchant, time) = (id % CARDS, id % MERCHANTS, self.time(id).to_string());
+        let card = id % CARDS;
+        let merchant = id % MERCHANTS;
+        let time = self.time(id).to_string();
         json!({ "card": card, "merchant": merchant, "payer": card, "time": time, "amount": 2.0 })
     }
 
@@ -186,7 +188,8 @@ async fn start_with(options: Options) -> (Cluster, Client, Payments) {
     // The timeout of a batch covers all of its rows, and the failover in its middle.
     let defaults = embergrid_client::Options::new([&cluster.nodes[0].address]);
     let patient = embergrid_client::Options { timeout: Duration::from_secs(60), ..defaults };
-    let (client, now) = (Client::with_options(patient).await.unwrap(), cluster.grid(0).time_of_day());
+    let client = Client::with_options(patient).await.unwrap();
+    let now = cluster.grid(0).time_of_day();
     let payments = Payments::create(&client, "payments", Timestamp(now.0 - 30 * MINUTE_MS)).await;
     (cluster, client, payments)
 }
@@ -402,7 +405,8 @@ async fn specs(client: &Client) -> BTreeMap<(String, String), String> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn bad_definitions_change_nothing() {
-    let (admin, directory) = (AccessToken::new([7; 32]), tempfile::tempdir().unwrap());
+    let admin = AccessToken::new([7; 32]);
+    let directory = tempfile::tempdir().unwrap();
     let node = node::start_with_users(admin.clone(), directory.path().join("audit.log")).await;
     let connect = |token: AccessToken| {
         let options = embergrid_client::Options::new([&node.address]);

@@ -68,9 +68,11 @@ async fn every_call_takes_an_entity_of_bytes_in_base64() {
     client.create_map("customers", Some(super::CUSTOMERS)).await.unwrap();
     let schema = edited(r#""merchant", type = "i64""#, r#""merchant", type = "bytes""#);
     client.create_map("payments", Some(&schema)).await.unwrap();
-    let (map, address) = (client.map("payments").await.unwrap(), &cluster.nodes[0].address);
+    let map = client.map("payments").await.unwrap();
+    let address = &cluster.nodes[0].address;
     // These bytes are no UTF-8.
-    let (merchant, time) = ("gICA", cluster.grid(0).time_of_day().to_string());
+    let merchant = "gICA";
+    let time = cluster.grid(0).time_of_day().to_string();
     let row = json!({ "card": 1, "merchant": merchant, "time": time, "amount": 1.0 });
     json_of(address, "PUT", "/v1/maps/payments/rows/1", &row.to_string()).await;
 

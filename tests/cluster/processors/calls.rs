@@ -24,7 +24,8 @@ async fn a_token_bucket_admits_exactly_its_capacity_through_a_failover() {
     cluster.wait_until_healthy().await;
     let client = patient_client(&cluster).await;
     deploy(&client, "token-bucket").await;
-    let (buckets, answered) = (client.map("buckets").await.unwrap(), AtomicUsize::new(0));
+    let buckets = client.map("buckets").await.unwrap();
+    let answered = AtomicUsize::new(0);
     let partition = cluster.grid(0).partition_of(&"c-17".into_key().unwrap());
     let primary = (0..3).find(|node| cluster.grid(*node).is_here(partition)).unwrap();
     let take = async |_| {

@@ -49,7 +49,8 @@ async fn add_beside_clients_and_through_a_failover(rows: i64) {
     let mut cluster = Cluster::found(3).await;
     cluster.wait_until_healthy().await;
     let client = patient_client(&cluster).await;
-    let (map, is_over) = (counters(&client, rows).await, AtomicBool::new(false));
+    let map = counters(&client, rows).await;
+    let is_over = AtomicBool::new(false);
     let mut expected = vec![1_001; rows as usize];
     let writing = async {
         while !is_over.load(Relaxed) {
@@ -125,7 +126,8 @@ async fn a_job_changes_only_matching_rows_and_counts_those_that_it_cannot() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_start_whose_reply_is_lost_is_repeated_and_gives_the_first_job() {
     let node = node::start().await;
-    let (client, proxy) = (node.client().await, Proxy::start(&node.address).await);
+    let client = node.client().await;
+    let proxy = Proxy::start(&node.address).await;
     let map = counters(&client, 6).await;
     let behind_proxy = Client::connect(&proxy.address).await.unwrap().map("counters").await.unwrap();
     proxy.deafen();

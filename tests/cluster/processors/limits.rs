@@ -18,7 +18,8 @@ fn writes_and_then(body: &str) -> Bytes {
 #[tokio::test(flavor = "multi_thread")]
 async fn the_module_of_the_guide_runs() {
     let node = node::start().await;
-    let (client, page) = (node.client().await, text("src/docs/reference/processors.md"));
+    let client = node.client().await;
+    let page = text("src/docs/reference/processors.md");
     deploy(&client, "counter").await;
     let source = page.split("```").find_map(|block| block.strip_prefix("wat\n")).unwrap();
     client.deploy_processor("swap", wat::parse_str(source).unwrap().into(), None).await.unwrap();
@@ -68,7 +69,8 @@ async fn a_trap_changes_nothing_and_names_its_function() {
 async fn a_module_that_cannot_run_is_not_deployed() {
     let node = node::start().await;
     let client = node.client().await;
-    let (whole, process) = (file("models/processors/counter.wasm"), r#"(func (export "process"))"#);
+    let whole = file("models/processors/counter.wasm");
+    let process = r#"(func (export "process"))"#;
     let module = |head: &str, pages| {
         wat::parse_str(format!(r#"(module {head} (memory (export "memory") {pages}) {process})"#))
             .unwrap()
@@ -99,7 +101,8 @@ async fn a_module_that_cannot_run_is_not_deployed() {
 async fn an_instance_serves_one_map_and_is_not_reused_after_a_trap() {
     let node = node::start().await;
     node.client().await.deploy_processor("calls", by_hand(COUNTS_CALLS), None).await.unwrap();
-    let (one, other) = (node.payments().await, node.blobs().await);
+    let one = node.payments().await;
+    let other = node.blobs().await;
     let mut counts = Vec::new();
     for map in [&one, &one, &other, &one, &one, &one] {
         counts.push(invoke(map, 1, "calls", Value::Null).await.unwrap_or_default());

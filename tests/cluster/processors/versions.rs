@@ -13,7 +13,8 @@ fn returning(number: u8) -> Bytes {
 #[tokio::test(flavor = "multi_thread")]
 async fn calls_select_a_version_and_numbers_are_not_reused() {
     let node = node::start().await;
-    let (client, map) = (node.client().await, node.blobs().await);
+    let client = node.client().await;
+    let map = node.blobs().await;
     let deploy = async |number, alias| {
         let deployed = client.deploy_processor("p", returning(number), alias).await.unwrap();
         (deployed.version, deployed.created)
@@ -48,7 +49,8 @@ async fn a_node_that_missed_the_deploy_and_a_restored_cluster_run_the_module() {
         })
         .await;
     let add_to_all = async |client: &Client| {
-        let (map, add) = (client.map("counters").await.unwrap(), Invocation::new("counter", &1).unwrap());
+        let map = client.map("counters").await.unwrap();
+        let add = Invocation::new("counter", &1).unwrap();
         map.invoke_all(0..100, &add)
             .await
             .unwrap()
@@ -58,7 +60,8 @@ async fn a_node_that_missed_the_deploy_and_a_restored_cluster_run_the_module() {
     };
     assert_eq!(soon(add_to_all(&client)).await, 100);
 
-    let (directory, restored) = (tempfile::tempdir().unwrap(), node::start().await);
+    let directory = tempfile::tempdir().unwrap();
+    let restored = node::start().await;
     client.backup(directory.path(), drop).await.unwrap();
     restored.client().await.restore(directory.path(), drop).await.unwrap();
     assert_eq!(add_to_all(&restored.client().await).await, 200);

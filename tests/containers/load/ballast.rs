@@ -122,7 +122,8 @@ impl Shared {
 
     async fn overwrite(self: Arc<Self>, mut dice: Dice) {
         while !self.stopped.load(Relaxed) {
-            let (start, key) = (now(), dice.below(self.rows));
+            let start = now();
+            let key = dice.below(self.rows);
             let count = match self.map.set_raw(key as i64, value(key, VALUE_BYTES)).await {
                 Ok(_) => &self.written,
                 Err(_) => &self.refused,

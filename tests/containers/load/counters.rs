@@ -76,7 +76,8 @@ impl Counters {
 impl Sum {
     fn judge(&self, counter: usize, found: i64, judgement: &mut Judgement) {
         let Self { told, told_twice, open } = self;
-        let (raised, last) = (told.len() as i64, told.last().copied().unwrap_or(0));
+        let raised = told.len() as i64;
+        let last = told.last().copied().unwrap_or(0);
         let what =
             format!("counter {counter}: raised {raised} times, or {open} more, to {last}; it is {found}");
         if found < raised.max(last) {

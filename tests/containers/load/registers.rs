@@ -88,7 +88,8 @@ impl Registers {
     }
 
     async fn write(&self, key: i64, dice: &mut Dice, seen: &mut Vec<RowVersion>) {
-        let (op, version) = (dice.below(10), dice.one_of(seen));
+        let op = dice.below(10);
+        let version = dice.one_of(seen);
         let row = json!({"value": dice.below(1_000)});
         let (op, kind) = match op {
             0 => (Op::Remove { expected: None, want_old: true }, Kind::Write),

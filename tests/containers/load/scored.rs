@@ -212,7 +212,8 @@ pub(super) fn judged(
     in_doubt: &[u64],
     found: Option<Found>,
 ) -> Judgement {
-    let (acknowledged, in_doubt) = (acknowledged.to_vec(), in_doubt.to_vec());
+    let acknowledged = acknowledged.to_vec();
+    let in_doubt = in_doubt.to_vec();
     let mut ledger = Ledger { acknowledged, in_doubt, ..Ledger::new(0) };
     ledger.check(0, payments, found);
     let mut judgement = Judgement::default();

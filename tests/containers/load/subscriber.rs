@@ -35,7 +35,8 @@ async fn visit(map: &Map, feed: &Mutex<Feed>, token: &mut Option<Arc<str>>, stay
     let from = token.as_deref().map(str::to_owned);
     let what = Subscribe { from, token_each: true, ..Subscribe::default() };
     let mut events = map.subscribe(what).await?;
-    let (start, mut told) = (now(), Vec::new());
+    let start = now();
+    let mut told = Vec::new();
     loop {
         let event = events.next().await?;
         let next = event.token.clone();

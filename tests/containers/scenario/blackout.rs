@@ -32,7 +32,8 @@ pub(super) fn run(arguments: &Arguments, report: &mut Report) -> Told<()> {
     let (cluster, mut load) = stage::begin_extended(&runtime, arguments)?;
     let cluster = cluster.hanging_after(RECOVERY_TIMEOUT);
     load.forbid_overruns();
-    let (mut dice, mut rounds) = (Dice::new(arguments.seed), Vec::new());
+    let mut dice = Dice::new(arguments.seed);
+    let mut rounds = Vec::new();
     let happened: Told<()> = (0..arguments.kills).try_for_each(|_| {
         rounds.push(round(&cluster, &load, &mut dice)?);
         Ok(())
@@ -44,7 +45,8 @@ pub(super) fn run(arguments: &Arguments, report: &mut Report) -> Told<()> {
 
 fn round(cluster: &Cluster<'_>, load: &Load, dice: &mut Dice) -> Told<Value> {
     calm(LOAD_S);
-    let (before, refused) = (cluster.status()?, load.book().refused());
+    let before = cluster.status()?;
+    let refused = load.book().refused();
     let killed = now();
     Node::kill_all(&NODES)?;
     load.waits(|waits| waits.begin(now()));

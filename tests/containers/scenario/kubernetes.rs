@@ -68,7 +68,8 @@ fn fill(runtime: &Runtime, cluster: &Cluster<'_>, brim: &Brim) -> Told<()> {
 fn follow_steps(cluster: &Cluster<'_>, load: &Load, steps: &mut Vec<Value>) -> Told<()> {
     let mut names = std::io::stdin().lines();
     loop {
-        let (start, refused) = (now(), load.book().refused());
+        let start = now();
+        let refused = load.book().refused();
         let memory_percent = least_memory_percent(&cluster.status()?);
         load.waits(|waits| waits.begin(start));
         let Some(name) = names.next().transpose().map_err(|error| error.to_string())? else { return Ok(()) };

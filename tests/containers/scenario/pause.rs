@@ -32,7 +32,8 @@ pub(super) fn run(arguments: &Arguments, report: &mut Report) -> Told<()> {
     let runtime = stage::runtime()?;
     let (cluster, mut load) = stage::begin(&runtime, arguments)?;
     load.pin(&runtime, &NODES, &mut Dice::new(arguments.seed ^ 0x70_696e));
-    let (mut pauses, mut jumps) = (Vec::new(), Vec::new());
+    let mut pauses = Vec::new();
+    let mut jumps = Vec::new();
     let happened = [true, false].into_iter().try_for_each(|leads| {
         pauses.push(pause_one(&cluster, &load, leads)?);
         [HOUR, -HOUR].into_iter().try_for_each(|seconds| {

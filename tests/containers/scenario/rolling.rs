@@ -39,7 +39,8 @@ fn turn(
     }
     let replaced = Node(1 + arguments.seed as usize % NODES.len());
     // Without a drain, the cluster would wait for it to restart.
-    let (leave, back) = (|| scale::leave(runtime, cluster, replaced), || replaced.create(&arguments.compose));
+    let leave = || scale::leave(runtime, cluster, replaced);
+    let back = || replaced.create(&arguments.compose);
     rounds.push(round_with("replaced", cluster, load, replaced, leave, back)?);
     Ok(())
 }

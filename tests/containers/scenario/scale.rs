@@ -121,7 +121,8 @@ struct Pace {
 
 impl Pace {
     fn during(ballast: &Ballast, does: impl FnOnce() -> Told<()>) -> Told<Self> {
-        let (start, before) = (now(), ballast.written());
+        let start = now();
+        let before = ballast.written();
         let machine = speed::during(does)?;
         let seconds = start.elapsed().as_secs_f64();
         Ok(Self { seconds, per_s: (ballast.written() - before) as f64 / seconds, machine })

@@ -237,7 +237,8 @@ impl Request {
             }
             "size" => json!(map.size().await?),
             "subscribe" => {
-                let (from, max_outage) = (self.resume.clone(), self.max_outage_ms.map(Duration::from_millis));
+                let from = self.resume.clone();
+                let max_outage = self.max_outage_ms.map(Duration::from_millis);
                 let predicate = self.r#where.as_deref().map(|text| self.sql(text));
                 let events =
                     map.subscribe(Subscribe { predicate, from, max_outage, ..Subscribe::default() }).await?;

@@ -111,8 +111,10 @@ impl Link {
 }
 
 fn actions_of_partition(state: &State, partition: usize, actions: &mut Vec<Action>) {
-    let (replicas, left) = (&state.partitions[partition], state.left);
-    let (primary, is_attached) = (replicas.primary, state.sender.is_attached(partition));
+    let replicas = &state.partitions[partition];
+    let left = state.left;
+    let primary = replicas.primary;
+    let is_attached = state.sender.is_attached(partition);
     let leads = replicas.primary_in(primary.epoch) == Holder::Sender;
     let may_change = left.changes > 0 && replicas.holder == Holder::Sender;
     let is_third_behind = replicas.third.is_some_and(|third| third < primary.log.len());

@@ -28,7 +28,8 @@ pub(super) fn of(scope: &Scope) -> Vec<Property<Link>> {
         }),
     ];
     let Scope { budget, stamps, streams, has_disk, .. } = *scope;
-    let (writes, changes) = (budget.writes, budget.changes);
+    let writes = budget.writes;
+    let changes = budget.changes;
     let examples: [(bool, &str, Condition); 14] = [
         (streams == 1, "a refusal is in flight while its partition is attached again", has_stale_refusal),
         (writes > 1, "the link alone commits and applies in both partitions", are_both_applied),

@@ -58,7 +58,9 @@ impl Sender {
     }
 
     pub(super) fn attach(&mut self, partition: usize, replicas: &Partition, link: &Link) {
-        let (epoch, end, batch) = (replicas.primary.epoch, replicas.primary.log.len(), self.sent + 1);
+        let epoch = replicas.primary.epoch;
+        let end = replicas.primary.log.len();
+        let batch = self.sent + 1;
         self.attached_in[partition] = Some(batch);
         self.records.push((partition, Record::Attach { epoch, end }));
         if !link.has(Variant::MarksPastAttach) {

@@ -31,7 +31,8 @@ pub fn read(bytes: &[u8]) -> usize {
 }
 
 fn read_column(file: Arc<File>, field: usize) -> Result<usize> {
-    let (mut reader, mut values) = (Footer::read(file)?.select([field])?, 0);
+    let mut reader = Footer::read(file)?.select([field])?;
+    let mut values = 0;
     for _ in 0..MAX_BATCHES {
         let Some(batch) = reader.next_batch()? else { break };
         values += batch.rows().filter(|row| batch.value(field, *row).is_ok()).count();

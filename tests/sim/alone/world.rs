@@ -264,7 +264,8 @@ impl<'p> World<'p> {
     }
 
     fn answer(&mut self, origin: Origin, answer: Result<Outcome, Error>) -> Result<(), String> {
-        let (session, number) = (u64::from(origin.connection), origin.tag);
+        let session = u64::from(origin.connection);
+        let number = origin.tag;
         let client = self.clients.get_mut(&session).unwrap();
         if !client.outstanding.contains_key(&number) {
             return Ok(());
@@ -389,7 +390,8 @@ impl<'p> World<'p> {
     }
 
     fn reconnect(&mut self) -> Result<(), String> {
-        let (filter, start) = (follower::filter(&self.view), self.follower.resume());
+        let filter = follower::filter(&self.view);
+        let start = self.follower.resume();
         self.follow(feed::Input::Subscribe {
             id: SUBSCRIBER,
             attempt: 0,

@@ -151,7 +151,8 @@ impl Control {
         self.term += 1;
         self.leader = Some(leader);
         self.leaderless_since_us = None;
-        let (mut applied, mut gone) = (Vec::new(), Vec::new());
+        let mut applied = Vec::new();
+        let mut gone = Vec::new();
         for (_, asked) in std::mem::take(&mut self.taken) {
             if dice.percent(50) {
                 let (index, answer) = self.apply(&asked.command);

@@ -125,7 +125,8 @@ impl State {
         // A crash during a start may tear the watermark, which then proves nothing.
         let watermark = files.get(&File::Watermark).filter(|bytes| bytes.len() == WATERMARK_BYTES)?.clone();
         let synced = u64::from_le_bytes(*watermark.get(WATERMARK_AT..)?.first_chunk()?);
-        let (segment, offset) = (File::Segment((synced >> 32) as u32), synced as u32 as usize);
+        let segment = File::Segment((synced >> 32) as u32);
+        let offset = synced as u32 as usize;
         let what = match (dice.below(4), self.copy.clone()) {
             (0, Some(copy)) if copy.get(&segment).is_none_or(|bytes| bytes.len() < offset) && offset > 0 => {
                 files = copy;

@@ -222,7 +222,8 @@ impl Log {
     /// Puts or removes the row of the last such record.
     fn overtake(&mut self, dice: &mut Dice, schema: &Schema, produced_us: u64) {
         let Some(&reading) = self.garbled.last() else { return };
-        let (offset, removes) = (self.next_offset(), dice.percent(60));
+        let offset = self.next_offset();
+        let removes = dice.percent(60);
         let content = match removes {
             // The removal may find no row, so it is no link of the chain.
             true => Content::Valid(Write::new(reading.key(), RecordOp::Remove)),
@@ -236,7 +237,8 @@ impl Log {
     }
 
     fn replace(&mut self, schema: &Schema, reading: Reading, produced_us: u64) {
-        let (offset, exists) = (self.next_offset(), self.rows.contains_key(&reading.key()));
+        let offset = self.next_offset();
+        let exists = self.rows.contains_key(&reading.key());
         let content = self.valid(offset, reading, |reading| reading.replace(schema, exists));
         self.records.push(Record { offset, content, produced_us });
     }
@@ -256,14 +258,16 @@ impl Log {
             next.rows.insert(key.clone(), *row);
             next.records.push(Record { offset, content, produced_us });
         }
-        let (offset, content) = (next.next_offset(), Content::Sweep(next.rows.keys().cloned().collect()));
+        let offset = next.next_offset();
+        let content = Content::Sweep(next.rows.keys().cloned().collect());
         next.records.push(Record { offset, content, produced_us });
         next
     }
 
     /// Links a record to the one before it in its partition.
     fn valid(&mut self, offset: Offset, reading: Reading, op: impl Fn(&Reading) -> RecordOp) -> Content {
-        let (key, serial) = (reading.key(), offset.major);
+        let key = reading.key();
+        let serial = offset.major;
         let partition = partition_of(&key, PARTITIONS);
         let previous = std::mem::replace(&mut self.last_valid[usize::from(partition.0)], serial);
         let op = op(&Reading { serial, previous, ..reading });

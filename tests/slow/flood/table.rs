@@ -63,14 +63,15 @@ pub(super) fn rows(notes: u32) -> Vec<Row> {
 
 /// Short requests with long answers.
 fn amplifying(notes: u32) -> Vec<(&'static str, Payload)> {
-    let (all, update) = (Vec::from_iter(0..ROWS), || "SET n = n + 1".to_owned());
+    let all = Vec::from_iter(0..ROWS);
+    let update = || "SET n = n + 1".to_owned();
     let keys = || Vec::from_iter((0..ROWS).map(key));
     let statement = || "SELECT text AS a, text AS b FROM notes".to_owned();
     let hello = ClientFrame { hello: Some(v1::Hello::default()), ..Default::default() };
     let mut reads = ClientFrame::default();
     for row in 0..ROWS {
-        let (key, verb) =
-            (Key::from(row).packed().to_vec().into(), Some(v1::op::Verb::Get(Default::default())));
+        let key = Key::from(row).packed().to_vec().into();
+        let verb = Some(v1::op::Verb::Get(Default::default()));
         reads.ops.push(&v1::Op { tag: row as u32, map: notes, key, verb, ..Default::default() });
     }
     let mut statements = ClientFrame::default();
@@ -134,14 +135,16 @@ fn amplifying(notes: u32) -> Vec<(&'static str, Payload)> {
 
 /// Long requests that are executed, and whose answers are about as long at most.
 fn proportional() -> Vec<(&'static str, Payload)> {
-    let (row, keyed) =
-        (json!({ "n": 0, "text": padding() }), json!([{ "id": 1, "n": 0, "text": padding() }]));
-    let (processor, argument) = (|| "idle".to_owned(), || json!("x".repeat(60_000)));
+    let row = json!({ "n": 0, "text": padding() });
+    let keyed = json!([{ "id": 1, "n": 0, "text": padding() }]);
+    let processor = || "idle".to_owned();
+    let argument = || json!("x".repeat(60_000));
     let tensor = json!({ "inputs": [{ "name": "X", "datatype": "FP32", "shape": [30, 64], "data": vec![0; 30 * 64] }], "id": padding() });
     let value = || Some(v1::Row { form: Some(v1::row::Form::Packed(padding().into())) });
     let rows = vec![v1::PutAllRow { key: Some(key(2)), row: value() }];
     // Each element of a list takes many times its bytes. The SQL does not use the list, since a bound text is short.
-    let (update, list) = (|| "SET n = n + 1".to_owned(), vec![0; 30_000]);
+    let update = || "SET n = n + 1".to_owned();
+    let list = vec![0; 30_000];
     let parameters = || encode_parameters(&Parameters::from_iter([("unused", list.clone())])).unwrap();
     vec![
         ("post_execute", text(json!({ "update": update(), "parameters": { "unused": list } }))),
@@ -237,7 +240,8 @@ fn models_and_definitions() -> Vec<(&'static str, Payload)> {
             data: std::fs::read("models/digits/1/model.onnx").unwrap().into(),
         }),
     ];
-    let (statement, ids) = ("SELECT n FROM notes WHERE n IN (:ids)", Vec::from_iter(0..20_000));
+    let statement = "SELECT n FROM notes WHERE n IN (:ids)";
+    let ids = Vec::from_iter(0..20_000);
     let parameters = encode_parameters(&[("ids", ids.clone())].into_iter().collect()).unwrap();
     vec![
         ("post_sql", text(json!({ "statement": statement, "parameters": { "ids": ids } }))),

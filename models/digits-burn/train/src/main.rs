@@ -171,7 +171,8 @@ fn main() -> Result<()> {
     let mut order: Vec<usize> = (0..rows.digits.len()).collect();
     dice.shuffle(&mut order);
     let (test, training) = order.split_at(order.len() / 4);
-    let (test, training) = (rows.select(test), rows.select(training));
+    let test = rows.select(test);
+    let training = rows.select(training);
 
     let model = train(&training, &mut dice);
     let device = Device::flex();

@@ -116,7 +116,8 @@ impl Parameters {
     /// `invalid` beyond [`MAX_PARAMETER_VALUES`] or [`MAX_PARAMETER_BYTES`], for a name that no placeholder can have, a nested
     /// list, or a time that is out of range.
     pub fn check(&self) -> Result<()> {
-        let (values, bytes) = (self.values(), self.content_bytes());
+        let values = self.values();
+        let bytes = self.content_bytes();
         if values > MAX_PARAMETER_VALUES || bytes > MAX_PARAMETER_BYTES {
             return Err(Error::invalid(format!(
                 "the parameters have {values} values and {bytes} bytes, but the limits are {MAX_PARAMETER_VALUES} and {MAX_PARAMETER_BYTES}"

@@ -143,7 +143,8 @@ impl Seen {
 proptest! {
     #[test]
     fn nothing_is_lost_doubled_or_renumbered(events in prop::collection::vec(event(), 0..200)) {
-        let (mut rig, mut seen) = (Rig::new(), Seen::default());
+        let mut rig = Rig::new();
+        let mut seen = Seen::default();
         for event in &events {
             seen.apply(&mut rig, event);
             let lowest = seen.numbers.values().min().copied();

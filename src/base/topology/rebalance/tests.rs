@@ -180,7 +180,8 @@ fn nodes_that_come_and_go_move_what_must_move() {
             grid.nodes.insert(NodeId(node));
             let done = grid.settle();
             grid.check();
-            let (added, handed_over) = (count(&done, is_add), count(&done, is_hand_over));
+            let added = count(&done, is_add);
+            let handed_over = count(&done, is_hand_over);
             assert!(added <= copies.div_ceil(node as usize), "{partitions} {wanted} {node}: {added} added");
             let share = (partitions as usize).div_ceil(node as usize);
             assert!(handed_over <= 2 * share, "{partitions} {wanted} {node}: {handed_over} handed over");

@@ -57,7 +57,8 @@ fn cancel(job: JobId, at: i64) -> Command {
 /// Applies a command about a job, which never lets a partition cut over: the state of the job after it, and whether it
 /// is shown to those who watch.
 fn step(catalog: &mut Catalog, command: &Command) -> (JobState, bool) {
-    let (version, jobs) = (catalog.version, catalog.jobs_version);
+    let version = catalog.version;
+    let jobs = catalog.jobs_version;
     let Response::Job { id, state } = catalog.apply(command).unwrap() else { panic!("{command:?}") };
     assert_eq!((catalog.version, catalog.job(id).unwrap().state), (version, state));
     (state, catalog.jobs_version != jobs)
@@ -139,7 +140,9 @@ fn what_cannot_be_scored_is_not_started() {
     let mut catalog = toured();
     catalog.apply(&Command::apply_map(&MapFile::plain("notes"))).unwrap();
     let wrong = |change: &dyn Fn(&mut String, &mut String, &mut Option<String>)| {
-        let (mut map, mut binding, mut condition) = ("screening".to_owned(), "screen".into(), None);
+        let mut map = "screening".to_owned();
+        let mut binding = "screen".into();
+        let mut condition = None;
         change(&mut map, &mut binding, &mut condition);
         Command::StartJob(NewJob {
             condition,
@@ -297,7 +300,9 @@ fn jobs_survive_a_snapshot() {
 fn with_update() -> Catalog {
     let mut catalog = cluster(1, 2, 0, 1);
     catalog.apply(&Command::apply_map(&MapFile::plain("m"))).unwrap();
-    let (map, update, at) = ("m", RowUpdate::Set("SET n = 1".into()), Timestamp(0));
+    let map = "m";
+    let update = RowUpdate::Set("SET n = 1".into());
+    let at = Timestamp(0);
     let start = Command::StartJob(NewJob {
         rows: 9,
         ..NewJob::new(map, JobTask::Update { update, mode: crate::UpdateMode::Plain }, at)
@@ -308,7 +313,8 @@ fn with_update() -> Catalog {
 
 #[test]
 fn an_update_visits_finished_partitions_again_in_a_new_generation() {
-    let (mut catalog, at) = (with_update(), Timestamp(0));
+    let mut catalog = with_update();
+    let at = Timestamp(0);
     let report =
         Command::Job(FIRST, JobChange::Progress(job(&catalog, FIRST).round, vec![part(0, 4, 0, 0)]), at);
     assert_eq!(step(&mut catalog, &report), (JobState::Running, true));
@@ -333,7 +339,8 @@ fn a_stalled_job_says_why_until_it_goes_on_and_only_an_update_is_paused() {
 #[test]
 fn a_cancelled_update_says_if_its_counts_are_incomplete() {
     for tally in [Some(JobTally { done: 4, ..JobTally::default() }), None] {
-        let (mut catalog, at) = (with_update(), Timestamp(0));
+        let mut catalog = with_update();
+        let at = Timestamp(0);
         catalog.apply(&pause(FIRST, 1)).unwrap();
         catalog.apply(&Command::Job(FIRST, JobChange::Cancel(tally), at)).unwrap();
         let job = job(&catalog, FIRST);

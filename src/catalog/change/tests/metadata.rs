@@ -176,7 +176,8 @@ fn a_map_is_created_once_and_takes_nullable_columns() {
 
     let mut more = columns();
     more.insert(1, Column::new("diagnosis", Kind::Str).nullable());
-    let (before, widen) = (catalog.clone(), Command::apply_map(&schema_of(more)));
+    let before = catalog.clone();
+    let widen = Command::apply_map(&schema_of(more));
     assert_eq!(catalog.apply(&widen), applied(Outcome::Changed));
     assert_eq!(catalog.apply(&widen), applied(Outcome::Unchanged));
     assert_eq!(

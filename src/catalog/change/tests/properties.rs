@@ -27,7 +27,9 @@ enum Proposal {
 }
 
 fn proposals() -> impl Strategy<Value = Proposal> {
-    let (partition, node, nth) = (0..6_u16, 1..6_u64, 0..4_usize);
+    let partition = 0..6_u16;
+    let node = 1..6_u64;
+    let nth = 0..4_usize;
     prop_oneof![
         1 => node.clone().prop_map(Proposal::Start),
         3 => node.clone().prop_map(Proposal::Fail),

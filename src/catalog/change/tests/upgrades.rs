@@ -9,7 +9,8 @@ fn start(id: u64, format: u16) -> Command {
 
 #[test]
 fn a_format_waits_for_every_node_and_then_keeps_the_older_release_out() {
-    let (mut catalog, upgrade) = (cluster(2, 1, 1, 1), Command::Upgrade(Format(2)));
+    let mut catalog = cluster(2, 1, 1, 1);
+    let upgrade = Command::Upgrade(Format(2));
     assert!(catalog.apply(&start(1, 3)).is_err(), "no release is skipped");
     catalog.apply(&start(1, 2)).unwrap();
     assert!(catalog.apply(&upgrade).unwrap_err().message.contains("`n2`"));

@@ -46,7 +46,8 @@ pub struct RevisionBatch(Vec<(String, u32, Arc<Revision>)>);
 impl RevisionBatch {
     /// Splits logs into batches of about [`RECENT_REVISION_BYTES`].
     pub(crate) fn split(logs: &RevisionLogs) -> Vec<RevisionBatch> {
-        let (mut batches, mut bytes) = (BTreeMap::<usize, RevisionBatch>::new(), 0_usize);
+        let mut batches = BTreeMap::<usize, RevisionBatch>::new();
+        let mut bytes = 0_usize;
         for (name, revisions) in logs {
             for (number, revision) in revisions {
                 bytes = bytes.saturating_add(revision.bytes);
@@ -260,7 +261,8 @@ impl Catalog {
 
     /// The last time at which a guard has rolled back a candidate of this binding.
     pub fn last_guard_rollback(&self, name: &str) -> Option<Timestamp> {
-        let (map, all) = (self.stored.bindings.get(name)?.map, self.stored.revision_logs.get(name)?);
+        let map = self.stored.bindings.get(name)?.map;
+        let all = self.stored.revision_logs.get(name)?;
         let mut events = all.values().filter(|revision| revision.map == map).map(|revision| &revision.event);
         events.rfind(|event| event.rolled_back_by == Some(Actor::Guard)).map(|event| event.at)
     }

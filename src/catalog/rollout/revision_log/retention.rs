@@ -88,7 +88,8 @@ fn unused(catalog: &Catalog) -> Vec<Unused<'_>> {
 fn remove(catalog: &mut Catalog, selects: &dyn Fn(&Unused<'_>) -> bool) -> bool {
     let selected = unused(catalog).into_iter().filter(selects);
     let keys: Vec<_> = selected.map(|one| (one.name.to_owned(), one.number)).collect();
-    let (logs, is_changed) = (Arc::make_mut(&mut catalog.stored.revision_logs), !keys.is_empty());
+    let logs = Arc::make_mut(&mut catalog.stored.revision_logs);
+    let is_changed = !keys.is_empty();
     for (name, number) in keys {
         logs.entry(name).or_default().remove(&number);
     }
@@ -187,7 +188,8 @@ impl Catalog {
         }
         let all = self.stored.revision_logs.values().flat_map(BTreeMap::values);
         let bytes: usize = all.filter(|revision| revision.map == map).map(|revision| revision.bytes).sum();
-        let (taken, limit) = (bytes >> 20, MAX_REVISION_LOG_BYTES >> 20);
+        let taken = bytes >> 20;
+        let limit = MAX_REVISION_LOG_BYTES >> 20;
         (bytes > MAX_REVISION_LOG_BYTES / 4 * 3).then(|| {
             format!(
                 "warning: the revisions of its map take {taken} MiB, and beyond {limit} MiB a new one needs `--force`, which forgets the \

@@ -151,7 +151,9 @@ impl Bench {
 
     /// The same, of a node that does not hear this one.
     pub(super) fn deaf_beacon(&mut self, node: u64) {
-        let (from, incarnation, sent_us) = (NodeId(node), Incarnation(1), sent_us(self.now_ms));
+        let from = NodeId(node);
+        let incarnation = Incarnation(1);
+        let sent_us = sent_us(self.now_ms);
         let memory = MemoryUse::default();
         self.input(Input::Beacon(Beacon {
             from,

@@ -269,7 +269,8 @@ impl World {
                 continue;
             }
             peer.next_beacon_us = self.now_us + BEACON_US;
-            let (is_cut, sent_us) = (peer.is_cut, peer.clock(self.now_us));
+            let is_cut = peer.is_cut;
+            let sent_us = peer.clock(self.now_us);
             let beacon = Beacon {
                 from: NodeId(id),
                 incarnation,
@@ -301,7 +302,8 @@ impl World {
                 admit.chain(held.successor.map(|join| Step::HandOver { join })).collect();
             if !steps.is_empty() {
                 let step = steps.swap_remove(self.dice.below(steps.len() as u64) as usize);
-                let (generation, epoch) = (held.generation, held.epoch);
+                let generation = held.generation;
+                let epoch = held.epoch;
                 changes.push(ConfigurationChange { partition, generation, epoch, step });
             }
         }

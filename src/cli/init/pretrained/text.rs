@@ -144,7 +144,8 @@ mod tests {
 
     #[test]
     fn settings_that_would_change_the_scores_are_followed_or_refused() {
-        let (one, two) = (json!({"0": "a"}), json!({"0": "a", "1": "b"}));
+        let one = json!({"0": "a"});
+        let two = json!({"0": "a", "1": "b"});
         let library = |content| ("config_sentence_transformers.json", content);
         let activation = |name: &str| library(json!({"activation_fn": format!("torch.nn.{name}")}));
         assert_eq!(described(&two, 0, library(json!({}))), Ok((1, Some(Activation::Softmax))));

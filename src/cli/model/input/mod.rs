@@ -55,7 +55,8 @@ pub(super) fn read(path: &Path, local: &Local, dialect: &Dialect, expect: &[Stri
 }
 
 fn csv(file: File, local: &Local, dialect: &Dialect, expect: &[String]) -> Result<Batches> {
-    let (mut records, cells) = (Records::open(Box::new(file), dialect)?, dialect.cells()?);
+    let mut records = Records::open(Box::new(file), dialect)?;
+    let cells = dialect.cells()?;
     let expected = expect.iter().map(|name| plan::cell(name, &records.header)).collect::<Result<Vec<_>>>()?;
     expected.iter().for_each(|at| records.header[*at].clear());
     let plan = Plan::new(local, Some(&records.header))?;

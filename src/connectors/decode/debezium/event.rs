@@ -78,7 +78,8 @@ impl<'a> Event<'a> {
 
     /// A field of the envelope, by the name that `add.fields` would give it: `__op`, `__table`, `__source_ts_ms`.
     pub(super) fn added_field(&self, name: &str) -> Option<&'a Datum<'a>> {
-        let (envelope, name) = (self.envelope?, name.strip_prefix("__")?);
+        let envelope = self.envelope?;
+        let name = name.strip_prefix("__")?;
         match name.split_once('_') {
             Some((block @ ("source" | "transaction"), name)) => envelope.member(block)?.member(name),
             _ => envelope.member(name).or_else(|| envelope.member("source")?.member(name)),

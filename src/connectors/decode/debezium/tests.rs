@@ -45,7 +45,8 @@ fn the_filter_judges_a_deleted_row_only_if_the_map_has_another_key() {
 fn a_new_affinity_moves_the_row() {
     let event = json!({"op": "u", "before": {"id": 1, "shop": 2}, "after": {"id": 1, "shop": 3}});
     let moved = writes("", json!({"id": 1}), event);
-    let (old, new) = (moved.removal.unwrap().unwrap(), moved.write.unwrap().unwrap().unwrap());
+    let old = moved.removal.unwrap().unwrap();
+    let new = moved.write.unwrap().unwrap().unwrap();
     assert!(
         matches!((&old.op, &new.op), (RecordOp::Remove, RecordOp::Replace(row)) if row.kind == ReplacementKind::Update)
     );
@@ -53,7 +54,8 @@ fn a_new_affinity_moves_the_row() {
 
 #[test]
 fn an_update_may_have_moved_unless_it_shows_its_old_affinity() {
-    let (id, row) = (json!({"id": 1}), json!({"id": 1, "shop": 2}));
+    let id = json!({"id": 1});
+    let row = json!({"id": 1, "shop": 2});
     for (key, before, expected) in
         [(&id, &Value::Null, true), (&row, &Value::Null, false), (&id, &row, false)]
     {
@@ -81,8 +83,8 @@ fn with_a_key_for_each_record_an_update_is_a_new_row() {
         &MAP.replacen("i64", "str", 1),
         "envelope = 'debezium'\ncolumns.id = '@id'",
     );
-    let (metadata, update) =
-        (Metadata { id: Some(&"0/7"), ..Metadata::of("t") }, br#"{"op": "u", "after": {"shop": 2}}"#);
+    let metadata = Metadata { id: Some(&"0/7"), ..Metadata::of("t") };
+    let update = br#"{"op": "u", "after": {"shop": 2}}"#;
     let written = Decoder::new(&source).unwrap().writes(&metadata, update).single();
     assert!(matches!(written.unwrap().unwrap().op, RecordOp::Put(_)));
 }

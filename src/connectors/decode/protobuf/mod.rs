@@ -98,7 +98,8 @@ fn pool(descriptor_set: &[u8]) -> Result<DescriptorPool> {
     if let Some(file) =
         files.iter().find(|file| !matches!(file.syntax.as_deref(), None | Some("proto2" | "proto3")))
     {
-        let (name, syntax) = (shown_name(file.name()), shown_name(file.syntax()));
+        let name = shown_name(file.name());
+        let syntax = shown_name(file.syntax());
         return Err(Error::invalid(format!("`descriptor`: the file `{name}` has the syntax `{syntax}`"))
             .hint("describe the message in `proto2` or `proto3`"));
     }

@@ -32,7 +32,8 @@ enum Pick {
 impl Path {
     /// `None` if no message of the type can have a value there.
     pub(super) fn resolve(root: &MessageDescriptor, mut steps: &[Step]) -> Option<Self> {
-        let (mut hops, mut message) = (Vec::new(), root.clone());
+        let mut hops = Vec::new();
+        let mut message = root.clone();
         loop {
             let hop = Hop::resolve(&message, &mut steps)?;
             let kind = hop.kind.clone();

@@ -106,7 +106,8 @@ impl<'a> Datum<'a> {
         {
             return Some((exact, &[]));
         }
-        let (mut datum, mut path) = (self, &input.path[..]);
+        let mut datum = self;
+        let mut path = &input.path[..];
         while let (Datum::Record(_) | Datum::Array(_), [step, rest @ ..]) = (datum, path) {
             datum = match step {
                 Step::Member(name) => datum.member(name)?,

@@ -19,7 +19,8 @@ type Stored = (&'static str, u32, &'static str);
 /// Contents by version. One that ends with `?` cannot be read.
 impl Contents for BTreeMap<u64, &'static str> {
     fn offset(&mut self, file: &Arc<File>, from: Offset, upto: u64) -> Option<Offset> {
-        let (text, mut checksum) = (self[&file.version].as_bytes(), Checksum::at(from));
+        let text = self[&file.version].as_bytes();
+        let mut checksum = Checksum::at(from);
         checksum.update(&text[from.major as usize..text.len().min(upto as usize)]);
         (!text.ends_with(b"?")).then(|| checksum.offset())
     }
@@ -80,7 +81,8 @@ impl World {
             _ => self.registry.add(&file, Offset::ZERO, Extent::Unread),
         };
         self.last_id += 1;
-        let (id, split) = (SplitId(self.last_id), self.registry.split(key).unwrap());
+        let id = SplitId(self.last_id);
+        let split = self.registry.split(key).unwrap();
         self.registry.track(id, &split, split.start, split.start);
         self.splits.insert(id, (split.clone(), split.start));
     }
@@ -113,7 +115,8 @@ impl World {
 fn check(steps: &[&[Stored]], records: &str, findings: &[Finding]) {
     for (releases, restarts) in [(false, false), (true, false), (true, true), (false, true)] {
         let mut world = World { releases, ..World::default() };
-        let (is_loss, mut had_loss) = (|finding: &Finding| matches!(finding, Finding::Lost(_)), false);
+        let is_loss = |finding: &Finding| matches!(finding, Finding::Lost(_));
+        let mut had_loss = false;
         for files in steps {
             if restarts {
                 had_loss |= world.findings.iter().any(is_loss);
@@ -177,7 +180,8 @@ fn the_equal_of_a_deleted_file_is_reported() {
 
 #[test]
 fn a_loss_is_reported_until_it_is_accepted() {
-    let (mut world, other) = (World::default(), &[("b", 2, "x")]);
+    let mut world = World::default();
+    let other = &[("b", 2, "x")];
     world.see(FIRST, Losses::Report);
     for _ in 0..2 {
         world.restart();
@@ -194,7 +198,9 @@ fn a_loss_is_reported_until_it_is_accepted() {
 
 #[test]
 fn a_log_that_goes_during_a_stop_is_reported() {
-    let (active, rotated, new) = (("a", 1, "a"), ("a.1", 2, "b"), ("c", 3, "c"));
+    let active = ("a", 1, "a");
+    let rotated = ("a.1", 2, "b");
+    let new = ("c", 3, "c");
     for (before, after, is_gap) in [
         (&[active, rotated][..], rotated, true),
         (&[active, rotated], active, false),

@@ -61,8 +61,8 @@ mod tests {
     #[test]
     fn the_default_of_a_record_takes_those_of_its_fields_within_bounds() {
         let added = |fields: Value| {
-            let (mut writer, inner) =
-                (schema(json!([])), json!({"type": "record", "name": "I", "fields": fields}));
+            let mut writer = schema(json!([]));
+            let inner = json!({"type": "record", "name": "I", "fields": fields});
             writer.add_fields_of(&schema(json!([{"name": "a", "type": inner, "default": {"y": 1}}])));
             writer.decode(&[]).and_then(|datum| datum.to_json())
         };

@@ -61,7 +61,8 @@ impl Schema {
 
     /// Parses a schema, followed by those that it refers to.
     pub(in crate::kafka) fn parse(texts: &[String]) -> Result<Self> {
-        let (mut named, mut root) = (HashMap::new(), None);
+        let mut named = HashMap::new();
+        let mut root = None;
         for text in texts {
             // serde_json bounds the nesting, and so the recursion of `parse_type`.
             let parsed = serde_json::from_str(text).ok().and_then(|json| parse_type(&json, "", &mut named));

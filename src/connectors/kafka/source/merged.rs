@@ -41,7 +41,8 @@ struct Input<'a> {
 impl<'a> MergedForwarder<'a> {
     /// Gives each partition its own queue. Call it before they are assigned.
     pub(super) fn new(forwarder: Forwarder<'a>) -> Result<Self> {
-        let (mut merge, mut inputs) = (forwarder.source.task.merge(), BTreeMap::new());
+        let mut merge = forwarder.source.task.merge();
+        let mut inputs = BTreeMap::new();
         let filled = Arc::new(Notify::new());
         for (&number, partition) in forwarder.partitions {
             let queue = Queue::new(forwarder.reader, number, partition.writer.start().major, filled.clone())?;
@@ -62,7 +63,8 @@ impl<'a> MergedForwarder<'a> {
             }
             let scanned_us = task.mono_us();
             let has_read = self.read(self.inputs.keys().copied().collect(), scanned_us).await?;
-            let (mut is_busy, until_us) = (true, task.mono_us() + SCAN_US);
+            let mut is_busy = true;
+            let until_us = task.mono_us() + SCAN_US;
             while is_busy && task.mono_us() < until_us {
                 let wanted = Vec::from_iter(self.merge.wanted());
                 is_busy = self.read(wanted.clone(), scanned_us).await? || self.merge.wanted().ne(wanted);
@@ -94,9 +96,11 @@ impl<'a> MergedForwarder<'a> {
 
     async fn read_chunk(&mut self, id: SplitId) -> Fallible<bool> {
         let Some(input) = self.inputs.get_mut(&id) else { return Ok(false) };
-        let (before, now_us) = (input.queue.position(), self.forwarder.source.task.mono_us());
+        let before = input.queue.position();
+        let now_us = self.forwarder.source.task.mono_us();
         let (mut records, polled, failure) = input.queue.poll(self.merge.chunk_bytes());
-        let (tail, has_read) = (input.tail.observe(polled, now_us), polled.position > before);
+        let tail = input.tail.observe(polled, now_us);
+        let has_read = polled.position > before;
         input.silent_since_us =
             (tail == Tail::Behind && !has_read).then(|| input.silent_since_us.unwrap_or(now_us));
         self.forwarder.check(failure).await?;

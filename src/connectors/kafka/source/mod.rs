@@ -100,7 +100,8 @@ impl KafkaSource<'_> {
     /// Refreshes the metadata, and on the home task opens new partitions at their start.
     async fn watch(&self) -> Fallible<()> {
         loop {
-            let (topic, source) = (self.verify().await?, self.task.source());
+            let topic = self.verify().await?;
+            let source = self.task.source();
             if self.task.is_home && source.splits.len() < topic.partitions {
                 let starts = self.admin.offsets(topic.partitions, Start::Earliest).await?;
                 self.task
@@ -149,11 +150,13 @@ impl KafkaSource<'_> {
         if assigned.is_empty() {
             return Ok(());
         }
-        let (topic, mut partitions) = (self.verify().await?, Partitions::new());
+        let topic = self.verify().await?;
+        let mut partitions = Partitions::new();
         for (id, split) in assigned {
             let number = splits::partition(self.name, topic, &split)
                 .ok_or_else(|| Error::unavailable("the splits of the source have changed"))?;
-            let (writer, progress) = (Arc::new(self.task.open(id, &split).await?), Mutex::default());
+            let writer = Arc::new(self.task.open(id, &split).await?);
+            let progress = Mutex::default();
             partitions.insert(number as i32, Partition { identity: split.identity.into(), writer, progress });
         }
         let mut decoder = RecordDecoder::new(&self.task.definition, connection)?;
@@ -227,7 +230,10 @@ impl KafkaSource<'_> {
         loop {
             sleep(REPORT_INTERVAL).await;
             self.check_ends(reader, partitions).await?;
-            let (now, mut offsets, mut records, mut age_ms) = (self.task.now(), Vec::new(), Some(0), 0);
+            let now = self.task.now();
+            let mut offsets = Vec::new();
+            let mut records = Some(0);
+            let mut age_ms = 0;
             for (number, partition) in partitions {
                 let first_pending = partition
                     .writer

@@ -43,7 +43,8 @@ pub(super) async fn query(
     rows: &[Cells<'_>],
     results: &mut Vec<Row>,
 ) -> Result<Vec<(usize, Error)>> {
-    let (mut refused, mut sent) = (Vec::new(), Vec::with_capacity(rows.len()));
+    let mut refused = Vec::new();
+    let mut sent = Vec::with_capacity(rows.len());
     for (at, row) in rows.iter().enumerate() {
         match statement.refusal(row) {
             Some(reason) => refused.push((at, reason)),
@@ -54,7 +55,8 @@ pub(super) async fn query(
         return Ok(refused);
     }
     session.run("SAVEPOINT batch").await?;
-    let (mut parts, mut streak) = (vec![&sent[..]], 0);
+    let mut parts = vec![&sent[..]];
+    let mut streak = 0;
     while let Some(part) = parts.pop() {
         if streak >= LONG_STREAK && part.len() > 1 {
             parts.extend([&part[1..], &part[..1]]);

@@ -102,7 +102,8 @@ impl Layout {
         let omitted: Vec<_> = names().filter(|name| table.column(name).is_none()).collect();
         for unused in table.columns.iter().filter(|column| names().all(|name| name != column.name)) {
             if let Some(name) = omitted.iter().find(|name| name.eq_ignore_ascii_case(&unused.name)) {
-                let (table, found) = (&table.name, &unused.name);
+                let table = &table.name;
+                let found = &unused.name;
                 return Err(Error::invalid(format!(
                     "the table {table} has the column `{found}`, but the map `{name}`"
                 ))

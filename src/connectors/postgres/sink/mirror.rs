@@ -57,7 +57,9 @@ impl Mirror {
 
     /// Marks the rows that were written, given the cells of their keys and affinities.
     pub(super) async fn mark(&self, session: &Session, written: &[(PartitionId, &[Cell<'_>])]) -> Result<()> {
-        let (mut partitions, mut keys, mut affinities) = (Vec::new(), Vec::new(), Vec::new());
+        let mut partitions = Vec::new();
+        let mut keys = Vec::new();
+        let mut affinities = Vec::new();
         for (partition, cells) in
             written.iter().filter(|(partition, _)| self.sweeping.contains(&partition.0.into()))
         {

@@ -256,7 +256,9 @@ impl TableTarget {
     async fn find_rivals(&mut self, items: &[Item]) -> Result<Option<Vec<Key>>> {
         self.begin().await?;
         let Some(select) = &self.tables.find_rivals else { return Ok(None) };
-        let (map, mut rows, mut found) = (&self.sink.map.map, Vec::new(), Vec::new());
+        let map = &self.sink.map.map;
+        let mut rows = Vec::new();
+        let mut found = Vec::new();
         for change in items.iter().filter_map(Item::upsert) {
             rows.push(self.tables.layout.cells(map, &change.row)?);
         }
@@ -271,7 +273,8 @@ impl TableTarget {
 
     async fn write_items(&mut self, items: Vec<Item>) -> Result<Vec<Rejected>> {
         self.begin().await?;
-        let (mut changes, mut rejected) = (Vec::new(), Vec::new());
+        let mut changes = Vec::new();
+        let mut rejected = Vec::new();
         for item in items {
             let begun = match item {
                 Item::Change(change) => {

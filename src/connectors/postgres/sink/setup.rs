@@ -62,10 +62,12 @@ pub(super) async fn prepare(session: &Session, sink: &SinkDefinition) -> Result<
         location.split_once('.').map(|(schema, _)| format!("{}.", quote(schema))).unwrap_or_default();
     // `IF NOT EXISTS` fails if two sessions create the same table at once.
     session.run("SELECT pg_advisory_xact_lock(hashtext('embergrid_sinks'))").await?;
-    let (spec, layout) = (&sink.entry.spec, Layout::of_map(&sink.map.map));
+    let spec = &sink.entry.spec;
+    let layout = Layout::of_map(&sink.map.map);
     let map_key: Vec<_> = layout.key_columns().iter().map(|column| column.name.clone()).collect();
     let table = prepare_target(session, location, &layout, spec.key.as_ref().unwrap_or(&map_key)).await?;
-    let (omitted, layout) = (layout.omissions(&table)?, layout.within(&table));
+    let omitted = layout.omissions(&table)?;
+    let layout = layout.within(&table);
     let time = event_time(sink).filter(|time| layout.column(time).is_some());
     let mut indexes = describe::unique_indexes(session, &table).await?;
     indexes.retain(|index| index.iter().all(|name| layout.column(name).is_some()));

@@ -129,11 +129,13 @@ impl Upsert<'_> {
 
     /// The rows of the parameters, one for each key of the table. The server compares them, as only it knows its types' equality.
     fn rows(&self) -> String {
-        let (columns, key) = (&self.layout.columns, &self.key.columns);
+        let columns = &self.layout.columns;
+        let key = &self.key.columns;
         if key.len() == self.map_key.len() && self.map_key.iter().all(|name| key.contains(name)) {
             return format!("SELECT {}", unnest(columns));
         }
-        let (key, names) = (prefixed("", key), names(columns));
+        let key = prefixed("", key);
+        let names = names(columns);
         let latest = self.deciding_time().map(|time| format!("{time} DESC NULLS LAST, ")).unwrap_or_default();
         format!(
             "SELECT DISTINCT ON ({key}) {names} FROM (SELECT {}, generate_series(1, cardinality($1))) AS changes ({names}, __order) \

@@ -80,7 +80,8 @@ pub(super) struct Drift {
 
 impl Fingerprint {
     pub(super) fn of(reading: &Reading<'_>) -> Self {
-        let (spec, publication) = (&reading.source.entry.spec, &reading.publication);
+        let spec = &reading.source.entry.spec;
+        let publication = &reading.publication;
         let columns = reading.columns().map(|column| {
             let is_stored = reading.mapping.column_inputs(&column.name).next().is_some();
             format!("{}:{}:{}:{is_stored}", column.number, column.type_id, column.name)
@@ -132,7 +133,8 @@ impl Baseline {
     }
 
     pub(super) fn policy(&self, reading: &Reading<'_>) -> Policy {
-        let (source, mapping) = (reading.source, &reading.mapping);
+        let source = reading.source;
+        let mapping = &reading.mapping;
         match reading.owns_rows() {
             _ if mapping.reader_of(Part::Id).is_some() || mapping.reader_of(Part::Time).is_some() => {
                 Policy::Never

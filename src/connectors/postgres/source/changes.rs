@@ -133,7 +133,8 @@ impl<'a> Changes<'a> {
             Event::Keepalive(_) => {}
             Event::Oversized(payload) => {
                 self.release_versions();
-                let (at, table) = (self.next_change()?, payload.get(1..5).map_or(0, |mut id| id.get_u32()));
+                let at = self.next_change()?;
+                let table = payload.get(1..5).map_or(0, |mut id| id.get_u32());
                 if self.role(table, at).is_applied() {
                     self.reconciler.queue.push(Item {
                         offset: at.offset(Step::Write),

@@ -16,11 +16,11 @@ use embergrid_core::catalog::DeleteEffect;
 
 /// Refuses a server or a role with which no slot can be made.
 pub(super) async fn server(session: &Session, reading: &Reading<'_>, user: &str) -> Result<()> {
-    let (role, table, slot) = (quote(user), &reading.table.name, reading.source.external_name());
-    let (is_named, members) = (
-        !publication::is_own(reading.source),
-        members::array(reading.members.iter().map(|member| member.id)),
-    );
+    let role = quote(user);
+    let table = &reading.table.name;
+    let slot = reading.source.external_name();
+    let is_named = !publication::is_own(reading.source);
+    let members = members::array(reading.members.iter().map(|member| member.id));
     let may_create = format!("{is_named} OR has_database_privilege(current_database(), 'CREATE')");
     let owns = format!(
         "{is_named} OR (SELECT bool_and(pg_has_role(relowner, 'USAGE')) FROM pg_class WHERE oid = ANY({members}))"
@@ -77,7 +77,8 @@ pub(super) fn start(reading: &Reading<'_>, start: Start) -> Result<()> {
 
 /// Refuses a table of which rows, or columns that are required or named in `columns`, would not arrive.
 pub(super) async fn table(session: &Session, reading: &Reading<'_>) -> Result<()> {
-    let (name, table) = (publication::name(reading.source), &reading.table.name);
+    let name = publication::name(reading.source);
+    let table = &reading.table.name;
     if !publication::is_own(reading.source) && !reading.publication.exists() {
         return Err(Error::invalid(format!("the publication `{name}` does not exist")).hint(format!(
             "let the table's owner run `CREATE PUBLICATION {} FOR TABLE {table}`",
@@ -94,7 +95,8 @@ pub(super) async fn table(session: &Session, reading: &Reading<'_>) -> Result<()
             "run `ALTER ROLE ... BYPASSRLS`, and select rows with `where` or a row filter of the publication",
         ));
     }
-    let (mapping, layout) = (&reading.mapping, reading.table_layout());
+    let mapping = &reading.mapping;
+    let layout = reading.table_layout();
     let Some(input) = mapping.inputs().iter().find(|input| mapping.expects(input) && !layout.has(input))
     else {
         return Ok(());
@@ -105,8 +107,9 @@ pub(super) async fn table(session: &Session, reading: &Reading<'_>) -> Result<()
 
 /// Refuses a member whose changes are not streamed.
 fn leaf(reading: &Reading<'_>, member: &Member) -> Result<()> {
-    let (table, name, is_own) =
-        (&member.name, publication::name(reading.source), publication::is_own(reading.source));
+    let table = &member.name;
+    let name = publication::name(reading.source);
+    let is_own = publication::is_own(reading.source);
     let subject = subject(reading, member);
     let (problem, remedy) = match member.published_as {
         _ if !member.is_logged => (
@@ -143,7 +146,8 @@ fn subject(reading: &Reading<'_>, member: &Member) -> String {
 
 /// Refuses a table whose updates and deletes would not identify their row in the map.
 pub(super) fn identity(reading: &Reading<'_>) -> Result<()> {
-    let (publication, keys) = (&reading.publication, reading.key_columns(&reading.table_layout()));
+    let publication = &reading.publication;
+    let keys = reading.key_columns(&reading.table_layout());
     if publication.omits("update") && publication.omits("delete") {
         return Ok(());
     }
@@ -233,7 +237,8 @@ pub(super) async fn unique_key(session: &Session, reading: &Reading<'_>) -> Resu
         return Ok(None);
     }
     let fields: Vec<_> = reading.mapping.key_inputs().map(|input| input.name.as_str()).collect();
-    let (key, all) = (fields.first().copied().unwrap_or_default(), serde_json::json!(fields).to_string());
+    let key = fields.first().copied().unwrap_or_default();
+    let all = serde_json::json!(fields).to_string();
     let is_unique = session.exists(UNIQUE, &[&reading.table.name, &all]).await?;
     if is_unique {
         return Ok(None);
@@ -254,7 +259,8 @@ pub(super) async fn unique_key(session: &Session, reading: &Reading<'_>) -> Resu
 
 /// Warns of the fields that the table lacks now. Records from before a rename still have them, and so show nothing.
 pub(super) fn absent_columns(reading: &Reading<'_>) -> Option<String> {
-    let (mapping, layout) = (&reading.mapping, reading.table_layout());
+    let mapping = &reading.mapping;
+    let layout = reading.table_layout();
     let absent = mapping.inputs().iter().filter(|input| mapping.warns_without(input) && !layout.has(input));
     let names: Vec<_> = absent.map(|input| input.name.as_str()).collect();
     (!names.is_empty()).then(|| {

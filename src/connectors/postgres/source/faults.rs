@@ -25,7 +25,8 @@ pub(super) fn missing(source: &SourceDefinition, problem: &str) -> Fault {
 }
 
 pub(super) fn lost_field(source: &SourceDefinition, field: &str) -> Fault {
-    let (name, table) = (&source.entry.connector.name, source.entry.spec.location());
+    let name = &source.entry.connector.name;
+    let table = source.entry.spec.location();
     Fault::Fatal(Error::conflict(format!("the table `{table}` no longer has `{field}`")).hint(format!(
         "apply the source with the new name in `columns`; `embergrid connector resume {name}` goes on with nulls, \
          unless the field is required or the source names it"

@@ -77,7 +77,8 @@ impl Follower<'_> {
 
     /// Describes and checks the table, and renews the warnings.
     async fn describe(&self, baseline: &Baseline) -> Fallible<Reading<'_>> {
-        let (source, status) = (&self.task.definition, &self.task.status);
+        let source = &self.task.definition;
+        let status = &self.task.status;
         let reading = Reading::published(self.session, source)
             .await?
             .filter(|reading| reading.publication.id == baseline.fingerprint.publication)
@@ -102,7 +103,8 @@ impl Follower<'_> {
 
     /// Fails if the table has lost a field. The fields are stored, since the DDL that takes one can also end this attempt.
     async fn track_fields(&self, baseline: &Baseline, reading: &Reading<'_>) -> Fallible<()> {
-        let (known, fields) = (&baseline.fields | &*self.polled_fields.lock(), reading.fields());
+        let known = &baseline.fields | &*self.polled_fields.lock();
+        let fields = reading.fields();
         let lost = reading
             .mapping
             .inputs()
@@ -166,7 +168,8 @@ impl Follower<'_> {
     /// Commits the table's description as the baseline, together with the snapshot that it calls for. That takes over
     /// the inserts of an unfinished one.
     async fn renew_baseline(&self, reading: &Reading<'_>, is_unfinished: bool) -> Result<()> {
-        let (before, fingerprint) = (splits::baseline(self.task)?, Fingerprint::of(reading));
+        let before = splits::baseline(self.task)?;
+        let fingerprint = Fingerprint::of(reading);
         let mut occupied = Vec::new();
         for member in &reading.members {
             if before.has_gap(member) && member.may_have_rows(self.session).await? {

@@ -25,7 +25,8 @@ impl Overlap {
     pub(super) fn parse(text: &str) -> Option<Self> {
         let id = |text: &str| text.parse::<u64>().ok().map(|id| id as u32);
         let mut parts = text.split(':');
-        let (end_lsn, xmax) = (parts.next()?.parse().ok()?, id(parts.nth(1)?)?);
+        let end_lsn = parts.next()?.parse().ok()?;
+        let xmax = id(parts.nth(1)?)?;
         let running = parts.next()?.split_terminator(',').map(id).collect::<Option<_>>()?;
         Some(Overlap { end_lsn, xmax, running })
     }

@@ -98,8 +98,8 @@ async fn open(server: &Server<'_>) -> io::Result<Box<dyn Socket>> {
 
 async fn log_in(server: &Server<'_>) -> Result<(Receiver, Sender)> {
     let (reading, writing) = tokio::io::split(open(server).await.map_err(|error| from_network(&error))?);
-    let (mut receiver, mut sender) =
-        (Receiver { socket: reading, frames: Frames::default() }, Sender(writing));
+    let mut receiver = Receiver { socket: reading, frames: Frames::default() };
+    let mut sender = Sender(writing);
     let parameters = [
         ("user", server.spec.user.as_str()),
         ("database", server.spec.database.as_str()),
@@ -297,7 +297,8 @@ mod tests {
         for body in [&vec![b'w'; MAX_RECORD_BYTES][..], b"k\0\0\0\0\0\0\0\x07"] {
             frontend::CopyData::new(body).unwrap().write(&mut wire);
         }
-        let (mut frames, mut events) = (Frames::default(), Vec::new());
+        let mut frames = Frames::default();
+        let mut events = Vec::new();
         for chunk in wire.chunks(999) {
             frames.buffer.extend_from_slice(chunk);
             assert!(frames.buffer.len() < 2 * READ_BYTES);

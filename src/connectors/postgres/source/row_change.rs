@@ -54,8 +54,10 @@ impl TupleChange for RowChange<'_> {
     }
 
     fn update(&self, old: Option<&TupleData>, new: &TupleData) -> [Option<Item>; 2] {
-        let (layout, id) = (&self.relation.layout, self.id());
-        let (before, after) = (old.map(|old| layout.tuple(old, None)), layout.tuple(new, old));
+        let layout = &self.relation.layout;
+        let id = self.id();
+        let before = old.map(|old| layout.tuple(old, None));
+        let after = layout.tuple(new, old);
         let old = before.as_ref().map_or(Old::Unknown, |old| self.relation.old(old));
         let mut writes =
             self.reading.mapping.change(&self.metadata(&id), Change::Update { old, new: &after });
@@ -66,7 +68,8 @@ impl TupleChange for RowChange<'_> {
     }
 
     fn delete(&self, old: &TupleData) -> [Option<Item>; 2] {
-        let (row, id) = (self.relation.layout.tuple(old, None), self.id());
+        let row = self.relation.layout.tuple(old, None);
+        let id = self.id();
         let writes =
             self.reading.mapping.change(&self.metadata(&id), Change::Delete(self.relation.old(&row)));
         self.records(writes, &row, &row)
@@ -78,7 +81,8 @@ impl TupleChange for RowChange<'_> {
     }
 
     fn key(&self, tuple: &TupleData, old: Option<&TupleData>) -> Option<Key> {
-        let (row, id) = (self.relation.layout.tuple(tuple, old), self.id());
+        let row = self.relation.layout.tuple(tuple, old);
+        let id = self.id();
         self.reading.mapping.remove(&self.metadata(&id), &row).ok().map(|removal| removal.key)
     }
 

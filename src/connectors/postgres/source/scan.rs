@@ -78,7 +78,8 @@ impl Scan {
             SimpleQueryMessage::Row(row) => Overlap::parse(row.try_get(0).ok()??),
             _ => None,
         });
-        let (rows, ahead) = (Some(fetch(&session).await?), fetch(&session).await?);
+        let rows = Some(fetch(&session).await?);
+        let ahead = fetch(&session).await?;
         Ok(Scan { session, rows, ahead, overlap: overlap.ok_or_else(|| unexpected("no snapshot"))? })
     }
 
@@ -151,9 +152,12 @@ async fn copy_or_yield(
 /// Selects from the published rows, as `t`: the member, whether the row is oversized, and then the text of each column, or null if no
 /// input reads it. The server cuts an oversized row, because the client would hold all of it in memory.
 pub(super) async fn select(session: &Session, reading: &Reading<'_>) -> Result<String> {
-    let (table, layout) = (&reading.table, reading.table_layout());
+    let table = &reading.table;
+    let layout = reading.table_layout();
     let filter = row_filter(session, reading).await?;
-    let (mut texts, mut size, mut cells) = (Vec::new(), String::from("0::bigint"), String::new());
+    let mut texts = Vec::new();
+    let mut size = String::from("0::bigint");
+    let mut cells = String::new();
     for (at, column) in table.columns.iter().enumerate() {
         if !layout.reads(at) {
             cells.push_str(", NULL");

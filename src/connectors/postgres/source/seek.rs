@@ -37,7 +37,8 @@ pub(super) async fn run(task: &SourceTask, session: &Session, seek: Seek) -> Res
 
 /// Gives up the changes that the slot no longer has, and accepts a divergence.
 async fn skip(task: &SourceTask, session: &Session, reading: &Reading<'_>) -> Result<SplitChange> {
-    let (source, baseline) = (reading.source, splits::baseline(task)?);
+    let source = reading.source;
+    let baseline = splits::baseline(task)?;
     let state = Slot::new(session, source).state().await?;
     let intact = splits::stream(task)
         .zip(state)

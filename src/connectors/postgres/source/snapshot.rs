@@ -235,7 +235,9 @@ struct Records<'a> {
 impl Records<'_> {
     /// The next records; none at the end.
     async fn next_batch(&mut self) -> Result<Vec<Item>> {
-        let (layout, mut items, mut bytes) = (self.reading.table_layout(), Vec::with_capacity(BATCH_ROWS), 0);
+        let layout = self.reading.table_layout();
+        let mut items = Vec::with_capacity(BATCH_ROWS);
+        let mut bytes = 0;
         while items.len() < BATCH_ROWS
             && bytes < BATCH_BYTES
             && let Some(scanned) = self.scan.next().await?

@@ -44,7 +44,8 @@ pub(super) fn baseline(task: &SourceTask) -> Result<Baseline> {
 
 /// The change that opens these splits in place of those of their kinds.
 pub(super) fn replacement(task: &SourceTask, identities: impl IntoIterator<Item = Identity>) -> SplitChange {
-    let (location, mut change) = (task.definition.entry.spec.location(), SplitChange::default());
+    let location = task.definition.entry.spec.location();
+    let mut change = SplitChange::default();
     for identity in identities {
         let (name, start) = match &identity {
             Identity::Stream(lsn) => (location.to_owned(), Offset::new(*lsn)),

@@ -84,7 +84,9 @@ impl Stream<'_> {
         described_lsn: u64,
         until: Until<'_>,
     ) -> Fallible<bool> {
-        let (task, slot, reached) = (follower.task, follower.slot(), cursor.reached);
+        let task = follower.task;
+        let slot = follower.slot();
+        let reached = cursor.reached;
         task.require_lease()?;
         slot.evict().await?;
         let (receiver, sender) = replication::start(
@@ -134,7 +136,8 @@ impl Stream<'_> {
     ) -> Fallible<bool> {
         let mut ends = self.end.subscribe();
         loop {
-            let (end, mut is_idle) = (*ends.borrow_and_update(), false);
+            let end = *ends.borrow_and_update();
+            let mut is_idle = false;
             changes.release_deletes()?;
             while changes.obstacle.is_none()
                 && !changes.is_committing()
@@ -221,7 +224,8 @@ impl Stream<'_> {
     /// Polls the catalog, since the stream has no DDL.
     async fn until_changed(&self) -> Result<()> {
         let Follower { task, session, .. } = self.follower;
-        let (fingerprint, mut pause) = (Fingerprint::of(self.reading), TICK);
+        let fingerprint = Fingerprint::of(self.reading);
+        let mut pause = TICK;
         loop {
             tokio::time::sleep(pause).await;
             let started_us = task.mono_us();
@@ -245,7 +249,8 @@ impl Stream<'_> {
     /// Sends each flushed LSN only once. A server that shuts down waits until its client has flushed everything, or without a
     /// flushed LSN has received it, and the release is a minute late.
     async fn report(&self, mut sender: Sender) -> Fallible<()> {
-        let (mut ticks, mut confirmed) = (tokio::time::interval(TICK), 0);
+        let mut ticks = tokio::time::interval(TICK);
+        let mut confirmed = 0;
         ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         loop {
             let is_tick = tokio::select! {

@@ -157,7 +157,8 @@ fn nobody_else_may_look_into_a_data_directory() {
     let opened = runtime().block_on(Control::open(Some(data.clone()))).unwrap();
     runtime().block_on(opened.blobs.put(Bytes::from_static(b"a model"))).unwrap();
     let mode = |path: &Path| fs::metadata(path).unwrap().permissions().mode() & 0o777;
-    let (mut found, mut dirs) = (Vec::new(), vec![data]);
+    let mut found = Vec::new();
+    let mut dirs = vec![data];
     while let Some(dir) = dirs.pop() {
         assert_eq!(mode(&dir), 0o700, "{}", dir.display());
         for item in fs::read_dir(dir).unwrap() {

@@ -64,7 +64,9 @@ impl SharePlan {
     /// plan has an entry. Those of labels get only rows.
     pub fn count(&self, writes: &[u64]) -> ShareCounts {
         let decisions = self.decider.iter().flat_map(|decider| decider.decisions.iter().enumerate());
-        let (mut counts, mut names, mut rows) = (ShareCounts::default(), BTreeSet::new(), 0);
+        let mut counts = ShareCounts::default();
+        let mut names = BTreeSet::new();
+        let mut rows = 0;
         for (at, decision) in decisions.filter(|(_, it)| !self.time_only.contains(rule_name(&it.rule))) {
             let hits = writes.get(at).copied().unwrap_or_default();
             let rule = (!decision.is_fallback).then(|| (VariableKind::Rule, rule_name(&decision.rule)));
@@ -112,7 +114,8 @@ impl SharePlan {
                 fold_change: both.map(|(before, now)| fold_change(before, now, 1, BURST_ROWS)),
             }
         };
-        let (planned, sides) = (self.count(&[]), [&traffic.present, &traffic.past]);
+        let planned = self.count(&[]);
+        let sides = [&traffic.present, &traffic.past];
         let classes = self
             .labels
             .iter()

@@ -77,7 +77,8 @@ impl ShareWindows {
 
     /// Sums both windows.
     pub fn traffic(&mut self, now_us: u64) -> ShareTraffic {
-        let (hour, mut traffic) = (now_us / HOUR_US, ShareTraffic::default());
+        let hour = now_us / HOUR_US;
+        let mut traffic = ShareTraffic::default();
         self.expire(hour);
         for ((kind, name), series) in &self.0 {
             let sum = |hours: Range<u64>| series.hours.range(hours).map(|(_, it)| *it).sum::<Frequency>();
@@ -157,7 +158,8 @@ mod tests {
         let plan = plan();
         let mut windows = ShareWindows::default();
         let alerts = |hour: &u64| {
-            let (now_us, week) = (hour * HOUR_US, (hour / WEEK) as usize);
+            let now_us = hour * HOUR_US;
+            let week = (hour / WEEK) as usize;
             windows.add(now_us, &plan.count(&[100]));
             if hour % WEEK == 12 {
                 (0..files[week]).for_each(|_| windows.add_label(now_us, "x", week == 0));
@@ -178,7 +180,8 @@ mod tests {
 
     /// A node that has counted for so many hours, with 2,000 rows in the last.
     fn node<'a>(hours: u64, label: impl Fn(usize) -> Scalar<'a>) -> ShareTraffic {
-        let (mut windows, now_us) = (ShareWindows::default(), hours * HOUR_US);
+        let mut windows = ShareWindows::default();
+        let now_us = hours * HOUR_US;
         windows.add(0, &plan().count(&[0]));
         windows.add(now_us, &plan().count(&[2_000]));
         (0..2_000)

@@ -97,7 +97,9 @@ impl Stream {
     fn feed_does(&mut self, act: impl FnOnce(&mut Feed, &Source<'_>, &mut Vec<Effect>)) -> Vec<String> {
         let mut effects = Vec::new();
         let reader = self.bench.core.reader();
-        let (log, view, steps) = (self.bench.core.log(), self.bench.core.view(), StepBudget::new(self.steps));
+        let log = self.bench.core.log();
+        let view = self.bench.core.view();
+        let steps = StepBudget::new(self.steps);
         act(&mut self.feed, &Source { log, reader: &reader, view, steps: &steps }, &mut effects);
 
         let mut lines = Vec::new();
@@ -384,7 +386,8 @@ fn below_the_catalog_of_its_log_nothing_is_read() {
     stream.bench.cut_over();
     stream.bench.request(put(0, "a", "x"));
     let reader = stream.bench.core.reader();
-    let (log, steps) = (stream.bench.core.log(), StepBudget::new(u64::MAX));
+    let log = stream.bench.core.log();
+    let steps = StepBudget::new(u64::MAX);
     let source = Source { log, reader: &reader, view: &early, steps: &steps };
     let mut effects = Vec::new();
     stream.feed.advance(&source, &mut effects);
@@ -447,7 +450,8 @@ fn told_in_turns(steps: u64) -> (Vec<String>, usize) {
         stream.card(&format!("{number:02}"), f64::from(number));
     }
     stream.steps = steps;
-    let (mut told, mut turns) = (stream.subscribe("cards", Some("amount >= 40"), Start::Snapshot, 1_000), 1);
+    let mut told = stream.subscribe("cards", Some("amount >= 40"), Start::Snapshot, 1_000);
+    let mut turns = 1;
     for number in 30..50 {
         told.extend(stream.card(&format!("{number:02}"), f64::from(90 - number)));
         turns += 1;

@@ -68,7 +68,8 @@ impl<K: Ord + Clone, T> SplitQueue<K, T> {
     /// An outlier would hold back its split until all others had reached its time, so it takes the key of the next event. Events
     /// behind the frontier do not count for that: they are repeats, or late anyway.
     fn merge_key<'a>(&'a self, own: &'a K) -> Option<&'a K> {
-        let (mut next, mut bytes) = (None, 0);
+        let mut next = None;
+        let mut bytes = 0;
         for later in self.records.range(1..) {
             match &later.key {
                 Some(key) if key >= own => return Some(own),

@@ -25,7 +25,8 @@ fn due<T>(merge: &mut Merge<i64, T>, as_of_us: u64) -> Vec<T> {
 
 /// Merges backlogs from the indices `read`, in chunks of these sizes. Returns the split and the index of each record.
 fn merged(logs: &[Vec<Option<i64>>], mut read: Vec<usize>, chunks: &[usize]) -> Vec<(usize, usize)> {
-    let (mut merge, mut passed) = (open(logs.len()), Vec::new());
+    let mut merge = open(logs.len());
+    let mut passed = Vec::new();
     for &chunk in chunks.iter().cycle() {
         let Some(id) = merge.wanted().next() else { break };
         assert!(merge.has_capacity(id) && merge.held_bytes(id) <= LOOKAHEAD_BYTES);
@@ -79,7 +80,9 @@ proptest! {
 
     #[test]
     fn live_events_that_lag_less_than_the_wait_pass_in_order_and_in_time(events in vec((0..4_usize, 0..WAIT_US), 1..60)) {
-        let (mut merge, mut passed, mut latest_us) = (open(4), Vec::new(), [0; 4]);
+        let mut merge = open(4);
+        let mut passed = Vec::new();
+        let mut latest_us = [0; 4];
         (0..4).for_each(|split| merge.set_tail(SplitId(split), Tail::AtEnd));
         let arrivals = Vec::from_iter((0_u64..).step_by(10).zip(events).map(|(time, (split, delay_us))| {
             latest_us[split] = (time + delay_us).max(latest_us[split]);

@@ -349,7 +349,8 @@ impl<P: Payload> SourceReader<P> {
                 is_open
             });
         }
-        let (lane, mut bytes) = (&mut self.lanes[at], 0);
+        let lane = &mut self.lanes[at];
+        let mut bytes = 0;
         let fits = |queued: &&Queued<P>| {
             let was_full = bytes >= BATCH_BYTES;
             bytes += queued.size;

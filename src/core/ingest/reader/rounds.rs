@@ -126,8 +126,10 @@ impl Rounds {
         let healthy = (0..lanes.len()).filter(|at| !lanes[*at].is_stalled());
         let mut heads = BinaryHeap::from_iter(healthy.filter_map(|at| head(at, 0)));
         let has_leftovers = heads.peek().is_some_and(|Reverse((number, _))| *number < self.end);
-        let (mut counts, mut sizes) = (vec![0; lanes.len()], vec![0; lanes.len()]);
-        let (mut round, mut bytes) = (Vec::new(), 0);
+        let mut counts = vec![0; lanes.len()];
+        let mut sizes = vec![0; lanes.len()];
+        let mut round = Vec::new();
+        let mut bytes = 0;
         while let Some(Reverse((number, at))) = heads.pop()
             && (number < self.end || !has_leftovers)
             && (counts[at] < BATCH_RECORDS && sizes[at] < BATCH_BYTES)

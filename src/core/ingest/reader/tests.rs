@@ -14,7 +14,8 @@ fn reader(watermarks: [u64; 2]) -> SourceReader {
 }
 
 fn record(split: SplitId, offset: u64) -> SourceRecord {
-    let (key, offset) = (Key::from(offset as i64), Offset::new(offset));
+    let key = Key::from(offset as i64);
+    let offset = Offset::new(offset);
     SourceRecord::new(split, offset, key, RecordOp::Remove)
 }
 

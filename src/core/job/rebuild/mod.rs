@@ -27,7 +27,8 @@ pub(super) async fn rebuild(pass: &Pass, open: &[PartitionId]) -> Result<()> {
     let JobTask::Rebuild { scope, .. } = &pass.job.task else {
         return Err(Error::internal("the job is no rebuild"));
     };
-    let (mut scope, is_rolling) = (scope.clone(), pass.job.stage == JobStage::RebuildRolling);
+    let mut scope = scope.clone();
+    let is_rolling = pass.job.stage == JobStage::RebuildRolling;
     scope.ids.retain(|id| (*id == pass.job.map) == is_rolling);
     match replace_states(pass, open, Rebuild::new(scope, false, pass.budget), |part| pass.host.report(part))
         .await
@@ -50,7 +51,8 @@ pub(super) async fn replace_states(
     mut report: impl FnMut(JobPart),
 ) -> Result<()> {
     let mut targets = Vec::from_iter(pass.await_writes(open).await?.into_iter().map(|(target, _)| target));
-    let (mut streams, mut outcome) = (Streams::new(ALL_HASHES, pass.budget, Order::EventTime), Ok(()));
+    let mut streams = Streams::new(ALL_HASHES, pass.budget, Order::EventTime);
+    let mut outcome = Ok(());
     while !targets.is_empty() {
         let Some(CollectedRange { journals, parts, streams: mut by_target }) =
             collect_range(pass, &targets, &rebuild, &mut streams).await?

@@ -31,14 +31,20 @@ pub(super) async fn collect(
     scope: &RebuildScope,
     streams: &mut Streams,
 ) -> Result<JobPart> {
-    let (pass, map, mut part) = (target.pass, target.map.map.id, JobPart::new(target.partition));
+    let pass = target.pass;
+    let map = target.map.map.id;
+    let mut part = JobPart::new(target.partition);
     let Some(plan) = &target.map.rolling else { return Ok(part) };
-    let (mut rows, outliers) = (target.rows()?, outliers_since(target)?);
+    let mut rows = target.rows()?;
+    let outliers = outliers_since(target)?;
     rows.retain(|row| created(plan, row) <= opened.version.0 as i64);
     check_unexpired(pass, target.partition).await?;
-    let (now, mut failures, mut slice) = (pass.time().await?, BTreeMap::new(), TimeSlice::default());
+    let now = pass.time().await?;
+    let mut failures = BTreeMap::new();
+    let mut slice = TimeSlice::default();
     let mut add_event = |record: &Record, steps: &StepBudget| -> Result<()> {
-        let (key, row) = (Key::from_packed(record.key())?, RowRef::trusted(&plan.schema, record.value())?);
+        let key = Key::from_packed(record.key())?;
+        let row = RowRef::trusted(&plan.schema, record.value())?;
         let entity = entity_of(&key)?;
         if scope.contains(map, entity.packed()) {
             streams.keep(&StreamId(map, entity.clone()));

@@ -38,7 +38,9 @@ pub(super) async fn fold_and_swap(
     rebuild: &Arc<Rebuild>,
     streams: BTreeMap<StreamId, Stream>,
 ) -> Result<()> {
-    let (mut batch, mut bytes, mut slice) = (Vec::new(), 0, TimeSlice::default());
+    let mut batch = Vec::new();
+    let mut bytes = 0;
+    let mut slice = TimeSlice::default();
     for (StreamId(id, entity), mut stream) in streams {
         let Some((_, plan)) = target.map.plans().find(|(of, _)| *of == id) else { continue };
         let state = fold_stream(&plan.layout, &entity, &mut stream, &mut slice).await;
@@ -72,7 +74,8 @@ pub(in crate::job) async fn fold_stream(
 
 async fn swap(target: &Target<'_>, rebuild: &Arc<Rebuild>, mut batch: Vec<Folded<'_>>) -> Result<()> {
     // The primary folds nothing at first, because only the job can tell which events it has.
-    let (mut allowance, mut slice) = (0, TimeSlice::default());
+    let mut allowance = 0;
+    let mut slice = TimeSlice::default();
     while !batch.is_empty() {
         let states = batch.iter().map(|folded| folded.rebuilt.clone()).collect();
         let reply = target.submit(JobWork::Swap { rebuild: rebuild.clone(), states, allowance }).await?;

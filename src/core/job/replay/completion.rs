@@ -42,7 +42,8 @@ impl<'a> Gaps<'a> {
     }
 
     fn new(view: &'a MapView, mode: ReplayMode, record: &'a Record) -> Result<Self> {
-        let (row, enricher) = (read(view, record.value())?, view.enricher.as_deref());
+        let row = read(view, record.value())?;
+        let enricher = view.enricher.as_deref();
         let status = enricher.and_then(|enricher| enricher.status(row));
         let filled = enricher.map(|enricher| enricher.progress_of(row).filled).unwrap_or_default();
         Ok(Gaps { view, mode, row, status, filled })
@@ -151,7 +152,8 @@ pub(super) fn amend(
     values: &[u8],
 ) -> Result<Option<Amendment>> {
     let Some(gaps) = Gaps::of(view, mode, record)? else { return Ok(None) };
-    let (values, status) = (read(view, values)?, gaps.next_status());
+    let values = read(view, values)?;
+    let status = gaps.next_status();
     let mut editor = Editor::new(gaps.row.schema(), record.value())?;
     // A recompute cannot improve on a value whose window reaches back to an expired row, so that value stays.
     let is_kept = |at: usize| mode == ReplayMode::Recompute && values.lacks(at) && !gaps.row.lacks(at);
@@ -166,7 +168,8 @@ pub(super) fn amend(
         editor.set(context.progress, progress.scalar())?;
         status.iter().try_for_each(|status| editor.set(context.status, Scalar::Str(status)))?;
     }
-    let (filled, mut incidents) = (editor.finish()?, Vec::new());
+    let filled = editor.finish()?;
+    let mut incidents = Vec::new();
     let mut after =
         view.without_untraceable(gaps.row, with_features(view, record, &filled, mode, &mut incidents)?)?;
     if gaps.is_pending() && !view.bindings.is_empty() {
@@ -188,8 +191,9 @@ impl Rebase for ReplayMode {
 
 /// The values of an amendment, without those that it has only kept of its row and that were erased since (protocol rule 95).
 fn without_erased(view: &MapView, stale: &Amendment, latest: &Record) -> Result<Vec<u8>> {
-    let (before, after, latest) =
-        (read(view, stale.before.value())?, read(view, stale.after.value())?, read(view, latest.value())?);
+    let before = read(view, stale.before.value())?;
+    let after = read(view, stale.after.value())?;
+    let latest = read(view, latest.value())?;
     let is_erased = |at: &usize| latest.is_null(*at) && !before.is_null(*at) && !before.differs(&after, *at);
     let mut editor = Editor::new(after.schema(), after.bytes())?;
     editor.unset(view.plans().flat_map(|(_, plan)| plan.columns()).filter(is_erased))?;

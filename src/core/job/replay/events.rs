@@ -142,7 +142,8 @@ pub(in crate::job) async fn pull(
     now: Timestamp,
     streams: &mut Streams,
 ) -> Result<JobPart> {
-    let (mut part, mut after) = (JobPart::new(source), None);
+    let mut part = JobPart::new(source);
+    let mut after = None;
     loop {
         yield_now().await;
         let query =
@@ -172,10 +173,12 @@ impl EventQuery {
         let behind = || Error::unavailable("this node does not know the map's latest definition yet");
         let (Wanted::Ready(level) | Wanted::Sent { level, .. }) = self.wanted;
         let schema = view.map.schema().filter(|_| view.map.level() >= level).ok_or_else(behind)?;
-        let (mut page, mut bytes, mut spent) = (EventPage::default(), 0, 0);
+        let mut page = EventPage::default();
+        let mut bytes = 0;
+        let mut spent = 0;
         for (count, record) in (1..).zip(ScanCursor::new(rows, self.after.as_ref())) {
-            let (row, steps) =
-                (RowRef::trusted(schema, record.value()).map_err(|_| behind())?, StepBudget::for_row());
+            let row = RowRef::trusted(schema, record.value()).map_err(|_| behind())?;
+            let steps = StepBudget::for_row();
             let key = Key::from_packed(record.key())?;
             let events = self.events(view, (&key, row), &steps);
             page.tally.count(&mut page.refusal, record.key(), events.as_ref().err());

@@ -27,7 +27,8 @@ pub(super) async fn replay(pass: &Pass, open: &[PartitionId]) -> Result<()> {
     let mode = if pass.job.recomputes() { ReplayMode::Recompute } else { ReplayMode::Fill };
     let mut replay = WindowReplay::new(pass.map()?.clone(), mode, pass.budget)?;
     let (targets, others) = read_partitions(pass, open, &mut replay).await?;
-    let (mut is_scoring, mut outcome) = (true, Ok(()));
+    let mut is_scoring = true;
+    let mut outcome = Ok(());
     for (target, rows) in targets.iter().zip(replay.compute(pass, &others).await?) {
         let finished = async {
             let part = results::store(target, mode, rows).await?;
@@ -48,7 +49,8 @@ pub(super) async fn read_partitions<'a>(
     open: &[PartitionId],
     replay: &mut WindowReplay,
 ) -> Result<(Vec<Target<'a>>, Vec<PartitionId>)> {
-    let (mut targets, mut bytes) = (Vec::new(), 0);
+    let mut targets = Vec::new();
+    let mut bytes = 0;
     for (target, mark) in pass.await_writes(open).await? {
         yield_now().await;
         bytes += replay.add_partition(target.partition, target.rows()?, mark.version, pass.time().await?);
@@ -70,7 +72,9 @@ async fn await_scores(target: &Target<'_>) -> Result<bool> {
     let unscored = || -> Result<HashSet<_>> {
         Ok(target.rows()?.iter().filter(|row| row.unscored()).map(Record::row_version).collect())
     };
-    let (mut owed, mut backoff, mut progressed_us) = (unscored()?, RETRY, target.now_us());
+    let mut owed = unscored()?;
+    let mut backoff = RETRY;
+    let mut progressed_us = target.now_us();
     while !owed.is_empty() {
         if target.now_us() > progressed_us + SCORES_STALL_US {
             target.pass.host.warn("failed to score replayed rows in time; the job goes on without waiting");

@@ -25,7 +25,8 @@ pub(crate) async fn store(
     mode: ReplayMode,
     mut rows: Vec<ReplayedRow>,
 ) -> Result<JobPart> {
-    let (total, mut part) = (rows.len(), JobPart::new(target.partition));
+    let total = rows.len();
+    let mut part = JobPart::new(target.partition);
     rows.retain(|row| row.values.is_some());
     part.tally.done = (total - rows.len()) as u64;
     let mut rows = rows.into_iter();
@@ -100,7 +101,8 @@ impl<'a> Batch<'a> {
 /// The rows of other maps that a row needs, each with its section. A lookup that has found nothing stays so.
 fn lookups<'a>(view: &'a MapView, mode: ReplayMode, row: &Record) -> Result<Vec<(&'a Section, WantedRow)>> {
     let Some(gaps) = Gaps::of(view, mode, row)? else { return Ok(Vec::new()) };
-    let (steps, mut wanted) = (StepBudget::for_row(), Vec::new());
+    let steps = StepBudget::for_row();
+    let mut wanted = Vec::new();
     let source = Source::row(gaps.row, KeyRef::from_packed(row.key())?, &steps);
     for (section, lookup) in gaps.lookups().filter(|(_, of)| gaps.row.value(of.found) != Scalar::Bool(false))
     {

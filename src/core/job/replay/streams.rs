@@ -171,7 +171,8 @@ impl Streams {
     /// Leaves the upper half of the hashes to a later pass until the rest fits. One stream is never split.
     fn shrink(&mut self) {
         while self.bytes > self.budget && self.by_id.len() > 1 && self.hashes.start() < self.hashes.end() {
-            let (first, last) = (*self.hashes.start(), self.hashes.start().midpoint(*self.hashes.end()));
+            let first = *self.hashes.start();
+            let last = self.hashes.start().midpoint(*self.hashes.end());
             self.hashes = first..=last;
             self.by_id.retain(|id, _| id.stable_hash() <= last);
             self.bytes = self.by_id.iter().map(|(id, stream)| id.1.packed().len() + stream.size()).sum();
@@ -191,7 +192,8 @@ impl Stream {
 
     /// Returns the bytes by which it has grown.
     fn push(&mut self, position: Position, role: Role, key: &[u8], event: &[u8]) -> usize {
-        let (before, start) = (self.size(), self.arena.len());
+        let before = self.size();
+        let start = self.arena.len();
         self.arena.extend_from_slice(key);
         self.arena.extend_from_slice(event);
         self.items.push(Item { position, role, key: start..start + key.len(), end: self.arena.len() });

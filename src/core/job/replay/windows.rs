@@ -215,7 +215,8 @@ impl WindowReplay {
         else {
             return Ok(());
         };
-        let (key, time) = (Key::from_packed(record.key())?, event_time(plan, gaps.row, self.now)?);
+        let key = Key::from_packed(record.key())?;
+        let time = event_time(plan, gaps.row, self.now)?;
         let source = Source::row(gaps.row, key.payload(), steps);
         let index = u32::try_from(index).map_err(|_| Error::internal("too many rows in one replay"))?;
         for (section, windows, _) in gaps.windows() {
@@ -238,8 +239,10 @@ impl WindowReplay {
 
     /// Events come from the same copy of a row as its reads, so a row never counts itself, even if its time is being corrected.
     fn add_events(&mut self, index: usize, steps: &StepBudget) -> Result<()> {
-        let (view, record) = (&*self.view, &self.rows[index].record);
-        let (key, row) = (Key::from_packed(record.key())?, RowRef::trusted(&self.schema, record.value())?);
+        let view = &*self.view;
+        let record = &self.rows[index].record;
+        let key = Key::from_packed(record.key())?;
+        let row = RowRef::trusted(&self.schema, record.value())?;
         // The write or the seed has counted the failures of `where`.
         let ready = SchemaId(0)..view.map.enrichment.ready;
         for event in section_events(view, (&key, row), steps, ready, self.now, &mut drop)? {
@@ -250,7 +253,8 @@ impl WindowReplay {
 
     fn add_rolling_event(&mut self, index: usize, steps: &StepBudget) -> Result<()> {
         let (Some(plan), record) = (&self.view.rolling, &self.rows[index].record) else { return Ok(()) };
-        let (key, row) = (Key::from_packed(record.key())?, RowRef::trusted(&self.schema, record.value())?);
+        let key = Key::from_packed(record.key())?;
+        let row = RowRef::trusted(&self.schema, record.value())?;
         let time = event_time(plan, row, self.now)?;
         let packed = plan.event(&Source::row(row, key.payload(), steps), time, false, &mut drop)?;
         self.streams.add_event(&StreamEvent::of_rolling(
@@ -313,7 +317,8 @@ impl ReplayedRow {
         horizon: Option<Timestamp>,
     ) -> Result<()> {
         let Some(Ok(values)) = &mut self.values else { return Ok(()) };
-        let (steps, mut source) = (StepBudget::for_row(), None);
+        let steps = StepBudget::for_row();
+        let mut source = None;
         if plan.needs_row() {
             let row = RowRef::trusted(&plan.schema, self.record.value())?;
             source = Some(Source::row(row, KeyRef::from_packed(self.record.key())?, &steps));

@@ -98,7 +98,8 @@ impl Exchanges<'_> {
             return;
         }
         let maps = &self.view.maps;
-        let (mut folds, mut changes) = (FoldedEvents::new(), SmallVec::with_capacity(2 * arrived.len()));
+        let mut folds = FoldedEvents::new();
+        let mut changes = SmallVec::with_capacity(2 * arrived.len());
         for (from, delivery) in arrived.iter().filter(|(_, it)| maps.contains_key(&it.map)) {
             if let Some(mark) = self.take_new(*from, delivery, &mut folds) {
                 changes.push(mark);
@@ -107,8 +108,8 @@ impl Exchanges<'_> {
         folds.sort_by_key(|(entity, _)| *entity);
         let mut packed = Vec::with_capacity(bytes);
         for events in folds.chunk_by(|(one, _), (other, _)| one == other) {
-            let ((id, entity), count) =
-                (events[0].0, if Mutant::FoldsOneEventPerEntry.is_on() { 1 } else { events.len() });
+            let (id, entity) = events[0].0;
+            let count = if Mutant::FoldsOneEventPerEntry.is_on() { 1 } else { events.len() };
             packed.clear();
             events[..count].iter().for_each(|(_, event)| Events::push(&mut packed, event));
             if let Some(fold) = self.fold(id, entity, &packed) {

@@ -99,7 +99,8 @@ struct Undelivered {
 impl Outbox {
     /// Indexes the committed events. Some may have been delivered: their targets skip them.
     pub(crate) fn rebuild(store: &Writer, env: &ReplicaEnv) -> Self {
-        let (mut outbox, now_us) = (Outbox::default(), env.now.mono_us);
+        let mut outbox = Outbox::default();
+        let now_us = env.now.mono_us;
         for table in store.tables().filter(|table| table.is_outbox()) {
             for record in (0..).map_while(|shard| store.shard(table, shard)).flatten() {
                 outbox.push(table.owner(), OutboxEvent(record), env);
@@ -136,7 +137,8 @@ impl Outbox {
     ) {
         let Some(queue) = self.queues.get_mut(&(map, to)) else { return };
         let max_bytes = if queue.pause_us == 0 { DELIVERY_BYTES } else { REPEAT_BYTES };
-        let (mut bytes, mut last) = (0, None);
+        let mut bytes = 0;
+        let mut last = None;
         let fitting = queue.events.iter().take_while(|event| {
             let is_same_entry = last.replace(event.0.row_version()) == last;
             let fits = bytes < max_bytes || is_same_entry;
@@ -295,7 +297,8 @@ impl Exchanges<'_> {
         upto: Position,
         effects: &mut Vec<Effect>,
     ) {
-        let (outbox, now_us) = (&mut self.log.maintenance.outbox, self.log.env.now.mono_us);
+        let outbox = &mut self.log.maintenance.outbox;
+        let now_us = self.log.env.now.mono_us;
         let hash_map::Entry::Occupied(mut queue) = outbox.queues.entry((map, from)) else { return };
         let count = queue.get().events.iter().take_while(|event| event.number() <= upto).count();
         if count == 0 {
@@ -317,7 +320,8 @@ impl Exchanges<'_> {
 
     /// Repeats the deliveries and sends the replies that are due. A primary that serves also removes delivered events.
     pub(crate) fn tend_outbox(&mut self, effects: &mut Vec<Effect>) {
-        let (outbox, now_us) = (&mut self.log.maintenance.outbox, self.log.env.now.mono_us);
+        let outbox = &mut self.log.maintenance.outbox;
+        let now_us = self.log.env.now.mono_us;
         while let Some((retry_us, map, to)) = outbox.retries.first()
             && retry_us <= now_us
         {
@@ -342,7 +346,8 @@ impl Exchanges<'_> {
     /// Trims the outboxes up to the oldest undelivered event. If that one is overdue, the delivered events behind it are removed one by
     /// one, so that a target which is down holds back no others.
     fn trim(&mut self, effects: &mut Vec<Effect>) {
-        let (outbox, now_us) = (&mut self.log.maintenance.outbox, self.log.env.now.mono_us);
+        let outbox = &mut self.log.maintenance.outbox;
+        let now_us = self.log.env.now.mono_us;
         let oldest = outbox.entries.first_key_value().filter(|_| !Mutant::TrimsEarly.is_on());
         let is_overdue = oldest.is_some_and(|(_, entry)| entry.since_us + TRIM_AFTER_US <= now_us);
         let below = RowVersion(oldest.map_or(u64::MAX, |(seq, _)| seq.0));

@@ -141,7 +141,8 @@ impl PendingEvents {
         else {
             return;
         };
-        let (row, number) = (delivered.row(), delivered.number());
+        let row = delivered.row();
+        let number = delivered.number();
         let is_announced =
             |pending: &PendingEvent| pending.awaits(source, row) && pending.announcement.may_be(number);
         if let Some(at) = entity.events.iter().position(is_announced) {
@@ -287,7 +288,8 @@ impl Entity {
         values_of: impl FnOnce(WindowState<'_>) -> Values,
     ) -> Option<Values> {
         let is_too_late = |state: WindowState<'_>| plan.untimely(state, at, at) == Some(Untimely::TooLate);
-        let (base, events) = ((committed, &*plan.layout), self.events.iter().map(PendingEvent::packed));
+        let base = (committed, &*plan.layout);
+        let events = self.events.iter().map(PendingEvent::packed);
         let unfolded = self.events[self.overlay.len()..].iter().map(PendingEvent::packed);
         if !self.overlay.extend(base, unfolded, budget) {
             return None;

@@ -52,7 +52,8 @@ impl<'a> Exchanges<'a> {
 
     /// Takes the message for a turn, and answers the reads that are due. One that gets no answer keeps its turn for its repeat.
     fn take_turn(&mut self, turn: Turn, arrival: Arrival, effects: &mut Vec<Effect>) {
-        let (in_flight, now_us) = (&mut self.log.maintenance.in_flight, self.log.env.now.mono_us);
+        let in_flight = &mut self.log.maintenance.in_flight;
+        let now_us = self.log.env.now.mono_us;
         in_flight.schedule_sweep(now_us);
         let mut first = in_flight.turns.arrive(turn, arrival, now_us).map(|arrival| (turn, arrival));
         while let Some((due, arrival)) =
@@ -82,8 +83,9 @@ impl<'a> Exchanges<'a> {
     /// Answers a read from the committed state and the pending events. Returns false if it cannot now.
     fn answer_read(&mut self, from: PartitionId, read: &mut Read, effects: &mut Vec<Effect>) -> bool {
         let Some((enricher, section)) = self.readable_section(read) else { return false };
-        let (store, in_flight, now_us) =
-            (&self.log.state.store, &mut self.log.maintenance.in_flight, self.log.env.now.mono_us);
+        let store = &self.log.state.store;
+        let in_flight = &mut self.log.maintenance.in_flight;
+        let now_us = self.log.env.now.mono_us;
         let record = store.read(section.table(), store.hash(read.key.packed()), read.key.packed());
         // A lookup cannot wait for the removal of an overdue row, and treats it as removed already (rule 108).
         let record = record.filter(|row| !store.is_overdue(section.table(), row));
@@ -130,7 +132,8 @@ fn values(enricher: &Enricher, section: &Section, record: Option<&[u8]>, read: &
         Some(Source::row(RowRef::trusted(&enricher.schema, row.value()).ok()?, key, &steps))
     });
     let known = section.read(record, read.at, read.ready, source.as_ref())?;
-    let (known, mut row) = (known.values(), Editor::blank(&enricher.schema));
+    let known = known.values();
+    let mut row = Editor::blank(&enricher.schema);
     row.set_known(section.columns(), &known).ok()?;
     if let Some(Windows { plan, on: Some(_), .. }) = section.windows()
         && known.len() < plan.columns().len()

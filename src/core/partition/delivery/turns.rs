@@ -108,7 +108,8 @@ impl Turns {
             return;
         }
         let Some((section, entity, _)) = delivered.parts() else { return };
-        let (window, row) = (WindowKey { section, entity: placement_hash(entity) }, delivered.row());
+        let window = WindowKey { section, entity: placement_hash(entity) };
+        let row = delivered.row();
         let held = self
             .held
             .range_mut(Turn { window, batch: 0, rank: 0 }..)

@@ -70,12 +70,16 @@ impl WritePath<'_> {
     /// Stores the amendments whose rows are unchanged, to the byte, and rebases the others. `known` is the map as the job has it.
     pub(super) fn amend(&self, known: &MapView, kind: &dyn Rebase, batch: &[Amendment]) -> Result<Stored> {
         let view = if kind.needs_memory() { self.amendable(known) } else { self.unchanged(known) }?;
-        let (log, map) = (&self.log, known.map.id);
+        let log = &self.log;
+        let map = known.map.id;
         let has_same_bindings = view.scores_like(known);
         if kind.needs_same_bindings() && !has_same_bindings {
             return Err(outdated());
         }
-        let (mut stored, mut events, mut locked, mut obsolete) = (Stored::default(), Vec::new(), 0, 0);
+        let mut stored = Stored::default();
+        let mut events = Vec::new();
+        let mut locked = 0;
+        let mut obsolete = 0;
         for amendment in batch {
             let hash = log.state.store.hash(amendment.before.key());
             let current = log.latest(map, hash, amendment.before.key()).and_then(|latest| {

@@ -50,7 +50,9 @@ impl WritePath<'_> {
     }
 
     fn erase_rows(&self, view: &MapView, eraser: &Eraser, keys: &[Key]) -> Result<Stored> {
-        let (map, mut changes, mut locked) = (view.map.id, SmallVec::new(), 0);
+        let map = view.map.id;
+        let mut changes = SmallVec::new();
+        let mut locked = 0;
         let mut latest_rows = Vec::new();
         for key in keys {
             let hash = self.log.state.store.hash(key.packed());
@@ -69,7 +71,8 @@ impl WritePath<'_> {
     }
 
     fn erase_window_states(&mut self, id: MapId, eraser: &Eraser, keys: &[Key]) -> Result<Stored> {
-        let (definition, mut changes) = (self.log.head.definition(id)?, SmallVec::new());
+        let definition = self.log.head.definition(id)?;
+        let mut changes = SmallVec::new();
         for key in keys {
             if eraser.owns_window_state(id, key.payload()) {
                 changes.extend(admit_drop(self, id, &definition, key.packed()));

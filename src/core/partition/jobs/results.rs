@@ -68,7 +68,8 @@ impl WritePath<'_> {
         if changes.is_empty() {
             return self.log.head.pending.reply_after_all(reply, effects);
         }
-        let (replies, delivery_wait_us) = (smallvec![reply], DELIVERY_WAIT_US);
+        let replies = smallvec![reply];
+        let delivery_wait_us = DELIVERY_WAIT_US;
         self.log.append(NewEntry { changes, replies, delivery_wait_us, ..NewEntry::default() }, effects);
     }
 

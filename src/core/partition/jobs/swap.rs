@@ -72,7 +72,8 @@ impl WritePath<'_> {
         self.log.env.now.wall.known()?;
         let definitions: Vec<_> =
             states.iter().map(|state| self.log.head.definition(state.id)).collect::<Result<_>>()?;
-        let (mut changes, mut behind) = (SmallVec::new(), Vec::new());
+        let mut changes = SmallVec::new();
+        let mut behind = Vec::new();
         for (RebuiltState { id, state, offset }, definition) in states.iter().zip(&definitions) {
             let journal = self.log.maintenance.journals.of(rebuild)?;
             if journal.is_forgotten(*id, state.key()) {

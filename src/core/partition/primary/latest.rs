@@ -28,7 +28,8 @@ impl LogWriter<'_> {
         if is_older && !event.overtakes_outliers && !Mutant::LatestTakesOlderEvents.is_on() {
             return None;
         }
-        let (row_version, expires_at) = (row.row_version(), self.expires_at(plan.first_expiry));
+        let row_version = row.row_version();
+        let expires_at = self.expires_at(plan.first_expiry);
         let new = Record::new(&Parts { row_version, expires_at, ..Parts::of(key.packed(), &value) });
         Some(Change::Put { map: plan.map, old, new })
     }

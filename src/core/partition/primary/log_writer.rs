@@ -228,7 +228,8 @@ impl LogWriter<'_> {
         wait_us: u64,
         effects: &mut Vec<Effect>,
     ) {
-        let (last, committed) = (self.head.seq, self.state.committed().seq);
+        let last = self.head.seq;
+        let committed = self.state.committed().seq;
         match usize::try_from(last.0 - committed.0).ok().and_then(|pending| pending.checked_sub(1)) {
             Some(index) => drop(self.head.pending.add_retry(index, reply)),
             None => self.maintenance.outbox.reply_after(last, reply, self.env.now.mono_us + wait_us, effects),
@@ -316,7 +317,8 @@ impl LogWriter<'_> {
 
     fn commit(&mut self, entry: &mut Entry, on_commit: OnCommit, effects: &mut Vec<Effect>) {
         if !self.env.full.is_empty() && *self.phase == Phase::Serving {
-            let (added, trimmed) = (entry.added_bytes(), entry.trimmed_bytes());
+            let added = entry.added_bytes();
+            let trimmed = entry.trimmed_bytes();
             effects.push(Effect::Grown { seq: entry.position.seq, added, trimmed });
         }
         let mut admitted = None;

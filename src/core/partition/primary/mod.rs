@@ -68,7 +68,8 @@ pub(crate) struct PrimaryState {
 impl PrimaryState {
     /// The state of a replica that is promoted now.
     pub(crate) fn begin(env: &ReplicaEnv, state: &mut ReplicaState) -> Self {
-        let (epoch, committed) = (env.configuration.epoch, state.committed().seq);
+        let epoch = env.configuration.epoch;
+        let committed = state.committed().seq;
         if Mutant::DropsTail.is_on() {
             state.tail.truncate(committed);
         }
@@ -360,7 +361,8 @@ impl Primary<'_> {
         let PrimaryState {
             phase, peers, head, admission, score_requests, maintenance, operations, view, ..
         } = &mut *self.primary;
-        let (env, state) = (self.env, &mut *self.state);
+        let env = self.env;
+        let state = &mut *self.state;
         let log = LogWriter { env, view, state, phase, peers, head, admission, score_requests, maintenance };
         WritePath { log, table: operations, view }
     }

@@ -169,7 +169,8 @@ impl WritePath<'_> {
     /// Refuses a new request with a key if a node that would have to keep its answer has reached its memory limit, or the
     /// share of keys at this node is full.
     fn check_memory_for_key(&self, id: RequestId, request: &Request) -> Result<(), Error> {
-        let (env, acknowledged_below) = (&self.log.env, request.acknowledged_below);
+        let env = &self.log.env;
+        let acknowledged_below = request.acknowledged_below;
         let is_admitted = match env.keys.of(request.fingerprint.user()) {
             KeyAdmission::All => true,
             KeyAdmission::Numbered => acknowledged_below > 0,

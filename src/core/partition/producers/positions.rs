@@ -57,7 +57,8 @@ impl Positions<'_> {
     /// The change by which the next entry raises a position, and its value before; none if it is that high already.
     #[inline]
     pub(crate) fn raise<P: Monotonic>(&self, table: MapId, id: u64, to: &P) -> Option<(Change, P)> {
-        let (key, row_version) = (key_of(id), RowVersion(self.0.next_seq().0));
+        let key = key_of(id);
+        let row_version = RowVersion(self.0.next_seq().0);
         let old = self.0.latest_by_key(table, key.packed());
         let before = Some(P::of(old.as_ref())).filter(|before| to.is_above(before))?;
         let new = Record::with_version(key.packed(), to.pack().as_ref(), row_version);

@@ -295,8 +295,8 @@ impl WritePath<'_> {
                         batch.ranges.iter().zip(splits.iter().copied()).map(watermark).collect();
                     let has_gap = batch.ranges.iter().zip(&watermarks).any(|(range, at)| *at < range.after);
                     if !has_gap || Mutant::IgnoresGaps.is_on() {
-                        let (map, waiting) =
-                            (splits.first().map_or(MapId(0), |split| split.map), VecDeque::new());
+                        let map = splits.first().map_or(MapId(0), |split| split.map);
+                        let waiting = VecDeque::new();
                         let run = Run {
                             origin,
                             has_turns: has_turns(&batch),

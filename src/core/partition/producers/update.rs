@@ -102,8 +102,8 @@ impl WritePath<'_> {
             let error = Error::unavailable(format!("job {job} has another batch under way"));
             return out.push(Effect::WorkReply(origin, Err(error)));
         }
-        let (keys, position) =
-            (keys.into_iter(), Positions(&self.log).get(MapId::JOB_POSITIONS, job.0.into()));
+        let keys = keys.into_iter();
+        let position = Positions(&self.log).get(MapId::JOB_POSITIONS, job.0.into());
         self.table.updates.0.insert(job, Run { origin, keys, position, state: RunState::Ready });
     }
 

@@ -39,7 +39,8 @@ impl UpdateJob {
     /// None for a job that is over, or is no update.
     pub(crate) fn compile(catalog: &Catalog, job: &Job) -> Option<UpdateJob> {
         let JobTask::Update { update, mode } = &job.task else { return None };
-        let (map, condition) = (catalog.map_by_id(job.map)?, job.condition.as_deref());
+        let map = catalog.map_by_id(job.map)?;
+        let condition = job.condition.as_deref();
         let plan = || UpdatePlan::compile(map, update, *mode, condition, job.started_at);
         match job.state {
             JobState::Running => Some(UpdateJob::Running(plan())),

@@ -44,7 +44,8 @@ impl Dormant {
     /// Recovers a [`DiskWrite::Entry`]. Entries after the commit point are not applied: another primary may have
     /// committed others instead. False if the entry does not follow.
     pub fn recover(&mut self, entry: Entry, committed: Seq) -> bool {
-        let (state, seq) = (&mut self.state, entry.position.seq);
+        let state = &mut self.state;
+        let seq = entry.position.seq;
         if seq <= state.committed().seq || seq.0 - 1 > state.end().seq.0 {
             return false;
         }

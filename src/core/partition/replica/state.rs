@@ -142,7 +142,8 @@ impl ReplicaState {
     }
 
     pub(crate) fn replace_on_disk(&mut self, mode: Mode) {
-        let (snapshot, committed) = (Snapshot::of(self), self.committed().seq);
+        let snapshot = Snapshot::of(self);
+        let committed = self.committed().seq;
         let mut bytes = 0;
         let newest = self.log.upto(committed).rev().take_while(|entry| {
             bytes += entry.payload();
@@ -196,7 +197,8 @@ impl ReplicaState {
     /// The uncommitted entries, each with the row that it will replace. They end before one that is malformed.
     pub(crate) fn uncommitted(&self) -> Vec<Entry> {
         let mut entries: Vec<Entry> = self.tail.iter().cloned().collect();
-        let (mut written, mut seen) = (BTreeMap::new(), 0);
+        let mut written = BTreeMap::new();
+        let mut seen = 0;
         for packed in &self.tail.packed {
             let rows = entries[seen..].iter().flat_map(|entry| &entry.changes).filter_map(Change::row);
             written.extend(rows.filter_map(|(map, _, new)| Some(((map, new?.key().to_vec()), new?.clone()))));

@@ -201,7 +201,8 @@ impl WindowStates {
 
 impl CommittedChange {
     fn apply(self, admitted: Option<&mut Fold>, store: &mut Writer) {
-        let (table, entity) = (self.map.window_states(), self.change.record().key());
+        let table = self.map.window_states();
+        let entity = self.change.record().key();
         let hash = store.hash(entity);
         let before = store.find(table, hash, entity);
         // A copied window state may be ahead of the log.

@@ -53,7 +53,8 @@ pub(crate) struct AntiEntropy<'a> {
 impl AntiEntropy<'_> {
     /// Begins a round if one is due.
     pub(crate) fn compare(&mut self, effects: &mut Vec<Effect>) {
-        let (now_us, at) = (self.env.now.mono_us, self.state.committed());
+        let now_us = self.env.now.mono_us;
+        let at = self.state.committed();
         if self.comparison.next_us > now_us || *self.phase != Phase::Serving {
             return;
         }
@@ -95,7 +96,8 @@ impl AntiEntropy<'_> {
                 self.env.propose(Proposal::Expel { join: *join }, effects);
             }
         } else if !was_inconclusive {
-            let (partition, others) = (self.env.partition, answers.into_vec());
+            let partition = self.env.partition;
+            let others = answers.into_vec();
             effects.push(Effect::Differ(Difference { partition, at, checksum, others }));
         }
     }

@@ -37,7 +37,8 @@ impl Core {
         else {
             return None;
         };
-        let (committed, now_us) = (this.state.committed().seq, this.env.now.mono_us);
+        let committed = this.state.committed().seq;
+        let now_us = this.env.now.mono_us;
         this.primary.peers.all.iter_mut().filter(|peer| peer.may_attach(committed, now_us)).find_map(|peer| {
             let link = find_link(peer.replica.node)?;
             let attachment =
@@ -122,7 +123,8 @@ impl Core {
     #[inline]
     pub(crate) fn append_packed(&mut self, entry: PackedEntry) -> bool {
         let Role::Backup(follower) = &mut self.role else { return false };
-        let (Position { generation, epoch, seq }, present) = (entry.position(), &self.env.configuration);
+        let Position { generation, epoch, seq } = entry.position();
+        let present = &self.env.configuration;
         let follows = (generation, epoch) == (present.generation, present.epoch)
             && follower.matches(Seq(seq.0.wrapping_sub(1)));
         if follows {
@@ -162,7 +164,8 @@ impl Core {
         if self.state.tail.packed.is_empty() {
             return;
         }
-        let (end, entries) = (self.end(), self.state.uncommitted());
+        let end = self.end();
+        let entries = self.state.uncommitted();
         self.state.tail = Tail::default();
         entries.into_iter().for_each(|entry| self.state.tail.push(entry));
         if self.end() != end {

@@ -106,7 +106,8 @@ impl Primary<'_> {
 
     /// Gives up the hand-over and goes on as the primary.
     pub(crate) fn abort_hand_over(&mut self, effects: &mut Vec<Effect>) {
-        let (now_us, pause_us) = (self.env.now.mono_us, self.env.timing.failure_us);
+        let now_us = self.env.now.mono_us;
+        let pause_us = self.env.timing.failure_us;
         self.primary.no_hand_over_until_us = now_us.saturating_add(pause_us);
         self.serve(effects);
     }

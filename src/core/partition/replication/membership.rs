@@ -115,8 +115,10 @@ impl Membership<'_> {
     /// Takes a replica one step further on its way into the in-sync set.
     fn join(&mut self, index: usize, effects: &mut Vec<Effect>) {
         let env = self.log.env;
-        let (now_us, timing) = (env.now.mono_us, &env.timing);
-        let (committed, end) = (self.log.state.committed().seq, self.log.state.end().seq);
+        let now_us = env.now.mono_us;
+        let timing = &env.timing;
+        let committed = self.log.state.committed().seq;
+        let end = self.log.state.end().seq;
         let is_busy = self.log.peers.is_one_joining() || matches!(self.log.phase, Phase::HandingOver(_));
         let peer = &mut self.log.peers.all[index];
         match &mut peer.state {

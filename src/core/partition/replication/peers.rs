@@ -297,7 +297,8 @@ impl Peer {
 
     /// Whether its failure is to be reported now: it has exceeded its timeout, and was not reported lately.
     pub(crate) fn has_failed(&mut self, now_us: u64, timing: &Timing) -> bool {
-        let (since_us, timeout_us) = (self.silent_since_us(), self.timeout_us(timing));
+        let since_us = self.silent_since_us();
+        let timeout_us = self.timeout_us(timing);
         let is_late = since_us.is_some_and(|since_us| since_us.saturating_add(timeout_us) <= now_us);
         is_late && !self.is_attached() && self.may_report(now_us, timing)
     }

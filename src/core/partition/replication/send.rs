@@ -35,8 +35,10 @@ impl Replication<'_> {
     }
 
     fn send_entries(&mut self, index: usize, effects: &mut Vec<Effect>) {
-        let (env, state) = (self.log.env, &*self.log.state);
-        let (committed, end) = (state.committed().seq, state.end().seq);
+        let env = self.log.env;
+        let state = &*self.log.state;
+        let committed = state.committed().seq;
+        let end = state.end().seq;
         let peer = &mut self.log.peers.all[index];
         while peer.follows()
             && !peer.is_draining()
@@ -57,7 +59,8 @@ impl Replication<'_> {
         let env = self.log.env;
         let peer = &mut self.log.peers.all[index];
         let PeerState::Filling(sender) = &mut peer.state else { return };
-        let (now_us, retry_us) = (env.now.mono_us, env.timing.retry_us);
+        let now_us = env.now.mono_us;
+        let retry_us = env.timing.retry_us;
         if let Some(part) = sender.poll(self.log.state, peer.sent, now_us, retry_us) {
             let body = Body::Fill { fill: sender.fill(), number: sender.number(), part };
             env.send(peer.replica, body, effects);
@@ -164,7 +167,8 @@ impl Replication<'_> {
 /// The content of the next frame: the position at `seq`, and the entries after it. None if the log does not
 /// reach back that far.
 fn next_entries(state: &ReplicaState, seq: Seq) -> Option<(Position, Vec<Arc<Entry>>)> {
-    let (mut entries, mut bytes) = (Vec::new(), 0);
+    let mut entries = Vec::new();
+    let mut bytes = 0;
     for entry in state.after(seq)?.take(MAX_FRAME_ENTRIES) {
         if bytes >= MAX_FRAME_BYTES {
             break;

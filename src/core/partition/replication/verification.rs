@@ -107,7 +107,8 @@ impl Survey {
     /// Verifies the state once all have answered; until then sends what is due. The successor does not know of the leases that
     /// this replica has granted, so it is proposed only after they end.
     pub(crate) fn advance(&mut self, env: &ReplicaEnv, state: &mut ReplicaState, effects: &mut Vec<Effect>) {
-        let (now_us, end) = (env.now.mono_us, state.end());
+        let now_us = env.now.mono_us;
+        let end = state.end();
         let silent = self.silent(env);
         state.is_verified = !self.awaits_next_epoch() && silent.is_empty();
         if state.is_verified || now_us < self.due_us {

@@ -37,9 +37,11 @@ pub(crate) fn with_features(
     let computed =
         map.with_computed(&Key::from_packed(old.key())?, filled, |incident| incidents.push(incident));
     let filled = computed.as_deref().unwrap_or(filled);
-    let (before, after) = (RowRef::trusted(schema, old.value())?, RowRef::trusted(schema, filled)?);
+    let before = RowRef::trusted(schema, old.value())?;
+    let after = RowRef::trusted(schema, filled)?;
     let differs = |at: usize| before.differs(&after, at);
-    let (mut editor, mut voided) = (Editor::new(schema, filled)?, SmallVec::<[BindingId; 2]>::new());
+    let mut editor = Editor::new(schema, filled)?;
+    let mut voided = SmallVec::<[BindingId; 2]>::new();
     let mut stale = Vec::new();
     let scores = old.lineage().filter_map(|from| Some((from, map.owner(from.binding)?)));
     for (from, binding) in scores.filter(|(from, binding)| was_read(binding, Some(*from), differs)) {

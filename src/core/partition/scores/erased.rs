@@ -51,7 +51,8 @@ impl MapView {
     /// `before` become stale, which also strips the reasons that are being computed.
     fn without_quotes(&self, before: RowRef<'_>, record: &Record) -> Result<Record> {
         let row = RowRef::trusted(before.schema(), record.value())?;
-        let (mut editor, mut lineage) = (Editor::new(row.schema(), record.value())?, record.parts().lineage);
+        let mut editor = Editor::new(row.schema(), record.value())?;
+        let mut lineage = record.parts().lineage;
         let retired = self.map.enrichment.computed.iter().filter(|column| column.is_retired);
         editor.unset(retired.filter_map(|column| row.schema().column(&column.name)))?;
         let mut stale = Vec::new();
@@ -82,7 +83,8 @@ impl MapView {
 /// The part of a row that the reply to a put shows: scores, decisions and the status of its context, without quoted values.
 /// The result is no stored row, and so has no version.
 pub(crate) fn only_scores(schema: &Schema, record: &Record) -> Result<Record> {
-    let (row, mut editor) = (RowRef::trusted(schema, record.value())?, Editor::blank(schema));
+    let row = RowRef::trusted(schema, record.value())?;
+    let mut editor = Editor::blank(schema);
     let shown =
         schema.columns().iter().enumerate().filter(|(_, column)| column.is_score || column.name == CONTEXT);
     for (at, _) in shown {

@@ -84,7 +84,8 @@ impl KeptScores {
     /// The decisions that a write to a state map does not make again, the scores behind them, and the other scores whose inputs are the same.
     /// `stable` is the stable view of the map, and `computed` has the scores that the write has got so far.
     pub(crate) fn find(write: &Overwrite<'_>, stable: &MapView, computed: &ScoreSet) -> Self {
-        let (mut kept, map) = (KeptScores::default(), write.map);
+        let mut kept = KeptScores::default();
+        let map = write.map;
         if Mutant::RescoresEveryWrite.is_on() {
             return kept;
         }
@@ -279,7 +280,8 @@ impl KeptScores {
         let Some((old, schema)) = old.filter(|_| !self.columns.is_empty()).zip(map.map.schema()) else {
             return Ok(());
         };
-        let (old, mut editor) = (RowRef::trusted(schema, old.value())?, Editor::new(schema, row)?);
+        let old = RowRef::trusted(schema, old.value())?;
+        let mut editor = Editor::new(schema, row)?;
         editor.copy(old, self.columns.iter().copied())?;
         editor.mark(self.stale.iter().copied());
         for &column in &self.stale {

@@ -90,7 +90,8 @@ impl MapView {
         let mut later = self.dependents(record, &is_replaced);
         later.retain(|binding| !binding.outputs.iter().any(|output| is_replaced(output.column)));
         let Some(schema) = self.map.schema().filter(|_| !later.is_empty()) else { return Ok(record.clone()) };
-        let (mut editor, mut parts) = (Editor::new(schema, record.value())?, record.parts());
+        let mut editor = Editor::new(schema, record.value())?;
+        let mut parts = record.parts();
         for binding in later {
             let mut columns =
                 binding.columns_under(score_of(record, binding).map_or(binding.id, |from| from.binding));

@@ -118,7 +118,8 @@ impl<'a> Overwrite<'a> {
 
     /// The `unseen` features that describe a value which the row no longer has.
     pub(crate) fn outdated_unseen(&self) -> impl Iterator<Item = usize> {
-        let (features, steps) = (self.map.plans().flat_map(|(_, plan)| plan.unseen()), StepBudget::for_row());
+        let features = self.map.plans().flat_map(|(_, plan)| plan.unseen());
+        let steps = StepBudget::for_row();
         let outdated = features.filter(move |(_, of)| {
             of.columns().any(|at| self.differs(at))
                 && self.sources(&steps).is_none_or(|[old, new]| of.eval(&old) != of.eval(&new))

@@ -22,7 +22,8 @@ impl MapView {
         let owed_reasons = scorer.filter(|_| !from.is_refused()).and_then(|binding| {
             let plan = binding.reasons.as_ref()?;
             let row = RowRef::trusted(self.map.schema()?, row).ok()?;
-            let (key, steps) = (KeyRef::from_packed(key).ok()?, StepBudget::for_row());
+            let key = KeyRef::from_packed(key).ok()?;
+            let steps = StepBudget::for_row();
             (row.is_null(plan.column) && plan.selects(&Source::row(row, key, &steps)))
                 .then_some(binding.revision)
         });
@@ -33,7 +34,8 @@ impl MapView {
     /// changed since the request, the reasons lose the values that they quote.
     pub(crate) fn with_reasons(&self, record: &Record, binding: BindingId, reasons: Option<&str>) -> Record {
         let value = reasons.and_then(|json| {
-            let (schema, plan) = (self.map.schema()?, self.owner(binding)?.reasons.as_ref()?);
+            let schema = self.map.schema()?;
+            let plan = self.owner(binding)?.reasons.as_ref()?;
             let is_stale = RowRef::trusted(schema, record.value()).ok()?.is_stale(plan.score.column);
             let json = if is_stale { &StoredReasons::without_values(json)? } else { json };
             with_scores(schema, record.value(), &[(plan.column, Scalar::Str(json))]).ok()

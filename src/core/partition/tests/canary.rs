@@ -35,7 +35,8 @@ impl Bench {
 
     /// The entities among 2,000 whose row of this key the candidate serves.
     fn assigned(&self, key: &str) -> BTreeSet<u16> {
-        let (map, row) = (&self.core.view().maps[&SCORED], card_row(SchemaId(1), 1.0));
+        let map = &self.core.view().maps[&SCORED];
+        let row = card_row(SchemaId(1), 1.0);
         let key = |entity: &u16| Key::new(KeyRef::Str(key), Some(&entity.to_le_bytes())).unwrap();
         (0..2_000).filter(|entity| map.canary_for(&key(entity), &row, JoinId(1)).is_some()).collect()
     }

@@ -126,7 +126,8 @@ impl Chain {
     }
 
     fn raise(&mut self, column: &str) -> Vec<String> {
-        let (map, text) = (self.map(), format!("SET {column} = {column} + 1"));
+        let map = self.map();
+        let text = format!("SET {column} = {column} + 1");
         self.write(Op::Update(
             Update::parse(&text, &Scope::feature(map.map.schema().unwrap(), None)).unwrap().into(),
         ))
@@ -324,7 +325,8 @@ fn a_decision_rests_on_the_whole_chain() {
     let mut chain = Chain::scored("", RULES);
     assert_eq!(chain.raise("note"), NOTHING);
     assert_eq!(chain.row(), "1 2 go");
-    let (map, record) = (chain.map(), chain.record().unwrap());
+    let map = chain.map();
+    let record = chain.record().unwrap();
     assert!(map.bindings.iter().all(|binding| map.is_behind_decision(binding, &record)));
     chain.raise("amount");
     chain.answer("first", Ok(8.0));
@@ -409,7 +411,8 @@ fn no_later_model_reads_the_vector_of_another_version() {
 #[test]
 fn a_later_score_becomes_stale_with_the_earlier_one() {
     let mut chain = Chain::scored(&RULES.replace("second", "first"), "");
-    let (map, record) = (chain.map(), chain.record().unwrap());
+    let map = chain.map();
+    let record = chain.record().unwrap();
     let schema = map.map.schema().unwrap();
     let filled = with_scores(schema, record.value(), &[(0, Scalar::F64(7.0))]).unwrap();
     let backfilled = with_features(&map, &record, &filled, ReplayMode::Recompute, &mut Vec::new()).unwrap();

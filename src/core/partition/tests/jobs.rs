@@ -74,7 +74,8 @@ fn a_row_under_a_write_is_left_to_it() {
 fn a_row_is_scored_once_by_a_job_however_often_it_comes_by() {
     let mut bench = stored(&["a"]);
     let batch = |bench: &Bench, job, score| bench.scored_by_job(job, "risk", &[("a", score)]);
-    let (first, second) = (batch(&bench, 7, 0.1), batch(&bench, 7, 0.1));
+    let first = batch(&bench, 7, 0.1);
+    let second = batch(&bench, 7, 0.1);
     job(&mut bench, first);
     assert_eq!(job(&mut bench, second), ["reply 100 not applied"]);
     let other = batch(&bench, 8, 0.3);
@@ -197,8 +198,8 @@ fn the_reply_waits_for_the_backups_and_so_does_an_empty_batch() {
     let empty = bench.scored_by_job(7, "risk", &[]);
     assert_eq!(job(&mut bench, empty), ["reply 100 applied"]);
 
-    let (batch, twin) =
-        (bench.scored_by_job(7, "risk", &[("a", 0.1)]), bench.scored_by_job(7, "risk", &[("a", 0.1)]));
+    let batch = bench.scored_by_job(7, "risk", &[("a", 0.1)]);
+    let twin = bench.scored_by_job(7, "risk", &[("a", 0.1)]);
     assert_eq!(job(&mut bench, batch), NOTHING);
     assert_eq!(bench.row(SCORED, "a"), "a=1/-/-@2");
     assert_eq!(job(&mut bench, twin), NOTHING, "what is prepared counts");
@@ -216,7 +217,8 @@ fn the_reply_waits_for_the_backups_and_so_does_an_empty_batch() {
 fn a_row_that_was_scored_since_it_was_read_is_not_removed_as_unchanged() {
     let removal = |bench: &Bench| {
         let row = bench.read(SCORED, "a").unwrap();
-        let (version, value_hash) = (row.row_version(), xxhash_rust::xxh3::xxh3_64(row.value()));
+        let version = row.row_version();
+        let value_hash = xxhash_rust::xxh3::xxh3_64(row.value());
         op(9, SCORED, "a", Op::RemoveUnchanged { version, value_hash })
     };
     let mut bench = Bench::new();

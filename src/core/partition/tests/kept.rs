@@ -29,7 +29,8 @@ fn set_amount(bench: &Bench, tag: u64, amount: f64) -> Request {
 }
 
 fn assert_causes(bench: &Bench, expected: &[Cause<'_>]) {
-    let (map, record) = (&bench.core.view().maps[&SCORED], bench.read(SCORED, "a").unwrap());
+    let map = &bench.core.view().maps[&SCORED];
+    let record = bench.read(SCORED, "a").unwrap();
     assert_eq!(map.unscored(&record).map(|unscored| unscored.cause).collect::<Vec<_>>(), expected);
 }
 
@@ -152,7 +153,8 @@ fn a_put_tries_again_what_a_job_has_refused() {
     bench.bind("risk", "");
     bench.cut_over();
     let mut batch = bench.scored_by_job(7, "risk", &[]);
-    let (map, row) = (&bench.core.view().maps[&SCORED], bench.read(SCORED, "a").unwrap());
+    let map = &bench.core.view().maps[&SCORED];
+    let row = bench.read(SCORED, "a").unwrap();
     let scoring = Scoring {
         job: embergrid_base::types::JobId(7),
         binding: map.bindings[0].clone(),

@@ -58,8 +58,8 @@ impl Bench {
     }
 
     fn update(&mut self) -> Vec<String> {
-        let (map, work) =
-            (self.core.view().maps[&PLAIN].clone(), JobWork::Update(JOB, vec![key("a"), key("b")]));
+        let map = self.core.view().maps[&PLAIN].clone();
+        let work = JobWork::Update(JOB, vec![key("a"), key("b")]);
         self.input(Input::Job(JobBatch { origin: Origin::default(), map, work }))
     }
 }

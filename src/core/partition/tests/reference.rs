@@ -235,7 +235,8 @@ impl Reference {
             }
             (Change::Scored { .. }, None) => {
                 let before = self.rows[&key];
-                let (score, refused) = ((!self.is_refusing).then(|| right(before.amount)), self.is_refusing);
+                let score = (!self.is_refusing).then(|| right(before.amount));
+                let refused = self.is_refusing;
                 assert_eq!(
                     new,
                     Some(Row { score, unscored: false, refused, ..before }),
@@ -287,7 +288,8 @@ struct Pair {
 impl Pair {
     fn new(options: &str) -> Self {
         let bench = Bench::bound(options);
-        let (entries, is_async) = (bench.core.position().seq.0, options.contains("async"));
+        let entries = bench.core.position().seq.0;
+        let is_async = options.contains("async");
         let reference = Reference { entries, is_async, ..Reference::default() };
         Pair { bench, reference }
     }

@@ -31,7 +31,8 @@ struct Restarted {
 impl Restarted {
     /// With these uncommitted entries on its disk.
     fn with_tail(tail: &[Position]) -> Self {
-        let (me, limits) = (Replica { join: JoinId(1), node: NodeId(1) }, Limits::default());
+        let me = Replica { join: JoinId(1), node: NodeId(1) };
+        let limits = Limits::default();
         let former =
             |node| FormerHolder { node: NodeId(node), is_awaited: true, offer: None, divergence: None };
         let configuration = Configuration {
@@ -41,10 +42,12 @@ impl Restarted {
         let mut state =
             ReplicaState::new(configuration.first_position(), Writer::new(me.join, EPOCH, 7), &limits);
         for &position in tail {
-            let (time, view) = (Timestamp(0), CatalogVersion::default());
+            let time = Timestamp(0);
+            let view = CatalogVersion::default();
             state.tail.push(Entry { position, time, view, answered: None, changes: Default::default() });
         }
-        let (configuration, timing) = (Arc::new(configuration), Timing::default());
+        let configuration = Arc::new(configuration);
+        let timing = Timing::default();
         let setup = Setup {
             partition: PartitionId(0),
             partitions: 1,
@@ -75,7 +78,8 @@ impl Restarted {
     }
 
     fn input(&mut self, input: Input) -> Vec<Proposal> {
-        let (now, mut effects) = (Now { mono_us: self.now_us, wall: Timestamp(0) }, Vec::new());
+        let now = Now { mono_us: self.now_us, wall: Timestamp(0) };
+        let mut effects = Vec::new();
         self.core.handle(now, input, &mut effects);
         self.core.flush(now, &mut effects);
         let proposal = |effect| match effect {

@@ -71,7 +71,8 @@ impl WritePath<'_> {
             .map_while(|attempt| store.eviction_candidate(map, first.wrapping_add(attempt)))
             .filter_map(|candidate| self.evictable(map, &candidate))
             .filter(|row| row.row_version().0 < eviction.spares_from.0);
-        let (mut victims, mut freed): (Vec<Record>, u64) = (Vec::new(), 0);
+        let mut victims: Vec<Record> = Vec::new();
+        let mut freed: u64 = 0;
         for row in candidates {
             if victims.iter().all(|victim| victim.key() != row.key()) {
                 freed += row.size() as u64;

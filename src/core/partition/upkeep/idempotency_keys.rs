@@ -19,7 +19,8 @@ pub(crate) fn next_expiry(sessions: &Sessions, limits: &Limits) -> Option<Timest
 
 /// Drops the answers whose window has passed, on every replica.
 pub(crate) fn expire_keys(log: &mut LogWriter<'_>, effects: &mut Vec<Effect>) {
-    let (now, limits) = (log.partition_time(), &log.env.limits);
+    let now = log.partition_time();
+    let limits = &log.env.limits;
     if next_expiry(&log.state.sessions, limits).is_some_and(|due| due <= now) {
         let before = Timestamp(now.0 - i64::from(limits.idempotency_window_ms));
         log.state.sessions.begin_expiry();

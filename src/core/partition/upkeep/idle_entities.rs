@@ -66,7 +66,8 @@ impl Sweeps {
 
 /// Takes the next step of a sweep that is due.
 pub(crate) fn sweep(log: &mut LogWriter<'_>, effects: &mut Vec<Effect>) {
-    let (now_us, now) = (log.env.now.mono_us, log.partition_time());
+    let now_us = log.env.now.mono_us;
+    let now = log.partition_time();
     let Some(sweep) = log.maintenance.sweeps.0.iter_mut().find(|sweep| sweep.next_us <= now_us) else {
         return;
     };

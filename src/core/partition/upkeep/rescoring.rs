@@ -116,7 +116,8 @@ impl Rescoring<'_> {
         result: Result<Scores, Error>,
         effects: &mut Vec<Effect>,
     ) {
-        let (view, now_us) = (self.view, self.log.env.now.mono_us);
+        let view = self.view;
+        let now_us = self.log.env.now.mono_us;
         let Some(map) = view.maps.get(&row.0) else { return };
         let Some(record) = self.log.latest_by_key(row.0, row.1.packed()) else { return };
         let Some(mut scores) = self.log.maintenance.rescoring.scores_mut(row).map(mem::take) else { return };

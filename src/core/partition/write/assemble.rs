@@ -30,8 +30,8 @@ impl WritePath<'_> {
         mut write: Box<Write>,
         effects: &mut Vec<Effect>,
     ) -> Next {
-        let (mut row, mut scores) =
-            (mem::replace(&mut write.value, Vec::new().into()), mem::take(&mut write.scores));
+        let mut row = mem::replace(&mut write.value, Vec::new().into());
+        let mut scores = mem::take(&mut write.scores);
         // A missing score of the old row may have arrived while the write waited.
         if write.old.is_some() {
             scores.remove(|binding| write.kept.contains(binding));
@@ -93,7 +93,8 @@ impl Assembly<'_> {
     /// The row with its scores, decisions and lineage. That of a dry run has no version.
     fn record(&self, row: &mut Draft, scores: &mut ScoreSet, effects: &mut Vec<Effect>) -> Result<Record> {
         let Assembly { log, op, write } = *self;
-        let (map, key) = (&*write.map, op.request.key.packed());
+        let map = &*write.map;
+        let key = op.request.key.packed();
         // A row that no window counts yet needs its place too, for the features that are added later.
         let is_new = write.event.is_some() || (write.old.is_none() && op.policy.stores);
         if is_new && let Some(plan) = &map.rolling {

@@ -9,7 +9,8 @@ use crate::partition::{Effect, ServedBy, scores::canary::Assignment};
 impl WritePath<'_> {
     #[inline]
     pub(super) fn compute(&self, op: &Operation, mut write: Box<Write>, effects: &mut Vec<Effect>) -> Next {
-        let (map, key) = (&write.map, &op.request.key);
+        let map = &write.map;
+        let key = &op.request.key;
         let report = |incident| {
             effects.extend(op.policy.is_counted.then(|| Effect::Incident(map.map.clone(), incident)))
         };

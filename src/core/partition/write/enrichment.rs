@@ -53,8 +53,10 @@ impl<'a, 'b> Enrichment<'a, 'b> {
         refresh: Option<&Refresh>,
         effects: &mut Vec<Effect>,
     ) -> Result<Option<Box<Reads>>> {
-        let (request, replaced) = (&*op.request, write.old.as_ref());
-        let (enricher, schema) = (self.enricher, &*self.enricher.schema);
+        let request = &*op.request;
+        let replaced = write.old.as_ref();
+        let enricher = self.enricher;
+        let schema = &*self.enricher.schema;
         let rewrite = self.rewrite(op, &write.value, replaced)?;
         let mut editor = Editor::new(schema, &write.value)?;
         let ignored = enricher.labels.apply(&rewrite, &mut editor)?;
@@ -114,7 +116,8 @@ impl<'a, 'b> Enrichment<'a, 'b> {
     where
         'a: 'r,
     {
-        let (schema, now) = (&*self.enricher.schema, self.log.env.now.wall);
+        let schema = &*self.enricher.schema;
+        let now = self.log.env.now.wall;
         let now = if now == Timestamp::UNKNOWN { now } else { self.log.partition_time() };
         let new = RowRef::trusted(schema, value)?;
         let old = replaced.map(|old| RowRef::trusted(schema, old.value())).transpose()?;
@@ -146,7 +149,8 @@ impl<'a, 'b> Enrichment<'a, 'b> {
     /// Marks the derived values of a new row as missing, until they are filled. Returns the sections that the row does not bring,
     /// as history may.
     fn begin_context(&self, editor: &mut Editor<'_>, rewrite: &Rewrite<'_>) -> Result<Sections<'a>> {
-        let (enricher, row) = (self.enricher, rewrite.new);
+        let enricher = self.enricher;
+        let row = rewrite.new;
         editor.mark_derived();
         let is_brought =
             |section: &&Section| rewrite.is_history && section.columns().any(|at| !row.is_null(at));

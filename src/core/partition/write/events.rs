@@ -99,16 +99,19 @@ impl<'a, 'b> Events<'a, 'b> {
         effects: &mut Vec<Effect>,
     ) -> Result<()> {
         let request = &*op.request;
-        let (plan, map, now) = (self.plan, request.map, self.log.partition_time());
-        let (entity, definition) = (entity_of(&request.key)?, self.log.head.definition(map)?);
+        let plan = self.plan;
+        let map = request.map;
+        let now = self.log.partition_time();
+        let entity = entity_of(&request.key)?;
+        let definition = self.log.head.definition(map)?;
         let store = &self.log.state.store;
         let record = match op.policy.stores {
             // The reply to a dry run does not wait for events that may yet be lost, so it must not count them.
             false => committed(store, map, entity.packed()),
             true => self.log.head.entities.latest(store, map, entity.packed()),
         };
-        let (window_state, row) =
-            (window_state_in(record.as_ref()), RowRef::trusted(&plan.schema, &write.value)?);
+        let window_state = window_state_in(record.as_ref());
+        let row = RowRef::trusted(&plan.schema, &write.value)?;
         let stated = plan.stated_time(row);
         // Without features of its own entity, an event is late for nothing here.
         let untimely = plan

@@ -39,7 +39,8 @@ fn read_rolling(
     request: &Request,
     at: Option<Timestamp>,
 ) -> Result<Outcome> {
-    let (plan, now) = (view.rolling.as_ref().ok_or_else(|| no_features(view))?, log.partition_time());
+    let plan = view.rolling.as_ref().ok_or_else(|| no_features(view))?;
+    let now = log.partition_time();
     let record = committed(&log.state.store, request.map, entity_of(&request.key)?.packed());
     let window_state = window_state_in(record.as_ref());
     let time = at.map_or(Ok(Plan::present(window_state, now)), |at| plan.event_time(at, now))?;
@@ -66,7 +67,8 @@ fn read_windows(
     let (Some(plan), Some(enricher)) = (&view.rolling, &view.enricher) else {
         return Err(no_features(view));
     };
-    let (key, now) = (entity_of(&request.key)?, log.partition_time());
+    let key = entity_of(&request.key)?;
+    let now = log.partition_time();
     let mut records = Vec::new();
     for section in view.sections_of(entity) {
         let (Some(windows), Some(kind)) = (section.windows(), section.key_kind()) else { continue };

@@ -31,7 +31,8 @@ impl WritePath<'_> {
         call: Box<ProcessorCall>,
         effects: &mut Vec<Effect>,
     ) -> Next {
-        let (log, request) = (&mut self.log, &*op.request);
+        let log = &mut self.log;
+        let request = &*op.request;
         let entity = call.map.rolling.as_ref().and_then(|_| entity_of(&request.key).ok());
         effects.push(Effect::Invoke(Box::new(ProcessorTask {
             ticket: log.score_requests.issue(Requester::Invocation(self.table.id_for(op))),

@@ -124,7 +124,8 @@ impl Reads {
         log: &LogWriter<'_>,
         op: &Operation,
     ) -> Option<Box<Self>> {
-        let (env, now_us) = (log.env, log.env.now.mono_us);
+        let env = log.env;
+        let now_us = log.env.now.mono_us;
         // Half of a request's time is left for the reads themselves.
         let left_us = op.request.deadline_us.unwrap_or(u64::MAX).saturating_sub(now_us);
         let overdue_us =
@@ -155,7 +156,8 @@ impl Reads {
         log: &LogWriter<'_>,
         effects: &mut Vec<Effect>,
     ) -> u64 {
-        let (request, now_us) = (&*op.request, log.env.now.mono_us);
+        let request = &*op.request;
+        let now_us = log.env.now.mono_us;
         if self.overdue_us.take_if(|overdue_us| *overdue_us <= now_us).is_some() && !request.turns.is_empty()
         {
             self.is_unordered = true;
@@ -168,7 +170,8 @@ impl Reads {
             event: event.event.clone(),
         };
         effects.extend(self.open.iter_mut().filter(|open| open.needed_bytes.is_none()).map(|open| {
-            let (section, only_announces) = (open.section, open.only_announces());
+            let section = open.section;
+            let only_announces = open.only_announces();
             let windows = enricher.section(section).and_then(Section::windows);
             let needs_row = !only_announces && windows.is_some_and(|windows| windows.plan.needs_row());
             let event = write

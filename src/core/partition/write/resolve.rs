@@ -67,9 +67,12 @@ impl WritePath<'_> {
     }
 
     fn take_action(&self, op: &Operation, current: Option<Record>) -> Result<ControlFlow<Completion, Stage>> {
-        let (log, request, map) = (&self.log, &*op.request, op.request.map);
+        let log = &self.log;
+        let request = &*op.request;
+        let map = op.request.map;
         let view = self.view.maps.get(&map).ok_or_else(|| {
-            let (partition, version) = (log.env.partition, self.view.version);
+            let partition = log.env.partition;
+            let version = self.view.version;
             Error::not_found(format!("partition {partition} has no map {map} at catalog version {version}"))
         })?;
         if op.policy.stores {

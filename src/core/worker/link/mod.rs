@@ -90,7 +90,8 @@ impl Links {
 
 impl Worker {
     pub(super) fn id(&self) -> WorkerId {
-        let (number, workers) = (self.setup.number as u16, self.setup.workers as u16);
+        let number = self.setup.number as u16;
+        let workers = self.setup.workers as u16;
         WorkerId { incarnation: self.setup.incarnation, number, workers, is_durable: self.is_durable }
     }
 

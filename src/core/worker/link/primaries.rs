@@ -13,7 +13,8 @@ use crate::worker::{Effect, Worker, unit::core_in};
 impl Worker {
     /// Attaches a partition to the links that can take it. Call it before the flush, so that its earlier frames have left.
     pub(in crate::worker) fn attach(&mut self, now: Now, unit: usize) {
-        let (links, unit) = (&mut self.links, &mut self.units[unit]);
+        let links = &mut self.links;
+        let unit = &mut self.units[unit];
         let Some(replica) = &mut unit.replica else { return };
         while let Some((link, attachment)) = replica.core.attach_next(|node| {
             links.position(node, unit.partition).filter(|link| links.all[*link].may_attach(now.mono_us))
@@ -25,7 +26,9 @@ impl Worker {
     /// Appends the new entries of a partition to its links, and detaches it from those that are full.
     #[inline]
     pub(in crate::worker) fn stream(&mut self, now: Now, unit: usize) {
-        let (links, partition, mut full) = (&mut self.links, self.units[unit].partition, Vec::new());
+        let links = &mut self.links;
+        let partition = self.units[unit].partition;
+        let mut full = Vec::new();
         let Some(replica) = &mut self.units[unit].replica else { return };
         replica.core.stream(now, |node, entry| {
             let link = links

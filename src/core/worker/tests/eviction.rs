@@ -88,7 +88,8 @@ fn what_is_read_stays_in_a_cache() {
         }
         assert_eq!(node.put(node.cache, key, 100), []);
     }
-    let (read, unread) = (node.read(node.cache, 0..200), node.read(node.cache, 200..400));
+    let read = node.read(node.cache, 0..200);
+    let unread = node.read(node.cache, 200..400);
     assert!(read >= 140 && unread <= 40, "{read} and {unread} of 200");
 }
 

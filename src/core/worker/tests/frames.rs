@@ -75,7 +75,8 @@ fn one_message_has_what_all_partitions_say_to_a_node() {
 
 #[test]
 fn what_does_not_fit_leaves_in_the_next_message() {
-    let (mut worker, value) = (worker(), "x".repeat(3 << 20));
+    let mut worker = worker();
+    let value = "x".repeat(3 << 20);
     messages(&mut worker);
     for partition in 0..PARTITIONS {
         handle(&mut worker, Input::Request(PartitionId(partition), Box::new(put(1, "a", &value))));

@@ -135,7 +135,8 @@ fn a_tick_takes_one_message_each_way_without_the_replaced_rows() {
 
 #[test]
 fn frames_continue_after_a_full_window_and_repeat_nothing() {
-    let (mut pair, value) = (Pair::attached(), "x".repeat(1 << 20));
+    let mut pair = Pair::attached();
+    let value = "x".repeat(1 << 20);
     (0..5).for_each(|_| pair.write(&value));
     // Eight rows in batches, and two in frames with the rows that they replace.
     assert_eq!(pair.settle().iter().sum::<usize>() >> 20, 12);
@@ -256,7 +257,8 @@ fn a_partition_attaches_although_it_is_written_several_times_in_each_round_trip(
 
 #[test]
 fn a_slow_stream_is_kept_while_its_stamps_wait_behind_entries() {
-    let (mut pair, mut queued) = (Pair::attached(), VecDeque::new());
+    let mut pair = Pair::attached();
+    let mut queued = VecDeque::new();
     for _ in 0..4 {
         pair.write("slow");
         queued.extend(pair.end_tick(PRIMARY));

@@ -33,7 +33,8 @@ fn changes(command: &Command) -> usize {
 
 #[test]
 fn a_change_that_is_asked_for_again_is_proposed_once_and_refused_twice() {
-    let (twice, once) = ([asked(1, 1, remove(7)), asked(2, 1, admit(8))], asked(2, 1, admit(9)));
+    let twice = [asked(1, 1, remove(7)), asked(2, 1, admit(8))];
+    let once = asked(2, 1, admit(9));
     let mut proposals = proposals(twice.into_iter().chain(twice).chain([once]));
     let (batch, command) = proposals.next_command(&Catalog::default()).unwrap();
     assert_eq!(changes(&command), 3);

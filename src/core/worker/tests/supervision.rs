@@ -54,7 +54,8 @@ fn grant(supervision: &mut Supervision, incarnation: u64, placement: PlacementVe
 
 #[test]
 fn a_lease_waits_for_the_placement_by_which_it_was_granted() {
-    let (mut supervision, catalog) = (supervision(), founded());
+    let mut supervision = supervision();
+    let catalog = founded();
     assert!(grant(&mut supervision, 1, catalog.placement).is_empty());
     let effects = handle(&mut supervision, Input::Catalog(Arc::new(catalog)));
     let until = 7 + Settings::default().lease_us;
@@ -66,7 +67,8 @@ fn a_lease_waits_for_the_placement_by_which_it_was_granted() {
 
 #[test]
 fn a_lease_of_another_start_of_the_node_counts_for_nothing() {
-    let (mut supervision, catalog) = (supervision(), founded());
+    let mut supervision = supervision();
+    let catalog = founded();
     let placement = catalog.placement;
     handle(&mut supervision, Input::Catalog(Arc::new(catalog)));
     assert!(grant(&mut supervision, 2, placement).is_empty());
@@ -137,7 +139,8 @@ fn workers_are_told_which_nodes_are_full_whenever_that_changes() {
 
 #[test]
 fn partitions_without_a_lease_are_reported_until_they_are_served_again() {
-    let (mut here, mut there) = (supervision(), Supervision::new(OTHER, Incarnation(1), Settings::default()));
+    let mut here = supervision();
+    let mut there = Supervision::new(OTHER, Incarnation(1), Settings::default());
     handle(&mut here, Input::Catalog(Arc::new(founded())));
     handle(&mut there, Input::Catalog(Arc::new(founded())));
     let at = |ms: u64| Now { mono_us: ms * 1_000, ..Now::default() };
@@ -165,7 +168,8 @@ fn partitions_without_a_lease_are_reported_until_they_are_served_again() {
 fn a_node_tells_by_itself_which_others_have_failed() {
     let mut supervision = supervision();
     handle(&mut supervision, Input::Catalog(Arc::new(founded())));
-    let (step_us, timeout_us) = (BEACON_EVERY_US, Settings::default().failure_timeout_us);
+    let step_us = BEACON_EVERY_US;
+    let timeout_us = Settings::default().failure_timeout_us;
     let mut pass = |from_us: u64, until_us: u64, hears_you: Option<bool>| {
         for mono_us in (from_us..=until_us).step_by(step_us as usize) {
             let now = Now { mono_us, ..Now::default() };
@@ -195,7 +199,8 @@ fn a_node_tells_by_itself_which_others_have_failed() {
 #[test]
 fn a_restarted_node_waits_for_the_clocks_of_nodes_that_have_left() {
     let knows_the_time = |others: &[NodeId]| {
-        let (mut catalog, incarnation) = (Catalog::default(), Incarnation(1));
+        let mut catalog = Catalog::default();
+        let incarnation = Incarnation(1);
         let alone = Founding::alone(9, 1, node(ME));
         let founding =
             Founding { others: others.iter().copied().map(node).collect(), backup_count: 0, ..alone };

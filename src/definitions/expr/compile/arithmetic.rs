@@ -20,7 +20,8 @@ impl Compiler<'_> {
             return Ok(shifted);
         }
         let operands = fields::for_arithmetic(op, [self.expr(left, depth)?, self.expr(right, depth)?]);
-        let (a, b) = (operands[0].1, operands[1].1);
+        let a = operands[0].1;
+        let b = operands[1].1;
         let has_time = a.is_time() || b.is_time();
         let typed = if has_time { of_times(op, operands) } else { of_numbers(op, operands) };
         typed.ok_or_else(|| {

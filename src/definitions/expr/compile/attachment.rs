@@ -116,7 +116,8 @@ impl Compiler<'_> {
         let [model, output, named @ ..] = arguments else {
             return Err(Error::invalid("it takes a model and an output").hint(USAGE));
         };
-        let (model, output) = (self.text_argument(model, depth)?, self.text_argument(output, depth)?);
+        let model = self.text_argument(model, depth)?;
+        let output = self.text_argument(output, depth)?;
         let (names, kind) = statement.context.models.signature(&model, &output)?;
         let value_type = Type::of_column(kind);
         if let Some((_, value)) = statement.context.predicted.iter().find(|(known, _)| *known == site) {

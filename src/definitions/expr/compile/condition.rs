@@ -71,7 +71,8 @@ impl Compiler<'_> {
             return Err(Error::invalid(format!("a comparison with NULL is never true{}", at(left)))
                 .hint("write `IS NULL` or `IS NOT NULL`"));
         }
-        let (left, right) = ((self.expr(left, depth)?, left), (self.expr(right, depth)?, right));
+        let left = (self.expr(left, depth)?, left);
+        let right = (self.expr(right, depth)?, right);
         if let (((_, Type::Unknown), _), ((_, Type::Unknown), _)) = (&left, &right) {
             return Ok(Function::CompareFields(op).of([left, right].map(|((node, _), _)| node), Type::Bool));
         }
@@ -181,7 +182,8 @@ fn integer_literal(tree: &Expr) -> Option<i64> {
 
 /// Checks that two values have an order, and brings a literal to the type of the other side.
 fn comparable(left: (Typed, &Expr), right: (Typed, &Expr)) -> Result<(Typed, Typed)> {
-    let ((left, left_tree), (right, right_tree)) = (left, right);
+    let (left, left_tree) = left;
+    let (right, right_tree) = right;
     let left = adapted(left, right.1, left_tree)?;
     let right = adapted(right, left.1, right_tree)?;
     check_order(left.1, right.1, left_tree)?;

@@ -37,7 +37,8 @@ pub(super) fn for_arithmetic(op: Operator, [left, right]: [Typed; 2]) -> [Typed;
         Operator::Add if other == Type::Date => Some(Demand::Integer),
         _ => Some(Demand::Number),
     };
-    let (of_left, of_right) = (beside(right.1), beside(left.1));
+    let of_left = beside(right.1);
+    let of_right = beside(left.1);
     [demanded(left, of_left), demanded(right, of_right)]
 }
 

@@ -28,7 +28,9 @@ pub(in crate::expr) fn select(
     scope: &Scope<'_>,
     context: &SelectContext<'_>,
 ) -> Result<Staged<Select, Prediction>> {
-    let (qualifier, attachments, pending) = (parsed.qualifier(), RefCell::default(), RefCell::default());
+    let qualifier = parsed.qualifier();
+    let attachments = RefCell::default();
+    let pending = RefCell::default();
     let state = StatementState { context, qualifier, attachments, pending };
     let compiled = clauses(parsed, scope, &state);
     match state.pending.take() {
@@ -62,7 +64,8 @@ fn clauses(parsed: &ParsedSelect, scope: &Scope<'_>, state: &StatementState<'_>)
     };
     compiler.aggregates.set(None);
 
-    let (keys, aggregates) = (each(&key_terms, |term| compiler.key(term))?, aggregates.found.take());
+    let keys = each(&key_terms, |term| compiler.key(term))?;
+    let aggregates = aggregates.found.take();
     let has_groups = !keys.is_empty() || !aggregates.is_empty() || having.is_some();
     if parsed.is_distinct {
         check_distinct(&outputs, &order, scope)?;
@@ -202,7 +205,8 @@ fn over_groups<'s>(
     keys: &[Expr],
     scope: &Scope<'s>,
 ) -> std::result::Result<Expr, Option<&'s str>> {
-    let (mut node, mut ungrouped) = (expr.node().clone(), None);
+    let mut node = expr.node().clone();
+    let mut ungrouped = None;
     replace_keys(&mut node, keys);
     node.walk(&mut |node| match node {
         Node::Column(at) => ungrouped = Some(scope.schema.map(|schema| schema.columns()[*at].name.as_str())),

@@ -16,7 +16,8 @@ use embergrid_base::types::{Error, Result};
 impl Compiler<'_> {
     /// `||`, of which one side is a text.
     pub(super) fn concat(&self, left: &Expr, right: &Expr, depth: usize) -> Result<Typed> {
-        let (a, b) = (self.operand(left, Demand::Text, depth)?, self.operand(right, Demand::Text, depth)?);
+        let a = self.operand(left, Demand::Text, depth)?;
+        let b = self.operand(right, Demand::Text, depth)?;
         if !a.1.fits(Type::Str) && !b.1.fits(Type::Str) {
             return Err(not_text(a.1, left));
         }
@@ -89,7 +90,8 @@ impl Compiler<'_> {
         wrong: impl Fn(&str) -> Error,
     ) -> Result<Typed> {
         let mut arguments = arguments.into_iter();
-        let (of, pattern) = (arguments.next(), arguments.next());
+        let of = arguments.next();
+        let pattern = arguments.next();
         let group = match arguments.as_slice() {
             [] => Some(0),
             [((Node::Constant(Value::Int(group)), _), _)] => usize::try_from(*group).ok(),

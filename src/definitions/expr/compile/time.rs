@@ -23,8 +23,8 @@ impl Compiler<'_> {
     }
 
     pub(super) fn at_time_zone(&self, of: &Expr, zone: &Expr, depth: usize) -> Result<Typed> {
-        let ((node, from), (name, name_type)) =
-            (self.expr(of, depth)?, self.operand(zone, Demand::Text, depth)?);
+        let (node, from) = self.expr(of, depth)?;
+        let (name, name_type) = self.operand(zone, Demand::Text, depth)?;
         if from == Type::Unknown {
             return Err(untyped(of).hint("write CAST(.. AS TIMESTAMP) for a local time in that zone, or CAST(.. AS TIMESTAMPTZ) for an instant"));
         }

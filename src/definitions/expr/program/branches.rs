@@ -87,7 +87,8 @@ impl Edge {
     /// The edge that begins at `address`, and stays within the entry of the instruction at `origin`.
     fn new(program: &Program, origin: u32, mut address: u32) -> Self {
         let entry = program.entries.partition_point(|(addresses, _)| addresses.end <= origin as usize);
-        let (code, mut steps) = (&program.code[..program.entries[entry].0.end], 0);
+        let code = &program.code[..program.entries[entry].0.end];
+        let mut steps = 0;
         loop {
             match code.get(address as usize).map(|(instruction, _)| instruction) {
                 Some(&Instruction::RequireAndJumpIf { branch, .. }) => {

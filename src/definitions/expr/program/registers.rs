@@ -87,7 +87,8 @@ impl<'a, const LANES: usize> Registers<'a, LANES> {
             .then(|| rows.iter().rev().fold(0, |lanes, row| lanes << 1 | u64::from(row.row.has_marks())));
         for (index, &(column, slot)) in (0..).zip(&program.columns) {
             let class = Class::of(Some(slot.kind()));
-            let (vector, mut nulls) = (registers.get(Register { index, class }), 0);
+            let vector = registers.get(Register { index, class });
+            let mut nulls = 0;
             slot.scan(
                 rows.iter().map(|row| row.cells).zip(vector.bits.iter().enumerate()),
                 #[inline(always)]
@@ -167,7 +168,8 @@ impl<'a, const LANES: usize> Registers<'a, LANES> {
 
     #[inline]
     pub(super) fn set(&mut self, register: Register, lane: usize, value: Value<'a>) {
-        let (vector, scalar) = (self.get(register), value.scalar());
+        let vector = self.get(register);
+        let scalar = value.scalar();
         vector.set_present(LaneMask(1 << lane), u64::from(!scalar.is_null()) << lane);
         if register.class == Class::Text {
             let index = self.text_index(register, lane);

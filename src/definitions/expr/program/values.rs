@@ -149,8 +149,8 @@ impl Assembler {
 
     fn concat(&mut self, to: Register, of: &[Node], skips_nulls: bool) -> Register {
         self.program.grows_texts = true;
-        let (to, is_null) =
-            (self.set(to, &Value::Str("".into())), self.value(&Node::Constant(Value::Bool(false))));
+        let to = self.set(to, &Value::Str("".into()));
+        let is_null = self.value(&Node::Constant(Value::Bool(false)));
         for part in of {
             self.block(|code, next| {
                 let part = code.value(part);
@@ -221,7 +221,8 @@ impl Assembler {
     }
 
     fn null_if(&mut self, to: Register, of: &Node, equals: &Comparand) -> Register {
-        let (mut to, value) = (self.set(to, &Value::Null), self.value(of));
+        let mut to = self.set(to, &Value::Null);
+        let value = self.value(of);
         self.block(|code, end| {
             code.block(|code, differs| {
                 code.jump_unless_equal(value, equals, differs);
@@ -236,7 +237,8 @@ impl Assembler {
         let mut to = self.set(to, &Value::Null);
         for node in of {
             self.block(|code, next| {
-                let (value, truth) = (code.value(node), code.register(Class::Bool));
+                let value = code.value(node);
+                let truth = code.register(Class::Bool);
                 code.jump_if(Test::is_null(value), next);
                 // The comparison is null until a value is found.
                 code.compare(truth, is_better, [value, to]);

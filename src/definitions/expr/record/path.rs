@@ -73,8 +73,8 @@ impl FieldPath {
 
     /// The part of this name, or else a field such as Logstash's `@timestamp`.
     fn after_at_sign(word: &str) -> Self {
-        let (name, parts) =
-            (format!("@{word}"), [Part::Key, Part::Headers, Part::Time, Part::Topic, Part::Id]);
+        let name = format!("@{word}");
+        let parts = [Part::Key, Part::Headers, Part::Time, Part::Topic, Part::Id];
         let part = parts.into_iter().find(|part| part.name() == name);
         part.map_or_else(|| FieldPath::named(&name), |part| FieldPath { part, steps: Vec::new() })
     }

@@ -13,7 +13,8 @@ use embergrid_base::{
 /// The steps to evaluate a text on a row of short values.
 fn steps(text: &str) -> u64 {
     let schema = schema();
-    let (bytes, steps) = (row(&schema), StepBudget::for_row());
+    let bytes = row(&schema);
+    let steps = StepBudget::for_row();
     let expr = Expr::parse(text, &Scope::feature(&schema, None)).unwrap();
     expr.eval(&Source::row(RowRef::new(&schema, &bytes).unwrap(), KeyRef::I64(42), &steps)).unwrap();
     steps.spent()
@@ -97,7 +98,9 @@ fn long(letters: usize) -> Vec<u8> {
 
 /// Evaluates the text on a row with a long `name`.
 fn on_long(letters: usize, text: &str) -> String {
-    let (schema, bytes, steps) = (schema(), long(letters), StepBudget::for_row());
+    let schema = schema();
+    let bytes = long(letters);
+    let steps = StepBudget::for_row();
     let source = Source::row(RowRef::new(&schema, &bytes).unwrap(), KeyRef::I64(42), &steps);
     let expr = Expr::parse(text, &Scope::feature(&schema, None)).unwrap();
     match expr.eval(&source) {
@@ -115,7 +118,8 @@ fn no_value_is_longer_than_a_row() {
     );
     assert!(on_long(2_000, "REPLACE(name, 'a', name)").contains("longer than a row"));
     // ɐ has two bytes, and three in upper case.
-    let (schema, text) = (schema(), "\u{250}".repeat(400_000));
+    let schema = schema();
+    let text = "\u{250}".repeat(400_000);
     let mut builder = Builder::new(&schema);
     builder.set_named("name", Scalar::Str(&text)).unwrap();
     let row = builder.finish().unwrap();
@@ -148,7 +152,8 @@ fn what_takes_too_many_steps_is_refused() {
 
 #[test]
 fn a_condition_that_fails_is_not_just_false() {
-    let (schema, bytes) = (schema(), long(1_000_000));
+    let schema = schema();
+    let bytes = long(1_000_000);
     let row = RowRef::new(&schema, &bytes).unwrap();
     let matches = |text: &str| {
         let steps = StepBudget::for_row();

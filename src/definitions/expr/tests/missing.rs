@@ -36,7 +36,8 @@ impl Rule {
             row.set(at, value.map_or(Scalar::Null, Scalar::I64)).unwrap();
         }
         row.mark(missing.iter().copied());
-        let (row, steps) = (row.finish().unwrap(), StepBudget::for_row());
+        let row = row.finish().unwrap();
+        let steps = StepBudget::for_row();
         test(&self.1, &Source::row(RowRef::new(&self.0, &row).unwrap(), KeyRef::I64(0), &steps))
     }
 
@@ -96,7 +97,8 @@ fn conditions(columns: &'static [&'static str], depth: u32) -> BoxedStrategy<Str
 
 /// One of the forms, with numbers for `$1` and `$2`, and conditions for `$p` and `$q`.
 fn filled(forms: &[&'static str], columns: &'static [&'static str], depth: u32) -> BoxedStrategy<String> {
-    let (number, condition) = (numbers(columns, depth), conditions(columns, depth));
+    let number = numbers(columns, depth);
+    let condition = conditions(columns, depth);
     (select(forms.to_vec()), [number.clone(), number, condition.clone(), condition])
         .prop_map(|(form, parts)| {
             ["$1", "$2", "$p", "$q"]
@@ -181,8 +183,8 @@ fn missing_tells_a_missing_value_from_a_null() {
 fn an_update_keeps_a_value_missing_until_it_states_one() {
     let columns = ["a", "x", "y", "z"].map(|name| Column::new(name, Kind::I64).nullable());
     let first = Schema::new(SchemaId(1), columns[..1].to_vec()).unwrap();
-    let (old, schema) =
-        (Builder::new(&first).finish().unwrap(), first.evolve(SchemaId(2), columns.to_vec()).unwrap());
+    let old = Builder::new(&first).finish().unwrap();
+    let schema = first.evolve(SchemaId(2), columns.to_vec()).unwrap();
     let update = Update::parse("SET x = x + 1, y = NULL", &Scope::feature(&schema, None)).unwrap();
     let new = update.apply(RowRef::new(&schema, &old).unwrap(), KeyRef::I64(0)).unwrap();
     assert_eq!(

@@ -74,7 +74,8 @@ fn row(schema: &Schema) -> Vec<u8> {
 /// The value as text, or the refusal.
 fn value(text: &str) -> String {
     let schema = schema();
-    let (bytes, steps) = (row(&schema), StepBudget::for_row());
+    let bytes = row(&schema);
+    let steps = StepBudget::for_row();
     let source = Source::row(RowRef::new(&schema, &bytes).unwrap(), KeyRef::I64(42), &steps);
     let expr = match Expr::parse(text, &Scope::feature(&schema, Some(KeyKind::I64))) {
         Ok(expr) => expr,
@@ -117,7 +118,8 @@ fn plain_maps_have_key_and_this() {
 #[test]
 fn predicates_match_only_what_is_true() {
     let schema = schema();
-    let (bytes, steps) = (row(&schema), StepBudget::for_row());
+    let bytes = row(&schema);
+    let steps = StepBudget::for_row();
     let source = Source::row(RowRef::new(&schema, &bytes).unwrap(), KeyRef::I64(42), &steps);
     let scope = Scope::feature(&schema, Some(KeyKind::I64));
     for (text, expected) in [
@@ -142,10 +144,12 @@ fn predicates_match_only_what_is_true() {
 
 #[test]
 fn a_row_of_another_schema_is_refused() {
-    let (schema, mut columns) = (schema(), schema().columns().to_vec());
+    let schema = schema();
+    let mut columns = schema.columns().to_vec();
     columns.insert(0, Column::new("new", Kind::I64).nullable());
     let newer = schema.evolve(SchemaId(2), columns).unwrap();
-    let (bytes, steps) = (row(&schema), StepBudget::for_row());
+    let bytes = row(&schema);
+    let steps = StepBudget::for_row();
     let source = Source::row(RowRef::new(&newer, &bytes).unwrap(), KeyRef::I64(42), &steps);
     let expr = Expr::parse("small", &Scope::feature(&schema, None)).unwrap();
     assert_eq!(

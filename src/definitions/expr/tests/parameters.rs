@@ -8,7 +8,8 @@ use embergrid_base::row::{Parameter, Parameters};
 
 fn evaluate(text: &str, parameters: &Parameters) -> Result<String, String> {
     let schema = schema();
-    let (bytes, steps) = (row(&schema), StepBudget::for_row());
+    let bytes = row(&schema);
+    let steps = StepBudget::for_row();
     let source = Source::row(RowRef::new(&schema, &bytes).unwrap(), KeyRef::I64(42), &steps);
     let scope = Scope::feature(&schema, Some(KeyKind::I64)).with_parameters(parameters);
     let expr = Expr::parse(text, &scope).map_err(|error| error.to_string())?;
@@ -19,8 +20,8 @@ fn evaluate(text: &str, parameters: &Parameters) -> Result<String, String> {
 fn with(text: &str, x: impl Into<Parameter>) -> Result<String, String> {
     let parameters = Parameters::from_iter([("x", x.into())]);
     let bound = bind(text, &parameters).map_err(|error| error.to_string());
-    let (direct, bound) =
-        (evaluate(text, &parameters), bound.and_then(|text| evaluate(&text, &Parameters::new())));
+    let direct = evaluate(text, &parameters);
+    let bound = bound.and_then(|text| evaluate(&text, &Parameters::new()));
     assert_eq!(direct.as_ref().ok(), bound.as_ref().ok(), "{text}: {direct:?}, {bound:?}");
     direct
 }
@@ -101,7 +102,8 @@ fn what_does_not_fit_is_refused() {
 #[test]
 fn a_value_cannot_name_a_column() {
     let parameters = Parameters::from_iter([("x", "small")]);
-    let (schema, update) = (schema(), bind("SET :x = 1", &parameters).unwrap());
+    let schema = schema();
+    let update = bind("SET :x = 1", &parameters).unwrap();
     assert!(crate::expr::Update::parse(&update, &Scope::feature(&schema, None)).is_err());
 }
 

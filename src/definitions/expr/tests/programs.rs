@@ -53,7 +53,8 @@ fn pick<T: Clone>(rng: &mut TestRng, choices: &[T]) -> T {
 fn text(rng: &mut TestRng, letter: char, depth: u32) -> String {
     let (_, leaves, forms) = GRAMMAR.into_iter().find(|(known, ..)| *known == letter).unwrap();
     let forms = if depth == 0 { leaves } else { pick(rng, &[leaves, forms, forms, forms, ANY_TYPE]) };
-    let (form, (other, ..)) = (pick(rng, &Vec::from_iter(forms.split("; "))), pick(rng, &GRAMMAR));
+    let form = pick(rng, &Vec::from_iter(forms.split("; ")));
+    let (other, ..) = pick(rng, &GRAMMAR);
     let mut parts = form.split('$');
     let mut whole = format!("({}", parts.next().unwrap());
     for part in parts {
@@ -133,8 +134,10 @@ impl Batch {
 
 fn check_values<const LANES: usize>(batch: &Batch, expressions: &[&Expr], is_strict: bool) {
     let program = if is_strict { Program::strict } else { Program::new }(&batch.schema, expressions);
-    let (budgets, oracle_budgets) = (batch.budgets(), batch.budgets());
-    let (rows, sources) = (batch.each(&budgets, BatchRow::new), batch.each(&oracle_budgets, Source::row));
+    let budgets = batch.budgets();
+    let oracle_budgets = batch.budgets();
+    let rows = batch.each(&budgets, BatchRow::new);
+    let sources = batch.each(&oracle_budgets, Source::row);
     for (rows, sources) in rows.chunks(LANES).zip(sources.chunks(LANES)) {
         let mut machine = Machine::<LANES>::new(&program, rows);
         for (entry, expression) in expressions.iter().enumerate() {
@@ -203,7 +206,9 @@ proptest! {
     fn compiled_rules_decide_as_the_interpreter_does(mut rng in random(), rules in 0..5_usize) {
         let batch = Batch::new(&mut rng, 40);
         let rules = Vec::from_iter((0..rules).map(|_| Predicate(expression(&mut rng, &batch.schema, 'b'))));
-        let (program, budgets, oracle_budgets) = (Program::of_rules(&batch.schema, &rules), batch.budgets(), batch.budgets());
+        let program = Program::of_rules(&batch.schema, &rules);
+        let budgets = batch.budgets();
+        let oracle_budgets = batch.budgets();
         for (row, source) in batch.each(&budgets, BatchRow::new).chunks(1).zip(batch.each(&oracle_budgets, Source::row)) {
             let first = rules.iter().map(|rule| rule.test_rule(&source)).enumerate().find(|(_, truth)| *truth != Some(false));
             let expected = first.map_or(2 * rules.len(), |(at, truth)| 2 * at + usize::from(truth.is_none()));

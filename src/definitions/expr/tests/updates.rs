@@ -20,7 +20,8 @@ fn updates_see_the_row_as_it_was() {
     let updated = update.apply(row, KeyRef::I64(42)).unwrap();
     let after = RowRef::new(&schema, &updated).unwrap();
     embergrid_base::row::check(&schema, after, Writer::Client).unwrap();
-    let (before, after) = (to_json(row), to_json(after));
+    let before = to_json(row);
+    let after = to_json(after);
     for (name, value) in &before {
         let expected = match name.as_str() {
             "small" => "8".into(),

@@ -88,7 +88,8 @@ impl<'a> Entries<'a> {
 
     /// Binary search for the number of leading entries that satisfy a condition.
     pub(super) fn partition_point(self, is_before: impl Fn(Entry<'a>) -> bool) -> usize {
-        let (mut low, mut high) = (0, self.len());
+        let mut low = 0;
+        let mut high = self.len();
         while low < high {
             let middle = low.midpoint(high);
             (low, high) =
@@ -128,7 +129,8 @@ impl Editor {
     }
 
     pub(super) fn insert(&mut self, entry: Entry<'_>) {
-        let (entries, stride) = (self.view(), stride(entry.sample.len()));
+        let entries = self.view();
+        let stride = stride(entry.sample.len());
         let index = entries.position(entry);
         if stride > self.stride {
             let mut bytes = Vec::with_capacity((entries.len() + 1) * stride);

@@ -140,7 +140,8 @@ impl Editor<'_> {
 
     /// Drops the labels that were taken back before any read, and then those that exceed the capacity.
     fn drop_closed(&mut self) {
-        let (entries, settled) = (self.entries.view(), self.next.settled());
+        let entries = self.entries.view();
+        let settled = self.next.settled();
         let unread = entries.partition_point(|entry| entry.until <= settled);
         let excess = entries.len().saturating_sub(capacity(self.next.series));
         let dropped = excess.min(entries.closed().saturating_sub(MIN_CLOSED)).max(unread);
@@ -152,7 +153,8 @@ impl Editor<'_> {
 
     /// Moves the true labels that are out of reach, and those that exceed the capacity, to the tiles.
     fn fold_open(&mut self) {
-        let (entries, floor) = (self.entries.view(), self.next.floor());
+        let entries = self.entries.view();
+        let floor = self.next.floor();
         let aged = entries.partition_point(|entry| (entry.until, entry.from) <= (OPEN, floor));
         let excess =
             entries.len().saturating_sub(capacity(self.next.series)).next_multiple_of(TILED_TOGETHER);

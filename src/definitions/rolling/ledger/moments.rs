@@ -108,7 +108,8 @@ impl Moments {
 
     /// The term of the pairwise update of Chan, Golub and LeVeque (1979).
     fn squares_between(&self, other: &Moments) -> f64 {
-        let (m, n) = (self.count, other.count);
+        let m = self.count;
+        let n = other.count;
         let spread = self.sum[0] * n - other.sum[0] * m;
         if m > 0.0 { spread * spread / (m * n * (m + n)) } else { 0.0 }
     }
@@ -134,7 +135,8 @@ impl Moments {
         let Some(fields) = bytes.as_chunks().0.first_chunk() else { return Moments::EMPTY };
         let [count, high, low, sum_error, squares, squares_error, removals, min, at_min, max, at_max] =
             fields.map(f64::from_le_bytes);
-        let (min, max) = (Maximum(min, at_min), Maximum(max, at_max));
+        let min = Maximum(min, at_min);
+        let max = Maximum(max, at_max);
         Moments { count, sum: [high, low], sum_error, squares, squares_error, removals, min, max }
     }
 

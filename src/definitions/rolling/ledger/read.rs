@@ -30,7 +30,9 @@ pub(in crate::rolling) fn read<'a>(
         return true;
     }
     let mut has_gaps = false;
-    let (mut upto, mut labels, mut partial) = (at, 0, Partial::new(series.kind));
+    let mut upto = at;
+    let mut labels = 0;
+    let mut partial = Partial::new(series.kind);
     for feature in &series.features {
         let after = at - feature.window_ms;
         labels += ledger.add_entries(Window { after, until: upto }, at, series.kind, &mut partial) as i64;

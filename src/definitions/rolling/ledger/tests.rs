@@ -87,7 +87,8 @@ impl Shop {
         };
         let mut labels = Vec::from_iter(self.labels.iter().filter(|(label, x)| counts(label) && !x.is_nan()));
         labels.sort_by_key(|(label, _)| (label.from, label.row));
-        let (xs, mut missing) = (Vec::from_iter(labels.iter().map(|(_, x)| *x)), Vec::new());
+        let xs = Vec::from_iter(labels.iter().map(|(_, x)| *x));
+        let mut missing = Vec::new();
         for (aggregate, value) in self.aggregates.iter().zip(self.read(at)) {
             let expected = naive(aggregate, &xs).unwrap_or(f64::NAN);
             let is_near = |value: f64| {
@@ -103,7 +104,8 @@ impl Shop {
 }
 
 fn naive(aggregate: &str, xs: &[f64]) -> Option<f64> {
-    let (n, sum) = (xs.len() as f64, xs.iter().sum::<f64>());
+    let n = xs.len() as f64;
+    let sum = xs.iter().sum::<f64>();
     match aggregate {
         "count" => Some(n),
         "sum" => Some(sum),
@@ -144,7 +146,8 @@ proptest! {
         let mut shop = Shop::new(&AGGREGATES);
         for (tick, (reversed, delay, x)) in (0..).zip(steps) {
             // Most changes are recent, and some are older than the window.
-            let (now, delay) = (tick * HOUR / 2, if delay < 30 { 2 * delay } else { delay % 3 });
+            let now = tick * HOUR / 2;
+            let delay = if delay < 30 { 2 * delay } else { delay % 3 };
             shop.step(now - delay * HOUR / 2, reversed, x);
             for at in [now - HOUR, now - 1, now] {
                 prop_assert!(shop.check(at).is_empty());

@@ -109,7 +109,8 @@ pub(super) fn with<'a>(
 /// Takes the oldest tile, merged with those that it spans and with its neighbours while they fit.
 fn take_merged(rest: &mut &[Tile<Vec<u8>>], next: &Timeline<'_>) -> Option<Tile<Vec<u8>>> {
     let oldest = rest.split_off_first()?;
-    let (mut merged, mut partial) = (oldest.holding(Vec::new()), Partial::new(next.series.kind));
+    let mut merged = oldest.holding(Vec::new());
+    let mut partial = Partial::new(next.series.kind);
     partial.merge(&oldest.partial);
     // A span must not grow over times that are out of reach, because their labels may have been dropped.
     while let Some((tile, later)) = rest.split_first()

@@ -76,7 +76,8 @@ impl Entity {
     fn add(&mut self, time: i64, x: Option<f64>) {
         let event = self.with_row(x, |row| self.plan.event(row, Timestamp(time), false, &mut drop).unwrap());
         self.state = self.with_row(x, |row| {
-            let (plan, state) = (&self.plan, WindowState(&self.state));
+            let plan = &self.plan;
+            let state = WindowState(&self.state);
             let (features, folded) =
                 plan.read_and_fold((state, &plan.layout), usize::MAX, Event(&event), row);
             assert_eq!(features, plan.features(state, usize::MAX, Timestamp(time), Some(row)));
@@ -102,7 +103,8 @@ impl Entity {
     fn expected(&self, aggregate: &str, after: i64, until: i64, x: Option<f64>) -> Option<f64> {
         let within = self.events.iter().filter(|(time, _)| after < *time && *time <= until);
         let values: Vec<f64> = within.map(|event| event.1).collect();
-        let (n, sum) = (values.len() as f64, values.iter().sum::<f64>());
+        let n = values.len() as f64;
+        let sum = values.iter().sum::<f64>();
         match aggregate {
             "count" => Some(n),
             "sum" => Some(sum),
@@ -132,12 +134,15 @@ proptest! {
         events in prop::collection::vec((prop_oneof![9 => -6..6i64, 1 => -9_000..9_000i64], prop::option::weighted(0.9, 0..6)), 1..64),
         longest in prop::sample::select(vec![5, 2_160]),
     ) {
-        let (mut entity, mut newest) = (Entity::new(&AGGREGATES, &[1, longest]), None);
+        let mut entity = Entity::new(&AGGREGATES, &[1, longest]);
+        let mut newest = None;
         for (step, x) in events {
-            let (time, x) = (newest.unwrap_or(0) + step * HOUR / 4, x.map(|x| 1e8 + f64::from(x)));
+            let time = newest.unwrap_or(0) + step * HOUR / 4;
+            let x = x.map(|x| 1e8 + f64::from(x));
             // An outlier does not make an event late.
             let ahead = WindowState(&entity.state).at(time).newest();
-            let (read, has_features) = (entity.read(time, x), ahead.is_none_or(|ahead| ahead - time <= HOUR));
+            let read = entity.read(time, x);
+            let has_features = ahead.is_none_or(|ahead| ahead - time <= HOUR);
             for (aggregate, hours) in AGGREGATES.iter().flat_map(|aggregate| [(aggregate, 1), (aggregate, longest)]) {
                 let expected = entity.expected(aggregate, time - hours * HOUR, time, x).filter(|_| has_features);
                 prop_assert!(is_close(read(aggregate, hours), expected), "{aggregate} over {hours}h: {expected:?}");
@@ -158,16 +163,20 @@ proptest! {
         events in prop::collection::vec((-30..30i64, 0..6, prop::option::weighted(0.2, 0..12i64)), 1..64),
     ) {
         let plan = |lateness: i64| Entity::plan(&AGGREGATES, &[1, 590], &format!("lateness = '{lateness}h'"));
-        let (mut entity, mut lateness) = (Entity::new(&AGGREGATES, &[1, 590]), 1);
+        let mut entity = Entity::new(&AGGREGATES, &[1, 590]);
+        let mut lateness = 1;
         // The newest time, and the earliest one that the window state can serve.
-        let (mut newest, mut settled) = (0, -HOUR);
+        let mut newest = 0;
+        let mut settled = -HOUR;
         entity.add(0, Some(0.0));
         for (step, x, changed) in events {
             if let Some(changed) = changed {
                 (entity.plan, lateness) = (plan(changed), changed);
             }
-            let (time, x) = (newest + step * HOUR / 4, Some(f64::from(x)));
-            let (read, has_features) = (entity.read(time, x), time >= settled.max(newest - lateness * HOUR));
+            let time = newest + step * HOUR / 4;
+            let x = Some(f64::from(x));
+            let read = entity.read(time, x);
+            let has_features = time >= settled.max(newest - lateness * HOUR);
             for (aggregate, hours) in AGGREGATES.iter().flat_map(|aggregate| [(aggregate, 1), (aggregate, 590)]) {
                 let expected = entity.expected(aggregate, time - hours * HOUR, time, x).filter(|_| has_features);
                 prop_assert!(is_close(read(aggregate, hours), expected), "{aggregate} over {hours}h: {expected:?}");
@@ -183,7 +192,8 @@ proptest! {
 #[test]
 fn a_raised_keep_makes_a_window_exact_once_the_folded_events_have_left_it() {
     let plan = |settings| Entity::plan(&AGGREGATES, &[590], settings);
-    let (mut entity, mut inexact) = (Entity::new(&AGGREGATES, &[590]), Vec::new());
+    let mut entity = Entity::new(&AGGREGATES, &[590]);
+    let mut inexact = Vec::new();
     for i in 0..1_200i64 {
         // Both changes repack the times of events and tiles.
         match i {
@@ -191,8 +201,10 @@ fn a_raised_keep_makes_a_window_exact_once_the_folded_events_have_left_it() {
             1_000 => entity.plan = plan("lateness = '1h'\nkeep = 300"),
             _ => {}
         }
-        let (time, x) = (i * 2 * HOUR, Some((i * i % 101) as f64));
-        let (read, edge) = (entity.read(time, x), time - 590 * HOUR);
+        let time = i * 2 * HOUR;
+        let x = Some((i * i % 101) as f64);
+        let read = entity.read(time, x);
+        let edge = time - 590 * HOUR;
         let count = entity.expected("count", edge, time, x).unwrap();
         assert!((count..count + 8.0).contains(&read("count", 590).unwrap()), "event {i}");
         if !AGGREGATES.iter().all(|of| is_close(read(of, 590), entity.expected(of, edge, time, x))) {
@@ -217,9 +229,11 @@ fn the_old_edge_of_a_busy_window_moves_by_a_48th_at_most() {
     let mut entity = Entity::new(&AGGREGATES, &[2, 24]);
     for i in 0..4_000i64 {
         let late = if i % 7 == 0 { i * 7_919 % HOUR } else { 0 };
-        let (time, x) = (i * 30_011 - late, Some((i * i % 101) as f64));
+        let time = i * 30_011 - late;
+        let x = Some((i * i % 101) as f64);
         for hours in [2, 24].into_iter().filter(|_| i % 97 == 0) {
-            let (read, edge) = (entity.read(time, x), time - hours * HOUR);
+            let read = entity.read(time, x);
+            let edge = time - hours * HOUR;
             for aggregate in AGGREGATES {
                 let slack =
                     if matches!(aggregate, "distinct" | "unseen" | "last") { 0 } else { hours * HOUR / 48 };
@@ -306,7 +320,8 @@ fn definitions_that_cannot_work_are_refused() {
 fn no_window_state_is_longer_than_its_definition_allows() {
     for aggregate in ["sum", "first", "last", "distinct"] {
         let mut entity = Entity::new(&[aggregate], &[1, 24]);
-        let (allowed, mut longest) = (entity.plan.max_window_state_bytes(), 0);
+        let allowed = entity.plan.max_window_state_bytes();
+        let mut longest = 0;
         // Sparse events over the long window, then dense ones within the lateness.
         let times = (0..500).map(|at| at * HOUR / 20).chain((0..500).map(|at| 25 * HOUR + at * 7_000));
         for time in times {

@@ -60,7 +60,8 @@ impl Sensor {
             let weight = |at: i64| 0.5_f64.powf((time - at) as f64 / self.half_life_ms as f64);
             events.iter().map(|(at, x)| weight(*at) * term(*x)).filter(|term| !term.is_nan()).sum()
         };
-        let (values, total) = (decayed(|x| f64::from(!x.is_nan())), decayed(|x| x));
+        let values = decayed(|x| f64::from(!x.is_nan()));
+        let total = decayed(|x| x);
         match name {
             "recent" => sequence().filter(|_| events.len() >= N).collect(),
             "padded" => [vec![-1.0; 2 * N.saturating_sub(events.len())], sequence().collect()].concat(),
@@ -89,7 +90,8 @@ impl Sensor {
 }
 
 fn plan(window_ms: i64, half_life_ms: i64, keep: usize) -> Plan {
-    let (over, decay) = (format!("over = '{window_ms}ms'"), format!("half_life = '{half_life_ms}ms'"));
+    let over = format!("over = '{window_ms}ms'");
+    let decay = format!("half_life = '{half_life_ms}ms'");
     let text = format!(
         "{HEAD}keep = {keep}
         features = [
@@ -121,7 +123,8 @@ proptest! {
         events in prop::collection::vec((-6..6i64, prop::option::weighted(0.8, 0..9)), 1..KEEP + 32),
         hours in prop::sample::select(vec![1, 3, 2_160]),
     ) {
-        let (mut sensor, mut newest) = (Sensor::new(hours * HOUR, HOUR), 0);
+        let mut sensor = Sensor::new(hours * HOUR, HOUR);
+        let mut newest = 0;
         sensor.add(0, Some(1.0));
         for (step, x) in events {
             let time = newest + step * HOUR / 4;
@@ -136,7 +139,8 @@ proptest! {
 #[test]
 fn a_busy_sensor_has_exact_features_or_none() {
     // A tile spans up to 2.5 half-lives, and an event at the window's old edge weighs next to nothing.
-    let (mut sensor, mut missing) = (Sensor::new(2 * HOUR, MINUTE), BTreeSet::new());
+    let mut sensor = Sensor::new(2 * HOUR, MINUTE);
+    let mut missing = BTreeSet::new();
     for i in 0..2_000i64 {
         let late = if i % 7 == 0 { i * 7_919 % HOUR } else { 0 };
         let time = (i * 2_500 - late) / 5_000 * 5_000;

@@ -75,7 +75,8 @@ impl Math<'_> {
             return (1..exponent)
                 .try_fold(bases.clone(), |power, _| self.binary(Binary::Mul, &power, &bases));
         }
-        let (operands, width) = ([&bases[..], &exponents], bases.len());
+        let operands = [&bases[..], &exponents];
+        let width = bases.len();
         match self.precision {
             Precision::Single => self.builder.emit(operands, width, |_, [bases, exponents], out| {
                 powers(bases, exponents, out);
@@ -143,7 +144,8 @@ fn emit_binary<T: Packed>(
     left: &[Term],
     right: &[Term],
 ) -> Option<Vec<Term>> {
-    let (kernel, width) = (kernel::<T>(op), left.len());
+    let kernel = kernel::<T>(op);
+    let width = left.len();
     match (constant_values(left), constant_values(right)) {
         (_, Some(right)) => builder.emit([left], width, move |tile, [left], out| {
             kernel(Pair::ConstantRight(left, &right), tile.lanes, out)
@@ -231,9 +233,11 @@ fn with_constants<T: Copy>(
     if let [constant] = *constants {
         return zip(values, values, out, |value, _| function(value, constant));
     }
-    let (values, out, blocks) =
-        (values.as_chunks::<BLOCK>().0, out.as_chunks_mut::<BLOCK>().0, lanes / BLOCK);
-    let (mut column, mut end) = (0, blocks);
+    let values = values.as_chunks::<BLOCK>().0;
+    let out = out.as_chunks_mut::<BLOCK>().0;
+    let blocks = lanes / BLOCK;
+    let mut column = 0;
+    let mut end = blocks;
     for (block, (out, values)) in out.iter_mut().zip(values).enumerate() {
         if block == end {
             (column, end) = (column + 1, end + blocks);

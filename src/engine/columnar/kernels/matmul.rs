@@ -33,7 +33,8 @@ fn multiply<T: Packed, const N: usize>(
     lanes: usize,
     out: &mut [T],
 ) {
-    let (depth, width) = (inner * lanes, columns * lanes);
+    let depth = inner * lanes;
+    let width = columns * lanes;
     let factors = left.chunks_exact(rows * depth).zip(right.chunks_exact(inner * width));
     for ((left, right), out) in factors.zip(out.chunks_exact_mut(rows * width)) {
         for top in (0..rows).step_by(ROWS) {

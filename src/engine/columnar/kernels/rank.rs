@@ -48,8 +48,10 @@ impl Builder {
 impl LineKernel for Order {
     #[inline(always)]
     fn apply<T: Packed, const N: usize>(self, mut strip: Strip<'_, T, N>) -> Option<()> {
-        let (mut best, mut indices) = (strip.get(0), [T::zero(); N]);
-        let (sign, mut number) = (self.sign::<T>(), T::zero());
+        let mut best = strip.get(0);
+        let mut indices = [T::zero(); N];
+        let sign = self.sign::<T>();
+        let mut number = T::zero();
         best.iter_mut().for_each(|best| *best = *best * sign);
         for index in 1..strip.along {
             let values = strip.get(index);
@@ -76,7 +78,8 @@ impl LineKernel for Top {
     /// Insertion sort in all lanes at once. The results hold NaN where there is no element yet.
     #[inline(always)]
     fn apply<T: Packed, const N: usize>(self, mut strip: Strip<'_, T, N>) -> Option<()> {
-        let (k, signs) = (self.k, [self.order.sign::<T>(); N]);
+        let k = self.k;
+        let signs = [self.order.sign::<T>(); N];
         (0..k).for_each(|rank| *strip.result(rank) = [T::nan(); N]);
         for index in 0..strip.along {
             let values = lanewise(strip.get(index), signs, |value, sign| value * sign);

@@ -76,7 +76,8 @@ impl<T: Packed, const N: usize> Strip<'_, T, N> {
         term: impl Fn(usize, T) -> A,
         combine: impl Fn(A, A) -> A + Copy,
     ) -> [A; N] {
-        let (mut totals, mut done) = ([start; N], 0);
+        let mut totals = [start; N];
+        let mut done = 0;
         if N == 1 && self.stride == 1 && self.along >= 8 {
             // A single contiguous line: vectorise along it.
             let mut parts = [start; 8];

@@ -53,7 +53,8 @@ impl Builder {
         let entries = table.data.len().checked_div(width).filter(|entries| *entries < MAX_ENTRIES)?;
         let indices = self.truncate(indices, 0..entries as i64)?;
         self.emit::<f32, T, 1>([&indices], indices.len() * width, move |tile, [indices], out| {
-            let (table, lanes) = (T::of(table.view())?, tile.lanes);
+            let table = T::of(table.view())?;
+            let lanes = tile.lanes;
             let row = move |index: f32| &table[position(index) * width..][..width];
             match (width, lanes) {
                 (1, _) => out.iter_mut().zip(indices).for_each(|(out, index)| *out = table[position(*index)]),
@@ -106,7 +107,8 @@ impl Builder {
         reserve(keys.len())?;
         budget::hold(keys.iter().map(|key| size_of::<String>() + key.len()).sum()).ok()?;
         self.cost.texts += terms.len();
-        let (dictionary, missing) = (Dictionary::new(keys), keys.len() as u32);
+        let dictionary = Dictionary::new(keys);
+        let missing = keys.len() as u32;
         // The usual case: the strings come straight from the inputs.
         if let Some(sources) = terms.iter().map(|term| self.text_input(*term)).collect::<Option<Vec<_>>>() {
             return self.emit::<f32, f32, 0>([], terms.len(), move |tile, [], out| {

@@ -89,8 +89,8 @@ pub(crate) fn test(builder: &mut Builder, call: &Call<'_>) -> Option<Lowered> {
                     if call.spec.flag(flag, true).ok()? { infinity } else { f64::NAN },
                 )
             };
-            let (above, below) =
-                (detect("detect_positive", f64::INFINITY)?, detect("detect_negative", f64::NEG_INFINITY)?);
+            let above = detect("detect_positive", f64::INFINITY)?;
+            let below = detect("detect_negative", f64::NEG_INFINITY)?;
             math.binary(Binary::Add, &above, &below)?
         }
     };

@@ -11,7 +11,9 @@ use crate::operators::{axis, walked};
 const MAX_CANDIDATES: usize = 64;
 
 pub(crate) fn gather(builder: &mut Builder, call: &Call<'_>) -> Option<Lowered> {
-    let (data, indices, at) = (call.input(0)?, call.input(1)?, call.axis(0)?);
+    let data = call.input(0)?;
+    let indices = call.input(1)?;
+    let at = call.axis(0)?;
     let lines = call.lines(at..at + 1)?;
     if indices.constant().is_some() {
         return moved(
@@ -25,7 +27,8 @@ pub(crate) fn gather(builder: &mut Builder, call: &Call<'_>) -> Option<Lowered> 
 }
 
 pub(crate) fn extract(builder: &mut Builder, call: &Call<'_>) -> Option<Lowered> {
-    let (data, indices) = (call.input(0)?, call.input(1)?);
+    let data = call.input(0)?;
+    let indices = call.input(1)?;
     let lines = call.lines(data.shape.len() - 1..data.shape.len())?;
     if indices.constant().is_some() {
         return moved(builder, call, 1, data.batch);
@@ -40,7 +43,8 @@ fn look_up(
     call: &Call<'_>,
     Lines { outer, along, inner }: Lines,
 ) -> Option<Vec<Term>> {
-    let (table, indices) = (call.input(0)?.constant()?, call.terms(builder, 1)?);
+    let table = call.input(0)?.constant()?;
+    let indices = call.terms(builder, 1)?;
     if outer == 1 {
         return builder.take_rows(table, inner, &indices);
     }
@@ -53,7 +57,9 @@ fn look_up(
 /// The lines of `data` and of `indices`, and the range-checked indices. `None` unless the two shapes differ
 /// only along the axis.
 fn indexed_lines(builder: &mut Builder, call: &Call<'_>) -> Option<(Lines, Lines, Vec<Term>)> {
-    let (data, indices, at) = (call.input(0)?, call.input(1)?, call.axis(0)?);
+    let data = call.input(0)?;
+    let indices = call.input(1)?;
+    let at = call.axis(0)?;
     let lines = call.lines(at..at + 1)?;
     let picked = Lines { along: indices.shape[at], ..lines };
     let is_aligned = data.batch == indices.batch && indices.len() == lines.outer * picked.along * lines.inner;
@@ -63,7 +69,8 @@ fn indexed_lines(builder: &mut Builder, call: &Call<'_>) -> Option<(Lines, Lines
 }
 
 pub(crate) fn gather_elements(builder: &mut Builder, call: &Call<'_>) -> Option<Lowered> {
-    let ((lines, picked, indices), data) = (indexed_lines(builder, call)?, call.terms(builder, 0)?);
+    let (lines, picked, indices) = indexed_lines(builder, call)?;
+    let data = call.terms(builder, 0)?;
     let mut math = builder.math(Precision::holding(&data));
     let candidate = |index| picked.spread(&lines.at(&data, index));
     let result = (1..lines.along).try_fold(candidate(0), |result, index| {
@@ -74,11 +81,13 @@ pub(crate) fn gather_elements(builder: &mut Builder, call: &Call<'_>) -> Option<
 }
 
 pub(crate) fn scatter_elements(builder: &mut Builder, call: &Call<'_>) -> Option<Lowered> {
-    let (updates, indices) = (call.input(2)?, call.input(1)?);
+    let updates = call.input(2)?;
+    let indices = call.input(1)?;
     let is_aligned = updates.batch == indices.batch && updates.shape == indices.shape;
     (is_aligned && call.spec.text("reduction", "none") == Ok("none")).then_some(())?;
     let (lines, picked, indices) = indexed_lines(builder, call)?;
-    let (data, updates) = (call.terms(builder, 0)?, builder.terms(updates)?);
+    let data = call.terms(builder, 0)?;
+    let updates = builder.terms(updates)?;
     let places: Vec<Term> =
         (0..lines.along * lines.inner).map(|at| Term::Constant((at / lines.inner) as f64)).collect();
     let mut math = builder.math(Precision::holding(data.iter().chain(&updates)));
@@ -93,7 +102,8 @@ pub(crate) fn one_hot(builder: &mut Builder, call: &Call<'_>) -> Option<Lowered>
     call.input(1)?.constant()?;
     let values = builder.literals(&call.input(2)?.constant()?.data)?;
     let at = axis(call.spec.int("axis", -1).ok()?, call.shape().len()).ok()?;
-    let (depth, indices) = (call.shape()[at], call.terms(builder, 0)?);
+    let depth = call.shape()[at];
+    let indices = call.terms(builder, 0)?;
     let indices = builder.truncate(&indices, 0..depth as i64)?;
     let mut marks = builder.one_hot(&indices, depth)?;
     if values != [Term::Constant(0.0), Term::Constant(1.0)] {

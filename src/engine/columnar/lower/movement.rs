@@ -16,7 +16,8 @@ pub(super) fn moved(
     count: usize,
     batch: Option<BatchAxis>,
 ) -> Option<Lowered> {
-    let (mut terms, mut inputs) = (Vec::new(), call.samples.clone());
+    let mut terms = Vec::new();
+    let mut inputs = call.samples.clone();
     for (index, input) in inputs.iter_mut().enumerate().take(count) {
         let first = terms.len() as i64;
         terms.extend(call.terms(builder, index)?);
@@ -46,7 +47,9 @@ pub(crate) fn slice(builder: &mut Builder, call: &Call<'_>) -> Option<Lowered> {
     // The kernel reads either the attributes or the inputs.
     (call.inputs.len() == 1 || !call.spec.has_attribute("axes") && !call.spec.has_attribute("starts"))
         .then_some(())?;
-    let (starts, ends, axes) = (call.ints("starts", 1)?, call.ints("ends", 2)?, call.ints("axes", 3)?);
+    let starts = call.ints("starts", 1)?;
+    let ends = call.ints("ends", 2)?;
+    let axes = call.ints("axes", 3)?;
     let steps = call.ints("steps", 4)?;
     for (index, range) in starts.into_iter().zip(ends).enumerate() {
         let at = axis(axes.get(index).copied().unwrap_or(index as i64), input.shape.len()).ok()?;
@@ -57,14 +60,16 @@ pub(crate) fn slice(builder: &mut Builder, call: &Call<'_>) -> Option<Lowered> {
 }
 
 pub(crate) fn transpose(builder: &mut Builder, call: &Call<'_>) -> Option<Lowered> {
-    let (input, order) = (call.input(0)?, call.spec.ints("perm").ok()?);
+    let input = call.input(0)?;
+    let order = call.spec.ints("perm").ok()?;
     let rank = input.shape.len();
     let listed = |old| order?.iter().position(|&at| axis(at, rank) == Ok(old));
     moved(builder, call, 1, input.batch_at(|old| listed(old).unwrap_or(rank - 1 - old)))
 }
 
 pub(crate) fn tile(builder: &mut Builder, call: &Call<'_>) -> Option<Lowered> {
-    let (input, (repeats, stated)) = (call.input(0)?, given_sizes(builder, call, 1)?);
+    let input = call.input(0)?;
+    let (repeats, stated) = given_sizes(builder, call, 1)?;
     let batch = match (input.batch, stated) {
         (batch, None) => batch,
         (None, Some(axis)) if repeats[axis] == Term::Rows(1) => {

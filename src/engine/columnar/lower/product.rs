@@ -10,7 +10,8 @@ use crate::operators::{dense_panels, einsum_labels, row_major, walked};
 pub(crate) fn dense(builder: &mut Builder, call: &Call<'_>) -> Option<Lowered> {
     let rank = call.input(0)?.shape.len();
     call.lines(rank - 1..rank)?;
-    let (terms, activation) = (call.terms(builder, 0)?, call.spec.text("activation", "").ok()?);
+    let terms = call.terms(builder, 0)?;
+    let activation = call.spec.text("activation", "").ok()?;
     let sums = match call.precision() {
         Precision::Single => builder.dense(&terms, dense_panels(call.spec)?)?,
         Precision::Double => {
@@ -30,7 +31,8 @@ pub(crate) fn dense(builder: &mut Builder, call: &Call<'_>) -> Option<Lowered> {
 }
 
 pub(crate) fn distances(builder: &mut Builder, call: &Call<'_>) -> Option<Lowered> {
-    let (terms, inner) = (call.terms(builder, 0)?, call.lines(1..2)?.along);
+    let terms = call.terms(builder, 0)?;
+    let inner = call.lines(1..2)?.along;
     let mut math = builder.math(Precision::Double);
     let mut result = math.project(Metric::SquaredDistance, &terms, inner, &call.floats(1)?, &[])?;
     if call.spec.text("metric", "") == Ok("euclidean") {
@@ -56,7 +58,8 @@ pub(crate) fn gemm(builder: &mut Builder, call: &Call<'_>) -> Option<Lowered> {
     let labels = |flag, plain, turned| Some(if call.spec.flag(flag, false).ok()? { turned } else { plain });
     let equation = format!("{},{}->ij", labels("transA", "ik", "ki")?, labels("transB", "kj", "jk")?);
     let Lowered { batch, mut outputs, .. } = contract(builder, call, &equation)?;
-    let (alpha, beta) = (call.spec.float("alpha", 1.0).ok()?, call.spec.float("beta", 1.0).ok()?);
+    let alpha = call.spec.float("alpha", 1.0).ok()?;
+    let beta = call.spec.float("beta", 1.0).ok()?;
     let scaled = |math: &mut Math<'_>, terms: Vec<Term>, factor: f32| {
         if factor == 1.0 { Some(terms) } else { math.scalar(Binary::Mul, &terms, factor.into()) }
     };
@@ -88,7 +91,8 @@ impl Factor {
     fn new(builder: &mut Builder, symbol: &Symbol, axes: &[usize], rank: usize) -> Option<Factor> {
         let is_diagonal = (0..axes.len()).any(|at| axes[..at].contains(&axes[at]));
         (!is_diagonal && symbol.len() > 0).then_some(())?;
-        let (mut shape, mut strides) = (vec![1; rank], vec![0; rank]);
+        let mut shape = vec![1; rank];
+        let mut strides = vec![0; rank];
         for ((&axis, &size), stride) in axes.iter().zip(&symbol.shape).zip(row_major(&symbol.shape)) {
             (shape[axis], strides[axis]) = (size, if size == 1 { 0 } else { stride });
         }
@@ -112,7 +116,9 @@ fn picked(values: &[usize], axes: &[usize]) -> Vec<usize> {
 
 /// An Einstein sum of the first two inputs, as a batch of matrix products.
 fn contract(builder: &mut Builder, call: &Call<'_>, equation: &str) -> Option<Lowered> {
-    let (left, right, kept) = (call.input(0)?, call.input(1)?, call.shape().len());
+    let left = call.input(0)?;
+    let right = call.input(1)?;
+    let kept = call.shape().len();
     let (axes, sizes) = einsum_labels(equation, &[&left.shape, &right.shape])?;
     let left = Factor::new(builder, left, &axes[0], sizes.len())?;
     let right = Factor::new(builder, right, &axes[1], sizes.len())?;
@@ -125,13 +131,16 @@ fn contract(builder: &mut Builder, call: &Call<'_>, equation: &str) -> Option<Lo
     let held_by = |who| {
         (0..kept).filter(|&axis| (left.shape[axis] > 1, right.shape[axis] > 1) == who).collect::<Vec<_>>()
     };
-    let (shared, rows, columns) = (held_by((true, true)), held_by((true, false)), held_by((false, true)));
+    let shared = held_by((true, true));
+    let rows = held_by((true, false));
+    let columns = held_by((false, true));
     let inner: Vec<usize> = (kept..sizes.len()).collect();
     let left = left.arranged(&[&shared[..], &rows, &inner].concat(), &sizes)?;
     let right = right.arranged(&[&shared[..], &inner, &columns].concat(), &sizes)?;
     let shape = [&rows, &inner, &columns].map(|axes| picked(&sizes, axes).iter().product());
     let products = multiply(&mut builder.math(call.precision()), &left, &right, shape)?;
-    let (order, mut strides) = ([shared, rows, columns].concat(), vec![0; kept]);
+    let order = [shared, rows, columns].concat();
+    let mut strides = vec![0; kept];
     order.iter().zip(row_major(&picked(&sizes, &order))).for_each(|(&axis, stride)| strides[axis] = stride);
     Some(Lowered::new(batch, [walked(&products, &sizes[..kept], &strides)]))
 }

@@ -69,7 +69,8 @@ pub(crate) fn top(builder: &mut Builder, call: &Call<'_>) -> Option<Lowered> {
 pub(crate) fn cumulative_sum(builder: &mut Builder, call: &Call<'_>) -> Option<Lowered> {
     ["exclusive", "reverse"].iter().all(|flag| call.spec.flag(flag, false) == Ok(false)).then_some(())?;
     let at = axis(*call.floats(1)?.first()? as i64, call.shape().len()).ok()?;
-    let (lines, terms) = (call.lines(at..at + 1)?, call.terms(builder, 0)?);
+    let lines = call.lines(at..at + 1)?;
+    let terms = call.terms(builder, 0)?;
     let mut sums = vec![lines.at(&terms, 0)];
     for index in 1..lines.along {
         let sum =
@@ -115,7 +116,8 @@ fn per_channel(
 pub(crate) fn batch_norm(builder: &mut Builder, call: &Call<'_>) -> Option<Lowered> {
     let is_one_type = call.inputs.iter().flatten().all(|input| input.dtype == call.dtype());
     (is_one_type && !call.spec.flag("training_mode", false).ok()?).then_some(())?;
-    let (terms, epsilon) = (call.terms(builder, 0)?, epsilon(call)?);
+    let terms = call.terms(builder, 0)?;
+    let epsilon = epsilon(call)?;
     let scales = call
         .floats(1)?
         .into_iter()
@@ -134,7 +136,8 @@ pub(crate) fn instance_norm(builder: &mut Builder, call: &Call<'_>) -> Option<Lo
 }
 
 pub(crate) fn layer_norm(builder: &mut Builder, call: &Call<'_>) -> Option<Lowered> {
-    let (input, lines) = (call.input(0)?, call.lines(call.axis(-1)?..call.shape().len())?);
+    let input = call.input(0)?;
+    let lines = call.lines(call.axis(-1)?..call.shape().len())?;
     let (_, operands) =
         call.broadcast(builder).filter(|(batch, _)| *batch == input.batch && input.dtype == call.dtype())?;
     let [terms, scale, ..] = &operands[..] else { return None };
@@ -154,7 +157,8 @@ pub(crate) fn layer_norm(builder: &mut Builder, call: &Call<'_>) -> Option<Lower
 }
 
 pub(crate) fn lp_norm(builder: &mut Builder, call: &Call<'_>) -> Option<Lowered> {
-    let (lines, terms) = (call.axis(-1).and_then(|at| call.lines(at..at + 1))?, call.terms(builder, 0)?);
+    let lines = call.axis(-1).and_then(|at| call.lines(at..at + 1))?;
+    let terms = call.terms(builder, 0)?;
     let op = if call.spec.int("p", 2).ok()? == 1 { Reduction::L1 } else { Reduction::L2 };
     let mut math = builder.math(Precision::Double);
     let norms = math.reduce(op, &terms, lines)?;

@@ -34,11 +34,13 @@ pub(super) fn given_sizes(
 /// Reshapes the first input to the result's shape, with `axis` as the batch axis. `None` if that would split
 /// rows.
 fn regroup(builder: &mut Builder, call: &Call<'_>, axis: Option<usize>) -> Option<Lowered> {
-    let (input, shape) = (call.input(0)?, call.shape());
+    let input = call.input(0)?;
+    let shape = call.shape();
     let batch = match (input.batch, axis) {
         (None, None) => None,
         (Some(_), Some(axis)) => {
-            let (run, after) = (input.row_run(), shape[axis + 1..].iter().product());
+            let run = input.row_run();
+            let after = shape[axis + 1..].iter().product();
             (run.is_multiple_of(after) && (shape[axis] * after).is_multiple_of(run)).then_some(())?;
             Some(BatchAxis { axis, stride: run / after })
         }
@@ -57,7 +59,8 @@ pub(crate) fn reshape(builder: &mut Builder, call: &Call<'_>) -> Option<Lowered>
 }
 
 pub(crate) fn flatten(builder: &mut Builder, call: &Call<'_>) -> Option<Lowered> {
-    let (input, at) = (call.input(0)?, call.spec.int("axis", 1).ok()?);
+    let input = call.input(0)?;
+    let at = call.spec.int("axis", 1).ok()?;
     let at = if at < 0 { at + input.shape.len() as i64 } else { at };
     regroup(builder, call, input.batch.map(|batch| usize::from(batch.axis as i64 >= at)))
 }
@@ -91,7 +94,8 @@ fn made_batch(axis: Option<usize>, shape: &[usize]) -> Option<BatchAxis> {
 }
 
 pub(crate) fn expand(builder: &mut Builder, call: &Call<'_>) -> Option<Lowered> {
-    let (input, (sizes, axis)) = (call.input(0)?, given_sizes(builder, call, 1)?);
+    let input = call.input(0)?;
+    let (sizes, axis) = given_sizes(builder, call, 1)?;
     let size = |term: &Term| {
         if let Term::Rows(factor) = *term { Some(factor as usize) } else { Some(term.constant()? as usize) }
     };

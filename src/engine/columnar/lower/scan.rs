@@ -18,7 +18,8 @@ impl Lowering<'_> {
         let options =
             ["scan_input_axes", "scan_input_directions", "scan_output_axes", "scan_output_directions"];
         (spec.version() >= 9 && options.into_iter().all(is_default)).then_some(())?;
-        let (body, inputs) = (spec.body("body").ok()?, inputs.iter().copied().collect::<Option<Vec<_>>>()?);
+        let body = spec.body("body").ok()?;
+        let inputs = inputs.iter().copied().collect::<Option<Vec<_>>>()?;
         // A nested Scan would be planned again in every iteration.
         body.graph.nodes.iter().all(|node| node.bodies().next().is_none()).then_some(())?;
         let (initial, scanned) =

@@ -46,7 +46,9 @@ pub(super) fn apply<B: Backend>(
         #[cfg(feature = "media")]
         Layer::DeformConv { windows, groups, offset_groups } => {
             let (x, options) = pad_asymmetric_conv_input::<B, 2>(x, conv(windows, groups));
-            let (stride, padding, dilation) = (options.stride, options.padding_begin(), options.dilation);
+            let stride = options.stride;
+            let padding = options.padding_begin();
+            let dilation = options.dilation;
             let options = DeformConvOptions::new(stride, padding, dilation, groups, offset_groups);
             B::deform_conv2d(x, input(2)?, input(1)?, input(4), input(3), options)
         }

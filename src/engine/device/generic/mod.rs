@@ -172,7 +172,9 @@ impl<B: Backend> Device for Burn<B> {
     }
 
     fn concat(&self, tensors: &[&Handle], axis: usize) -> Option<Handle> {
-        let (mut floats, mut ints, mut bools) = (Vec::new(), Vec::new(), Vec::new());
+        let mut floats = Vec::new();
+        let mut ints = Vec::new();
+        let mut bools = Vec::new();
         for tensor in tensors {
             match Primitive::<B>::of(tensor)? {
                 Float(x) => floats.push(x),

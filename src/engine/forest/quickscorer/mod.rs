@@ -94,7 +94,9 @@ impl SmallTrees {
 
     /// One item per tree of the forest; `None` if it is not small.
     pub(super) fn iter(&self) -> impl Iterator<Item = Option<SmallTree<'_>>> {
-        let (mut lefts, mut splits, mut leaves) = (&self.lefts[..], &self.splits[..], &self.leaves[..]);
+        let mut lefts = &self.lefts[..];
+        let mut splits = &self.splits[..];
+        let mut leaves = &self.leaves[..];
         self.sizes.iter().map(move |size| {
             let halves = size
                 .splits
@@ -141,7 +143,9 @@ impl Seen {
             self.leaves.push(at as u8);
             return (number < LEAVES).then(|| 1 << number);
         };
-        let (left, right) = (self.below(cells, left)?, self.below(cells, left + 1)?);
+        let right_child = left + 1;
+        let left = self.below(cells, left)?;
+        let right = self.below(cells, right_child)?;
         self.splits.push((at as u8, left));
         Some(left | right)
     }

@@ -55,7 +55,8 @@ mod tests {
     #[test]
     fn an_axis_of_old_versions_becomes_a_node() {
         let mut sample = Sample::default();
-        let (x, y) = (sample.input("x"), sample.input("y"));
+        let x = sample.input("x");
+        let y = sample.input("y");
         for version in [6, 7] {
             let sum = sample.node("Add", &[x, y]);
             sample.last().version = version;

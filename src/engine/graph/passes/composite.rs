@@ -125,7 +125,8 @@ mod tests {
 
     /// The operators after the pass, which must keep the results.
     fn restored(build: impl Fn(&mut Sample, ValueId) -> ValueId) -> Vec<String> {
-        let (mut sample, options) = (Sample::default(), Options::default());
+        let mut sample = Sample::default();
+        let options = Options::default();
         let x = sample.input("x");
         let y = build(&mut sample, x);
         sample.output(y);
@@ -160,7 +161,8 @@ mod tests {
         assert_eq!(halved_last(SQRT_2), ["Gelu"]);
         assert_eq!(halved_last(1.5).len(), 5);
         let halved_first = restored(|sample, x| {
-            let (gate, half) = (gate(sample, x, SQRT_2), with(sample, "Mul", x, 0.5));
+            let gate = gate(sample, x, SQRT_2);
+            let half = with(sample, "Mul", x, 0.5);
             sample.node("Mul", &[gate, half])
         });
         assert_eq!(halved_first, ["Gelu"]);

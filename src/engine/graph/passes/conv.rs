@@ -62,7 +62,8 @@ fn is_packed(graph: &Graph, node: &Node) -> bool {
 /// Folds a following BatchNormalization into each filter's weights and bias.
 fn normalize(graph: &mut Graph, index: usize, readers: &mut Readers) {
     let Some(reader) = readers.of(&graph.nodes[index]) else { return };
-    let (node, next) = (&graph.nodes[index], &graph.nodes[reader]);
+    let node = &graph.nodes[index];
+    let next = &graph.nodes[reader];
     let trains = matches!(next.attributes.get("training_mode"), Some(Attribute::Int(mode)) if *mode != 0);
     if next.op.parts() != ("ai.onnx", "BatchNormalization") || next.inputs[0] != node.outputs[0] || trains {
         return;
@@ -101,7 +102,8 @@ fn normalize(graph: &mut Graph, index: usize, readers: &mut Readers) {
     if weights.iter().chain(&bias).any(|value| !value.is_finite()) {
         return;
     }
-    let (input, name) = (node.inputs[0], node.name.clone());
+    let input = node.inputs[0];
+    let name = node.name.clone();
     let weights = Tensor::f32(filters.shape.clone(), weights);
     let constants = [("weights", weights), ("bias", Tensor::f32([count], bias))];
     let constants =
@@ -271,7 +273,8 @@ mod tests {
     #[test]
     fn filters_without_a_shape_stay_what_they_are() {
         let mut sample = Sample::default();
-        let (x, one) = (sample.input("x"), sample.constant(Tensor::f32([], vec![1.0])));
+        let x = sample.input("x");
+        let one = sample.constant(Tensor::f32([], vec![1.0]));
         let y = sample.node("Conv", &[x, one, one]);
         sample.output(y);
         fuse(&mut sample.graph);

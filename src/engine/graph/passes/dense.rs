@@ -83,7 +83,9 @@ fn gemm(graph: &mut Graph, index: usize, factors: &mut Factors) {
     if flag("transA") || graph.constant(x).is_some() {
         return;
     }
-    let (turn, alpha, beta) = (flag("transB"), factor("alpha"), factor("beta"));
+    let turn = flag("transB");
+    let alpha = factor("alpha");
+    let beta = factor("beta");
     let columns = weights.shape[usize::from(!turn)];
     let bias = match node.inputs.get(2).copied().flatten() {
         None => None,
@@ -128,7 +130,8 @@ fn row(bias: &Tensor, columns: usize) -> Option<Tensor> {
 }
 
 fn turned(matrix: &Tensor) -> Tensor {
-    let (rows, columns) = (matrix.shape[0], matrix.shape[1]);
+    let rows = matrix.shape[0];
+    let columns = matrix.shape[1];
     let from = |index: usize| (index % rows) * columns + index / rows;
     let data = match &matrix.data {
         Data::F32(data) => Data::F32((0..data.len()).map(|index| data[from(index)]).collect()),

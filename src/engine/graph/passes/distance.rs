@@ -25,8 +25,10 @@ fn measured(graph: &Graph, givers: &[Option<usize>], index: usize) -> Option<(Va
     let giver = |value: ValueId| givers[value.index()].map(|giver| &graph.nodes[giver]);
     let (squares, rest) = pair(&graph.nodes[index], "Add")?;
     let (own, products) = pair(giver(rest)?, "Add")?;
-    let (own, products) = (giver(own)?, giver(products)?);
-    let (rows, centres) = (own.inputs.first().copied()??, products.inputs.get(1).copied()??);
+    let own = giver(own)?;
+    let products = giver(products)?;
+    let rows = own.inputs.first().copied()??;
+    let centres = products.inputs.get(1).copied()??;
     let is_own = own.op.parts() == ("ai.onnx", "ReduceSumSquare") && each_row(graph, own);
     let is_products = products.op.parts() == ("ai.onnx", "Gemm")
         && products.inputs[0] == Some(rows)

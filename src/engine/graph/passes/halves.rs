@@ -17,7 +17,8 @@ pub(super) fn keep_wide(graph: &mut Graph, options: &Options) {
     }
     let mut groups = Groups::new(graph);
     for node in &graph.nodes {
-        let (given, read) = (halves(graph, node, false), halves(graph, node, true));
+        let given = halves(graph, node, false);
+        let read = halves(graph, node, true);
         if widens(&Spec::new(graph, node, options)) {
             given.for_each(|value| groups.given_wide[value] = true);
         } else if node.bodies().next().is_none()
@@ -75,7 +76,8 @@ impl Groups {
     }
 
     fn join(&mut self, one: usize, other: usize) {
-        let (one, other) = (self.root(one), self.root(other));
+        let one = self.root(one);
+        let other = self.root(other);
         self.parents[one] = other;
     }
 

@@ -169,7 +169,8 @@ impl Attention {
         let of = |index: usize, heads| Heads::<T>::new(&args.shape(index)?, args.elements(index)?, heads);
         let packed = args.shape(0)?.len() == 3;
         let queries = of(0, self.heads)?;
-        let (mut keys, mut values) = (of(1, self.kv_heads)?, of(2, self.kv_heads)?);
+        let mut keys = of(1, self.kv_heads)?;
+        let mut values = of(2, self.kv_heads)?;
         let mut past = 0;
         if args.has(4) {
             let cached = of(4, None)?;
@@ -282,7 +283,8 @@ fn products<T: Float>(
     budget::products(count, size)?;
     let mut scores = Heads { batch, heads, length, size: keys.length, data: vec![T::zero(); count] };
     if count > 0 && size > 0 {
-        let (groups, rows) = (batch * keys.heads, heads / keys.heads * length);
+        let groups = batch * keys.heads;
+        let rows = heads / keys.heads * length;
         let queries = DeviceTensor::upload(
             device,
             Tensor { shape: vec![groups, rows, size], data: T::data(queries.data) },
@@ -314,7 +316,8 @@ fn weighted<T: Float>(
     budget::products(count, keys)?;
     let mut output = Heads { batch, heads, length, size: values.size, data: vec![T::zero(); count] };
     if count > 0 && keys > 0 {
-        let (groups, rows) = (batch * values.heads, heads / values.heads * length);
+        let groups = batch * values.heads;
+        let rows = heads / values.heads * length;
         let weights = DeviceTensor::upload(
             device,
             Tensor { shape: vec![groups, rows, keys], data: T::data(weights.data) },

@@ -56,7 +56,8 @@ pub(in crate::operators) fn linear(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
     }
     let of =
         |name| heads(spec, name)?.ok_or_else(|| Refusal::invalid(format!("attribute `{name}` is missing")));
-    let (heads, kv_heads) = (of("q_num_heads")?, of("kv_num_heads")?);
+    let heads = of("q_num_heads")?;
+    let kv_heads = of("kv_num_heads")?;
     if !heads.is_multiple_of(kv_heads) {
         return Err(Refusal::invalid(format!(
             "expected `q_num_heads` to be a multiple of `kv_num_heads` ({kv_heads}), got {heads}"
@@ -106,7 +107,9 @@ impl Linear {
     fn steps<T: Float>(&self, args: &Args<'_, '_>) -> Result<Steps<T>, Reason> {
         let of =
             |index: usize, heads| Heads::<T>::new(&args.shape(index)?, args.elements(index)?, Some(heads));
-        let (queries, keys, values) = (of(0, self.heads)?, of(1, self.kv_heads)?, of(2, self.kv_heads)?);
+        let queries = of(0, self.heads)?;
+        let keys = of(1, self.kv_heads)?;
+        let values = of(2, self.kv_heads)?;
         let [batch, _, length, size] = queries.shape();
         // A 4-D input has its own number of heads, which may differ from the attribute.
         if queries.heads != self.heads
@@ -156,7 +159,8 @@ struct Steps<T> {
 impl<T: Float> Steps<T> {
     /// Applies one step to the state, which has a row per key dimension.
     fn change(&self, state: &mut [T], batch: usize, head: usize, step: usize) {
-        let (key, value) = (self.keys.row(batch, head, step), self.values.row(batch, head, step));
+        let key = self.keys.row(batch, head, step);
+        let value = self.values.row(batch, head, step);
         let width = value.len();
         if let Some(decay) = &self.decay {
             let decay = decay.row(batch, head, step);

@@ -64,7 +64,8 @@ impl Rotary {
         }
         let half = rotated / 2;
         let angles = Angles::new(args, &rows, half)?;
-        let (heads, length) = (rows.heads, rows.length);
+        let heads = rows.heads;
+        let length = rows.length;
         for (number, row) in rows.data.chunks_exact_mut(rows.size.max(1)).enumerate() {
             let (batch, step) = (number / length / heads, number % length);
             let (cos, sin) = angles.of(batch, step)?;
@@ -93,7 +94,8 @@ struct Angles<'a, T> {
 
 impl<'a, T: Float> Angles<'a, T> {
     fn new(args: &'a Args<'_, '_>, rows: &Heads<T>, half: usize) -> Result<Self, Reason> {
-        let (cos, sin) = (args.shape(1)?, args.shape(2)?);
+        let cos = args.shape(1)?;
+        let sin = args.shape(2)?;
         let steps = [rows.batch, rows.length];
         let fits = match args.has(3) {
             true => cos.len() == 2 && cos[1] == half && args.shape(3)?[..] == steps,

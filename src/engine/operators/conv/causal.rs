@@ -35,7 +35,8 @@ fn convolved<T: Float>(
     swish: bool,
     limit: usize,
 ) -> Result<SmallVec<[Tensor; 2]>, Reason> {
-    let (input, weights) = (args.shape(0)?, args.shape(1)?);
+    let input = args.shape(0)?;
+    let weights = args.shape(1)?;
     let (&[batch, channels, length], &[filters, 1, kernel]) = (&input[..], &weights[..]) else {
         return Err(format!(
             "expected a 3-D `input` and `weight` of shape [channels, 1, k], got {input:?} and {weights:?}"
@@ -52,9 +53,12 @@ fn convolved<T: Float>(
         return Err(format!("expected `bias` of shape [{channels}] and `past_state` of shape {state:?}"));
     }
     budget::products(elements(&[batch, channels, kept + length], limit)?, kernel)?;
-    let (data, weights) = (args.elements::<T>(0)?, args.elements::<T>(1)?);
-    let (bias, past) = (args.optional::<T>(2)?, args.optional::<T>(3)?);
-    let (mut output, mut present) = (Vec::with_capacity(data.len()), Vec::new());
+    let data = args.elements::<T>(0)?;
+    let weights = args.elements::<T>(1)?;
+    let bias = args.optional::<T>(2)?;
+    let past = args.optional::<T>(3)?;
+    let mut output = Vec::with_capacity(data.len());
+    let mut present = Vec::new();
     let mut row = Vec::with_capacity(kept + length);
     for number in 0..batch * channels {
         let channel = number % channels;

@@ -27,7 +27,8 @@ pub(super) fn convolve<T: Packed>(
     let axes = shapes.axes.as_slice();
     let [size, kernel, positions] =
         [volume(axes, |axis| axis.size), volume(axes, |axis| axis.kernel), volume(axes, |axis| axis.out)];
-    let (inner, rows) = (shapes.filters, shapes.channels * kernel);
+    let inner = shapes.filters;
+    let rows = shapes.channels * kernel;
     // A block of the product is no larger than the input of a group.
     let block = ROWS.min(inner).min(rows);
     let len = shapes.batch * shapes.groups * shapes.channels * size;
@@ -37,7 +38,8 @@ pub(super) fn convolve<T: Packed>(
     for channel in (0..shapes.groups * shapes.channels).cycle().take(len / size) {
         output.resize(output.len() + size, bias.map_or(T::zero(), |bias| bias[channel]));
     }
-    let (mut weights, mut product) = (vec![T::zero(); block * inner], vec![T::zero(); block * positions]);
+    let mut weights = vec![T::zero(); block * inner];
+    let mut product = vec![T::zero(); block * positions];
     let groups = input.chunks_exact(inner * positions).zip(filters.chunks_exact(inner * rows).cycle());
     for ((input, filters), output) in groups.zip(output.chunks_exact_mut(shapes.channels * size)) {
         let alive = budget::alive();

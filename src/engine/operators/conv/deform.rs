@@ -19,7 +19,8 @@ use super::{
 
 pub(in crate::operators) fn deform(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
     let sliding = Sliding::new(spec)?;
-    let (groups, of_offsets) = (groups(spec)?, count(spec, "offset_group")?);
+    let groups = groups(spec)?;
+    let of_offsets = count(spec, "offset_group")?;
     let rank = sliding.kernel.as_ref().map(Vec::len);
     let rank = rank.or_else(|| Some(spec.constant(1)?.shape.len().saturating_sub(2)));
     if rank.is_some_and(|rank| rank != 2) {

@@ -88,7 +88,8 @@ impl Filters {
 
 impl Block {
     fn new(first: usize, weights: &[f32], bias: &[f32], lanes: usize) -> Block {
-        let (count, size) = (bias.len(), weights.len() / bias.len());
+        let count = bias.len();
+        let size = weights.len() / bias.len();
         let width = count.next_multiple_of(lanes);
         let mut packed = vec![0.0; size * width];
         for (number, weights) in weights.chunks_exact(size).enumerate() {
@@ -103,7 +104,8 @@ impl Block {
 
 /// Packs the row-major weights of one group into blocks of at most `wide` vectors.
 pub(super) fn blocks(weights: &[f32], bias: &[f32], lanes: usize, wide: usize) -> Vec<Block> {
-    let (width, size) = (wide * lanes, weights.len() / bias.len());
+    let width = wide * lanes;
+    let size = weights.len() / bias.len();
     let blocks = weights.chunks(width * size).zip(bias.chunks(width)).enumerate();
     blocks.map(|(number, (weights, bias))| Block::new(number * width, weights, bias, lanes)).collect()
 }

@@ -25,9 +25,11 @@ pub(in crate::operators) fn types(spec: &Spec<'_>) -> Result<Vec<DType>, Refusal
 
 pub(in crate::operators) fn fold(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
     let sliding = Sliding::new(spec)?;
-    let (limit, rank) = (spec.limits().elements, spec.limits().rank);
+    let limit = spec.limits().elements;
+    let rank = spec.limits().rank;
     Ok(Kernel::host(move |args| {
-        let (image, block) = (sizes(args.i64(1)?, rank)?, sizes(args.i64(2)?, rank)?);
+        let image = sizes(args.i64(1)?, rank)?;
+        let block = sizes(args.i64(2)?, rank)?;
         let view = args.view(0)?;
         let misfit = || {
             format!(

@@ -27,7 +27,9 @@ use super::{
 
 /// Conv with weights that are not packed at load.
 pub(in crate::operators) fn conv(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
-    let (sliding, groups, limit) = (Sliding::new(spec)?, groups(spec)?, spec.limits().elements);
+    let sliding = Sliding::new(spec)?;
+    let groups = groups(spec)?;
+    let limit = spec.limits().elements;
     Ok(Kernel::host(move |args| {
         let shapes = Shapes::new(&args.shape(0)?, &args.shape(1)?, groups, &sliding)?;
         let shape = output(args, &shapes, limit)?;
@@ -36,7 +38,9 @@ pub(in crate::operators) fn conv(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
 }
 
 pub(in crate::operators) fn burn_kernel(spec: &Spec<'_>) -> Built {
-    let (sliding, groups, limit) = (Sliding::new(spec)?, groups(spec)?, spec.limits().elements);
+    let sliding = Sliding::new(spec)?;
+    let groups = groups(spec)?;
+    let limit = spec.limits().elements;
     on_burn::kernel(move |operands| {
         let args = &*operands.args;
         let shapes = Shapes::new(&args.shape(0)?, &args.shape(1)?, groups, &sliding)?;
@@ -59,7 +63,8 @@ fn output(args: &Args<'_, '_>, shapes: &Shapes, limit: usize) -> Result<Vec<usiz
 
 /// Runs the fastest kernel that supports the shapes and whose temporaries fit into memory.
 pub(super) fn on_host(args: &Args<'_, '_>, shapes: &Shapes, output: &[usize]) -> Result<Data, Reason> {
-    let (dtype, count) = (args.dtype(0)?, output.iter().product::<usize>());
+    let dtype = args.dtype(0)?;
+    let count = output.iter().product::<usize>();
     let fits = |scratch: usize| {
         budget::check_memory(scratch.saturating_add(count).saturating_mul(dtype.size())).is_ok()
     };
@@ -76,7 +81,8 @@ pub(super) fn on_host(args: &Args<'_, '_>, shapes: &Shapes, output: &[usize]) ->
         }
         if fits(framed) {
             return each_float!(dtype, F => {
-                let (input, filters) = (args.elements::<F>(0)?, args.elements(1)?);
+                let input = args.elements::<F>(0)?;
+                let filters = args.elements(1)?;
                 Ok(F::data(planar::convolve(shapes, &frame, input, filters, args.optional(2)?)))
             });
         }
@@ -108,7 +114,9 @@ pub(in crate::operators) fn packed(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
     };
     filters.relu = spec.flag("relu", false)?;
     filters.pool = counts(spec, "pool", 1)?.unwrap_or_default();
-    let (sliding, of_filters, limit) = (Sliding::new(spec)?, weights.shape.clone(), spec.limits().elements);
+    let sliding = Sliding::new(spec)?;
+    let of_filters = weights.shape.clone();
+    let limit = spec.limits().elements;
     Ok(Kernel::host(move |args| {
         let shapes = Shapes::new(&args.shape(0)?, &of_filters, groups, &sliding)?;
         let shape = pooled(shapes.output(limit)?, &filters.pool)?;
@@ -118,7 +126,9 @@ pub(in crate::operators) fn packed(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
 
 fn by_tiles(spec: &Spec<'_>, weights: Arc<Tensor>, bias: &[f32]) -> Result<Kernel, Refusal> {
     let pool = counts(spec, "pool", 1)?.unwrap_or_default();
-    let (sliding, of_filters, limit) = (Sliding::new(spec)?, weights.shape.clone(), spec.limits().elements);
+    let sliding = Sliding::new(spec)?;
+    let of_filters = weights.shape.clone();
+    let limit = spec.limits().elements;
     // Both the plain and the Winograd-transformed weights may be kept; the transform turns 9 weights into 16.
     budget::hold(packed_bytes(&weights, 1).saturating_mul(3)).map_err(Refusal::invalid)?;
     let mut filters = Tiled::new(weights, bias);
@@ -149,7 +159,8 @@ pub(super) fn on_device(
     shapes: &Shapes,
     output: &[usize],
 ) -> Result<DeviceTensor, Fault> {
-    let (input, others) = (operands.get(0)?, [Some(operands.get(1)?), operands.optional(2)?]);
+    let input = operands.get(0)?;
+    let others = [Some(operands.get(1)?), operands.optional(2)?];
     if input.is_on_cpu() && unfold::suits(shapes, &input, output) {
         return unfold::convolve(operands, shapes, output);
     }

@@ -23,7 +23,8 @@ pub(super) fn convolve<T: Float>(
     bias: Option<&[T]>,
 ) -> Vec<T> {
     let positions = Positions::new(frame, &[]);
-    let (size, filter_len) = (volume(&shapes.axes, |axis| axis.size), shapes.channels * frame.taps.len());
+    let size = volume(&shapes.axes, |axis| axis.size);
+    let filter_len = shapes.channels * frame.taps.len();
     // Positions are accumulated in whole tiles, so some lie past the last output.
     let longest = positions.longest().next_multiple_of(TILE);
     let mut sums = vec![T::zero(); longest];

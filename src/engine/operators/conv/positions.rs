@@ -46,7 +46,8 @@ impl Positions {
                 others.extend((0..pool[2]).map(|column| start + column));
             }
         }
-        let (width, step) = (columns.axis.out / pool[2], pool[2]);
+        let width = columns.axis.out / pool[2];
+        let step = pool[2];
         let strips = strips(&starts, (width - 1) * step + others.last().unwrap_or(&0) + 1);
         others.remove(0);
         Positions { rows: starts, width, step, others, strips }

@@ -43,7 +43,8 @@ impl Layout {
         let positions = Positions::new(&frame, pool);
         let channels = (PASS / frame.taps.len()).clamp(1, shapes.channels);
         let of_channel = |channel| frame.taps.iter().map(move |tap| channel * frame.channel + tap);
-        let (taps, pass) = ((0..channels).flat_map(of_channel).collect(), channels * frame.channel);
+        let taps = (0..channels).flat_map(of_channel).collect();
+        let pass = channels * frame.channel;
         Layout { axes: shapes.axes.clone(), frame, positions, taps, pass }
     }
 }
@@ -63,7 +64,8 @@ impl WithSimd for Convolve<'_> {
     fn with_simd<S: Simd>(self, simd: S) -> Vec<f32> {
         let Shapes { batch, groups, channels, filters, ref axes } = *self.shapes;
         let Layout { frame, positions, .. } = self.layout;
-        let (size, count) = (volume(axes, |axis| axis.size), positions.count());
+        let size = volume(axes, |axis| axis.size);
+        let count = positions.count();
         // Positions are accumulated in whole tiles, so some lie past the last output.
         let longest = positions.longest() + SUMS.max(MANY);
         let mut sums = avec![0.0; WIDE * S::F32_LANES * longest];

@@ -78,7 +78,8 @@ fn on_ndarray(
 
 /// The results of the native kernel and of burn.
 fn convolved(shapes: &Shapes, inputs: &[Tensor]) -> [Tensor; 2] {
-    let (one, other) = (shapes.clone(), shapes.clone());
+    let one = shapes.clone();
+    let other = shapes.clone();
     let native = Kernel::host(move |args| {
         let shape = one.output(1 << 20)?;
         Ok(Tensor { data: forward::on_host(args, &one, &shape)?, shape })
@@ -99,7 +100,8 @@ fn transposed(shapes: &Shapes, inputs: &[Tensor]) -> [Tensor; 2] {
         extra: Some(shapes.axes.iter().map(rest).collect()),
         asked: None,
     };
-    let (one, other) = (attributes(), attributes());
+    let one = attributes();
+    let other = attributes();
     let native = Kernel::host(move |args| one.on_host(args, 1 << 20));
     let burn = on_ndarray(move |operands| other.on_device(operands, 1 << 20));
     [run(&native, inputs), run(&burn, inputs)]
@@ -128,7 +130,9 @@ pub(super) fn by_the_loop(shapes: &Shapes, inputs: &[Tensor; 3], pool: &[usize])
         .map(|of: fn((usize, usize)) -> usize| sizes.iter().copied().map(of).product::<usize>());
     let mut most = vec![0.0_f32; sums.len() / plane * kept];
     for (number, sum) in sums.into_iter().enumerate() {
-        let (mut rest, mut position, mut step) = (number % plane, number / plane * kept, 1);
+        let mut rest = number % plane;
+        let mut position = number / plane * kept;
+        let mut step = 1;
         let mut is_kept = true;
         for &(out, pool) in sizes.iter().rev() {
             let at = rest % out / pool;

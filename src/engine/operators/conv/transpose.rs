@@ -27,12 +27,14 @@ pub(super) struct Transposed {
 }
 
 pub(in crate::operators) fn conv_transpose(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
-    let (transposed, limit) = (Transposed::new(spec)?, spec.limits().elements);
+    let transposed = Transposed::new(spec)?;
+    let limit = spec.limits().elements;
     Ok(Kernel::host(move |args| transposed.on_host(args, limit)))
 }
 
 pub(in crate::operators) fn burn_kernel(spec: &Spec<'_>) -> Built {
-    let (transposed, limit) = (Transposed::new(spec)?, spec.limits().elements);
+    let transposed = Transposed::new(spec)?;
+    let limit = spec.limits().elements;
     on_burn::kernel(move |operands| transposed.on_device(operands, limit))
 }
 
@@ -78,7 +80,8 @@ impl Transposed {
     }
 
     pub(super) fn on_host(&self, args: &Args<'_, '_>, limit: usize) -> Result<Tensor, Reason> {
-        let (shapes, dtype) = (self.shapes(args, limit)?, args.dtype(0)?);
+        let shapes = self.shapes(args, limit)?;
+        let dtype = args.dtype(0)?;
         let shape = output(&shapes, |axis| axis.size);
         if shape.contains(&0) {
             return Ok(Tensor { shape, data: zeros(0, dtype) });
@@ -101,7 +104,8 @@ impl Transposed {
             Window { stride: axis.stride, dilation: axis.dilation, padding: (0, uncropped(axis) - covered) }
         };
         let windows: Vec<Window> = shapes.axes.iter().map(window).collect();
-        let (input, filters) = (operands.get(0)?, operands.get(1)?);
+        let input = operands.get(0)?;
+        let filters = operands.get(1)?;
         // burn-ndarray indexes three arrays for each product.
         let products = input.len().saturating_mul(filters.len() / filters.shape()[0]);
         input.charge_on_cpu(products.saturating_mul(budget::COMPUTED))?;
@@ -117,7 +121,8 @@ impl Transposed {
     /// Checks the arguments and charges the budget. Returns the convolution whose adjoint this is: its input is this
     /// operator's output, and its padding is what this operator crops.
     fn shapes(&self, args: &Args<'_, '_>, limit: usize) -> Result<Shapes, Reason> {
-        let (input, filters) = (args.shape(0)?, args.shape(1)?);
+        let input = args.shape(0)?;
+        let filters = args.shape(1)?;
         let misfit = || {
             let groups = self.groups;
             format!(
@@ -160,8 +165,10 @@ impl Transposed {
         if self.sliding.kernel.as_deref().is_some_and(|described| described != kernel) {
             return Err(format!("expected `kernel_shape` to match the spatial shape of `W`, {kernel:?}"));
         }
-        let (size, kernel) = (sizes[at], kernel[at]);
-        let (stride, dilation) = (self.sliding.stride(at, rank)?, self.sliding.dilation(at, rank)?);
+        let size = sizes[at];
+        let kernel = kernel[at];
+        let stride = self.sliding.stride(at, rank)?;
+        let dilation = self.sliding.dilation(at, rank)?;
         let extra = of(&self.extra, "output_padding")?.unwrap_or(0);
         let span = Axis::span(kernel, dilation)?;
         let steps = size.checked_sub(1).and_then(|steps| steps.checked_mul(stride));

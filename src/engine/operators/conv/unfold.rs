@@ -37,7 +37,8 @@ pub(super) fn convolve(
     shapes: &Shapes,
     output: &[usize],
 ) -> Result<DeviceTensor, Fault> {
-    let (input, shape) = (operands.get(0)?.download()?, shape(shapes));
+    let input = operands.get(0)?.download()?;
+    let shape = shape(shapes);
     let count = shape.iter().product::<usize>();
     budget::check_memory(count * input.dtype().size())?;
     budget::computed(count)?;

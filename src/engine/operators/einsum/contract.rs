@@ -114,8 +114,10 @@ impl<T: Number> Labelled<T> {
     /// Multiplies by `other`, summing over the shared labels that are no longer needed.
     pub(super) fn times(self, other: Self, remaining: &Remaining, limits: &Limits) -> Result<Self, Reason> {
         // First sum over the labels that only one operand has and nothing else needs.
-        let (of_left, of_right) = (remaining.and(&other.labels), remaining.and(&self.labels));
-        let (left, right) = (self.reduced(&of_left), other.reduced(&of_right));
+        let of_left = remaining.and(&other.labels);
+        let of_right = remaining.and(&self.labels);
+        let left = self.reduced(&of_left);
+        let right = other.reduced(&of_right);
         let shared = left.axes(|label| right.axis(label).is_some());
         let (batch, inner): (Vec<usize>, Vec<usize>) =
             shared.into_iter().partition(|&at| remaining.asked(left.labels[at]));

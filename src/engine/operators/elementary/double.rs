@@ -40,7 +40,8 @@ fn parts<S: Simd>(simd: S, x: F64s<S>) -> (F64s<S>, F64s<S>) {
     let n = simd.sub_f64s(of(ROUNDER), bits);
     let r = simd.mul_add_e_f64s(n, of(LN_2.1), simd.mul_add_e_f64s(n, of(LN_2.0), x));
     let square = simd.mul_f64s(r, r);
-    let (mut odd, mut even) = (of(1.0 / FACTORIALS[0][0]), of(1.0 / FACTORIALS[0][1]));
+    let mut odd = of(1.0 / FACTORIALS[0][0]);
+    let mut even = of(1.0 / FACTORIALS[0][1]);
     for [higher, lower] in &FACTORIALS[1..] {
         odd = simd.mul_add_e_f64s(odd, square, of(1.0 / higher));
         even = simd.mul_add_e_f64s(even, square, of(1.0 / lower));
@@ -120,10 +121,8 @@ pub(crate) fn ln(x: f64) -> f64 {
     let f = f64::from_bits(bits % (1 << 52) + FRAC_1_SQRT_2.to_bits()) - 1.0;
     let s = f / (2.0 + f);
     let z = s * s;
-    let (low, high) = (
-        cubic(z, [2.0 / 3.0, 2.0 / 5.0, 2.0 / 7.0, 2.0 / 9.0]),
-        cubic(z, [2.0 / 11.0, 2.0 / 13.0, 2.0 / 15.0, 2.0 / 17.0]),
-    );
+    let low = cubic(z, [2.0 / 3.0, 2.0 / 5.0, 2.0 / 7.0, 2.0 / 9.0]);
+    let high = cubic(z, [2.0 / 11.0, 2.0 / 13.0, 2.0 / 15.0, 2.0 / 17.0]);
     let fourth = (z * z) * (z * z);
     let series = z * (low + fourth * (high + fourth * (2.0 / 19.0)));
     let ln = n * LN_2.0 + (f + (n * LN_2.1 + s * (series - f)));

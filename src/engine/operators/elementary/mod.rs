@@ -65,7 +65,8 @@ pub(super) fn exp<S: Simd>(simd: S, x: F32s<S>) -> F32s<S> {
     let (n, rest) = parts(simd, x, 254.0);
     // `2^n` is not representable for the largest and smallest results, so scale in two steps.
     let half = simd.wrapping_dyn_shr_u32s(n, simd.splat_u32s(1));
-    let (low, high) = (power(simd, half), power(simd, simd.sub_u32s(n, half)));
+    let low = power(simd, half);
+    let high = power(simd, simd.sub_u32s(n, half));
     let exp = simd.mul_f32s(simd.mul_add_e_f32s(low, rest, low), high);
     beyond(simd, x, exp, (-104.0, 0.0), (89.0, f32::INFINITY))
 }
@@ -75,7 +76,8 @@ pub(super) fn exp<S: Simd>(simd: S, x: F32s<S>) -> F32s<S> {
 pub(super) fn logistic<S: Simd>(simd: S, x: F32s<S>) -> F32s<S> {
     // Compute half the exponential, because the full one would overflow too early.
     let (n, rest) = parts(simd, simd.neg_f32s(x), 126.0);
-    let (half, power) = (simd.splat_f32s(0.5), power(simd, n));
+    let half = simd.splat_f32s(0.5);
+    let power = power(simd, n);
     let exp = simd.mul_add_e_f32s(power, rest, power);
     beyond(simd, x, simd.div_f32s(half, simd.add_f32s(half, exp)), (-88.722_84, 0.0), (80.0, 1.0))
 }
@@ -124,7 +126,8 @@ fn ln_of_parts<S: Simd>(simd: S, n: F32s<S>, f: F32s<S>) -> F32s<S> {
 #[inline(always)]
 fn ln<S: Simd>(simd: S, x: F32s<S>) -> F32s<S> {
     const LEAST: u32 = std::f32::consts::FRAC_1_SQRT_2.to_bits();
-    let (of, word) = (|value| simd.splat_f32s(value), |value| simd.splat_u32s(value));
+    let of = |value| simd.splat_f32s(value);
+    let word = |value| simd.splat_u32s(value);
     let normal = if_less(simd, x, of(f32::MIN_POSITIVE), simd.mul_f32s(x, of(16_777_216.0)), x);
     let bias = if_less(simd, x, of(f32::MIN_POSITIVE), of(ROUNDER + 127.0 + 24.0), of(ROUNDER + 127.0));
     let bits = simd.add_u32s(simd.transmute_u32s_f32s(normal), word(1.0_f32.to_bits() - LEAST));
@@ -185,7 +188,8 @@ fn gelu_tanh<S: Simd>(simd: S, x: F32s<S>) -> F32s<S> {
 #[inline(always)]
 fn softplus<S: Simd>(simd: S, x: F32s<S>) -> F32s<S> {
     let of = |value| simd.splat_f32s(value);
-    let (small, seam) = (exp(simd, simd.neg_f32s(simd.abs_f32s(x))), of(std::f32::consts::SQRT_2 - 1.0));
+    let small = exp(simd, simd.neg_f32s(simd.abs_f32s(x)));
+    let seam = of(std::f32::consts::SQRT_2 - 1.0);
     let f = if_less(simd, small, seam, small, polynomial(simd, small, [0.5, -0.5]));
     simd.add_f32s(
         if_less(simd, x, of(0.0), of(0.0), x),
@@ -205,7 +209,8 @@ fn mish<S: Simd>(simd: S, x: F32s<S>) -> F32s<S> {
 #[inline(always)]
 fn elu<S: Simd>(simd: S, x: F32s<S>, [above, below, width]: [f32; 3]) -> F32s<S> {
     let of = |value| simd.splat_f32s(value);
-    let (scaled, least) = (simd.mul_f32s(x, of(width.recip())), of(-30.0));
+    let scaled = simd.mul_f32s(x, of(width.recip()));
+    let least = of(-30.0);
     let negative = simd.mul_f32s(of(below), exp_m1(simd, if_less(simd, scaled, least, least, scaled)));
     if_less(simd, x, of(0.0), negative, simd.mul_f32s(of(above), x))
 }

@@ -29,7 +29,8 @@ pub(in crate::operators) fn types(spec: &Spec<'_>) -> Result<Vec<DType>, Refusal
 }
 
 pub(in crate::operators) fn kernel(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
-    let (yes, no) = (Inner::new(spec, "then_branch")?, Inner::new(spec, "else_branch")?);
+    let yes = Inner::new(spec, "then_branch")?;
+    let no = Inner::new(spec, "else_branch")?;
     Ok(Kernel::host_many(move |args| {
         let TensorView::Bool { data: &[condition], .. } = args.view(0)? else {
             return Err("expected `cond` to hold exactly one bool".to_owned());

@@ -58,7 +58,8 @@ impl Stack {
             budget::check_memory(self.bytes)?;
             budget::work(all)?;
         }
-        let (count, size) = (self.count, each.iter().product());
+        let count = self.count;
+        let size = each.iter().product();
         let mut data = self.data;
         if reversed {
             let order: Vec<usize> = (0..count).rev().collect();

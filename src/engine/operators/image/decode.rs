@@ -76,10 +76,12 @@ fn png(file: &[u8]) -> Result<Rgb, Reason> {
     decoder.set_ignore_iccp_chunk(true);
     decoder.set_transformations(Transformations::EXPAND);
     let header = decoder.read_header_info().map_err(damaged)?;
-    let (height, width) = (header.height as usize, header.width as usize);
-    let (is_wide, is_grey) =
-        (header.bit_depth == BitDepth::Sixteen, header.color_type == ColorType::Grayscale);
-    let (pixels, sample_bytes) = (height * width, 1 + usize::from(is_wide));
+    let height = header.height as usize;
+    let width = header.width as usize;
+    let is_wide = header.bit_depth == BitDepth::Sixteen;
+    let is_grey = header.color_type == ColorType::Grayscale;
+    let pixels = height * width;
+    let sample_bytes = 1 + usize::from(is_wide);
     admit([height, width], pixels.saturating_mul(4 * sample_bytes), pixels.saturating_mul(PIXEL_WORK))?;
     let mut reader = decoder.read_info().map_err(damaged)?;
     let mut samples = vec![0; reader.output_buffer_size().unwrap_or_default()];
@@ -105,7 +107,8 @@ fn png(file: &[u8]) -> Result<Rgb, Reason> {
 fn admit([height, width]: [usize; 2], working_bytes: usize, work: usize) -> Result<(), Reason> {
     let size = || format!("{} x {} pixels", count(width as u64), count(height as u64));
     if height.min(width) == 0 || height.max(width) > MAX_SIDE || height * width > MAX_PIXELS {
-        let (side, pixels) = (count(MAX_SIDE as u64), count(MAX_PIXELS as u64));
+        let side = count(MAX_SIDE as u64);
+        let pixels = count(MAX_PIXELS as u64);
         return Err(format!(
             "the image has {}, but the limits are 1 to {side} a side and {pixels} in all",
             size()

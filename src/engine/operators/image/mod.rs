@@ -83,7 +83,8 @@ fn planes(file: &[u8], image: &Image, size: [usize; 2]) -> Result<Tensor, Reason
     let pixels = resample::resize(&decoded, &axes, image.interpolation)?;
     budget::ask(3 * pixels.len())?;
     let plane = |channel: usize| {
-        let (mean, std) = (image.mean[channel], image.std[channel]);
+        let mean = image.mean[channel];
+        let std = image.std[channel];
         pixels.iter().map(move |pixel| (f32::from(pixel[channel]) / 255.0 - mean) / std)
     };
     Ok(Tensor::f32([1, 3, size[0], size[1]], (0..3).flat_map(plane).collect()))

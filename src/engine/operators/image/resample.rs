@@ -33,9 +33,11 @@ pub(super) fn resize(
     [vertical, horizontal]: &[Axis; 2],
     filter: Interpolation,
 ) -> Result<Vec<[u8; 3]>, Reason> {
-    let (rows, columns) = (vertical.taps(filter), horizontal.taps(filter));
+    let rows = vertical.taps(filter);
+    let columns = horizontal.taps(filter);
     let source = Plane { pixels: image.bytes.as_chunks().0, width: image.width };
-    let (lines, span) = (covered(&rows), covered(&columns));
+    let lines = covered(&rows);
+    let span = covered(&columns);
     // The order of the passes changes the rounding. This is the rule of Pillow 13.
     let [shorter_by, narrower_by] =
         [vertical, horizontal].map(|axis| axis.source as i64 - axis.resized as i64);

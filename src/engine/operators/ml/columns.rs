@@ -18,7 +18,8 @@ pub(in crate::operators) fn extractor_types(spec: &Spec<'_>) -> Result<Vec<DType
 pub(in crate::operators) fn extractor(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
     let limit = spec.limits().elements;
     Ok(Kernel::host(move |args| {
-        let (view, indices) = (args.view(0)?, args.i64(1)?);
+        let view = args.view(0)?;
+        let indices = args.i64(1)?;
         let mut shape = view.shape().to_vec();
         let last = axis(-1, shape.len())?;
         let size = shape[last];
@@ -56,8 +57,8 @@ pub(in crate::operators) fn vectorizer(spec: &Spec<'_>) -> Result<Kernel, Refusa
     let Some(widths) = widths.ok().filter(|widths| widths.len() == spec.inputs()) else {
         return Err(Refusal::invalid("expected `inputdimensions` to hold one non-negative width per input"));
     };
-    let (total, limit) =
-        (widths.iter().fold(0, |sum: usize, width| sum.saturating_add(*width)), spec.limits().elements);
+    let total = widths.iter().fold(0, |sum: usize, width| sum.saturating_add(*width));
+    let limit = spec.limits().elements;
     Ok(Kernel::host(move |args| {
         let (rows, _) = matrix(args.view(0)?.shape())?;
         elements(&[rows, total], limit)?;

@@ -105,7 +105,9 @@ fn weights(
 ) -> Result<Vec<Vec<(u32, Weight)>>, Refusal> {
     let values = numbers(spec, &format!("{of}_weights"), wide)?;
     let list = |name: &str| each(spec, &format!("{of}_{name}"), values.len());
-    let (targets, nodes, trees) = (list("ids")?, list("nodeids")?, list("treeids")?);
+    let targets = list("ids")?;
+    let nodes = list("nodeids")?;
+    let trees = list("treeids")?;
     let mut weights = vec![Vec::new(); positions.trees.len()];
     for (((&target, &node), &tree), &value) in targets.iter().zip(nodes).zip(trees).zip(&values) {
         let (tree, position) = positions.node(tree, node)?;
@@ -123,7 +125,8 @@ pub(super) fn stated(spec: &Spec<'_>, of: &str) -> Result<Stated, Refusal> {
     let count = node_ids.len();
     let list = |name: &str| each(spec, name, count);
     let tree_ids = list("nodes_treeids")?;
-    let (on_true, on_false) = (list("nodes_truenodeids")?, list("nodes_falsenodeids")?);
+    let on_true = list("nodes_truenodeids")?;
+    let on_false = list("nodes_falsenodeids")?;
     let features = list("nodes_featureids")?;
     let modes = spec.texts("nodes_modes")?.unwrap_or_default();
     let thresholds = numbers(spec, "nodes_values", &mut wide)?;

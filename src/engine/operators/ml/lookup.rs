@@ -48,7 +48,8 @@ fn both_ways(spec: &Spec<'_>) -> Result<(Data, Data), Refusal> {
             ));
         }
     };
-    let (texts, numbers) = (Data::Str(texts.to_vec()), Data::I64(numbers));
+    let texts = Data::Str(texts.to_vec());
+    let numbers = Data::I64(numbers);
     Ok(if spec.dtype(0)? == DType::Str { (texts, numbers) } else { (numbers, texts) })
 }
 

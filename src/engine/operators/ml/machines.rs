@@ -189,7 +189,8 @@ enum ScoreOutput {
 
 impl ScoreOutput {
     fn new(spec: &Spec<'_>, classes: usize) -> Result<ScoreOutput, Refusal> {
-        let (a, b) = (spec.floats("prob_a")?.unwrap_or_default(), spec.floats("prob_b")?.unwrap_or_default());
+        let a = spec.floats("prob_a")?.unwrap_or_default();
+        let b = spec.floats("prob_b")?.unwrap_or_default();
         if a.is_empty() && b.is_empty() {
             return Ok(ScoreOutput::Scores);
         }
@@ -226,7 +227,9 @@ pub(in crate::operators) fn classifier(spec: &Spec<'_>) -> Result<Kernel, Refusa
     }
     let limit = spec.limits().elements;
     Ok(Kernel::host_many(move |args| {
-        let (mut scores, mut all, mut chosen) = (Vec::new(), Vec::new(), Vec::new());
+        let mut scores = Vec::new();
+        let mut all = Vec::new();
+        let mut chosen = Vec::new();
         let width =
             if matches!(output, ScoreOutput::Scores) && classes > 2 { pair_count(classes) } else { classes };
         let count = elements(&[matrix(args.view(0)?.shape())?.0, width], limit)?;
@@ -244,8 +247,8 @@ pub(in crate::operators) fn classifier(spec: &Spec<'_>) -> Result<Kernel, Refusa
 }
 
 pub(in crate::operators) fn lower_regressor(builder: &mut Builder, call: &Call<'_>) -> Option<Lowered> {
-    let ((similarity, coefficients, intercept), row) =
-        (regression(call.spec).ok()?, call.features(builder, 0)?);
+    let (similarity, coefficients, intercept) = regression(call.spec).ok()?;
+    let row = call.features(builder, 0)?;
     let mut math = builder.math(Precision::Double);
     let similarities = similarity.lower(&mut math, &row)?;
     let mut score = math.multiply(&similarities, &coefficients, 1, &[intercept.into()])?;
@@ -257,7 +260,8 @@ pub(in crate::operators) fn lower_regressor(builder: &mut Builder, call: &Call<'
 }
 
 pub(in crate::operators) fn lower_classifier(builder: &mut Builder, call: &Call<'_>) -> Option<Lowered> {
-    let (labels, row) = (classes(call.spec, "classlabels_ints").ok()?, call.features(builder, 0)?);
+    let labels = classes(call.spec, "classlabels_ints").ok()?;
+    let row = call.features(builder, 0)?;
     let classes = labels.len();
     let mut math = builder.math(Precision::Double);
     let scores = lower_pairs(&mut math, &Pairs::new(call.spec, classes).ok()?, &row)?;

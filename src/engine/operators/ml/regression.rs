@@ -102,7 +102,8 @@ impl<T: Copy + Into<f64>> WithSimd for Multiply<'_, T> {
 
     #[inline(always)]
     fn with_simd<S: Simd>(self, simd: S) {
-        let (features, targets) = (self.linear.features, self.linear.intercepts.len());
+        let features = self.linear.features;
+        let targets = self.linear.intercepts.len();
         let tiles = self.data.chunks(features * ROWS).zip(self.scores.chunks_mut(targets * ROWS));
         for (rows, scores) in tiles {
             if scores.len() == targets * ROWS {
@@ -120,8 +121,8 @@ impl Linear {
     /// Computes the scores of `ROWS` rows.
     #[inline(always)]
     fn rows<S: Simd, T: Copy + Into<f64>, const ROWS: usize>(&self, simd: S, rows: &[T], scores: &mut [f32]) {
-        let (rows, targets): ([&[T]; ROWS], _) =
-            (std::array::from_fn(|row| &rows[row * self.features..][..self.features]), self.intercepts.len());
+        let rows: [&[T]; ROWS] = std::array::from_fn(|row| &rows[row * self.features..][..self.features]);
+        let targets: _ = self.intercepts.len();
         for (target, weights) in self.coefficients.chunks_exact(self.features).enumerate() {
             let (vectors, last) = S::as_simd_f64s(weights);
             let mut sums = [simd.splat_f64s(0.0); ROWS];
@@ -168,7 +169,8 @@ fn widened<S: Simd, T: Copy + Into<f64>>(simd: S, values: &[T]) -> S::f64s {
 
 pub(in crate::operators) fn regressor(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
     let targets = usize::try_from(spec.int("targets", 1)?).unwrap_or(0);
-    let (linear, post) = (Linear::new(spec, targets)?, Post::new(spec)?);
+    let linear = Linear::new(spec, targets)?;
+    let post = Post::new(spec)?;
     Ok(Kernel::host(move |args| {
         let (rows, mut scores) = linear.scores(args.view(0)?)?;
         if targets > 1 {
@@ -181,7 +183,8 @@ pub(in crate::operators) fn regressor(spec: &Spec<'_>) -> Result<Kernel, Refusal
 pub(in crate::operators) fn classifier(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
     let labels = classes(spec, "classlabels_ints")?;
     let targets = spec.floats("intercepts")?.map_or(labels.len(), <[f32]>::len);
-    let (linear, post) = (Linear::new(spec, targets)?, Post::new(spec)?);
+    let linear = Linear::new(spec, targets)?;
+    let post = Post::new(spec)?;
     if targets == 1 {
         return one_score(labels, linear, post);
     }
@@ -230,7 +233,8 @@ pub(in crate::operators) fn lower_regressor(builder: &mut Builder, call: &Call<'
 }
 
 pub(in crate::operators) fn lower_classifier(builder: &mut Builder, call: &Call<'_>) -> Option<Lowered> {
-    let (labels, post) = (classes(call.spec, "classlabels_ints").ok()?, Post::new(call.spec).ok()?);
+    let labels = classes(call.spec, "classlabels_ints").ok()?;
+    let post = Post::new(call.spec).ok()?;
     let scores = lower_scores(builder, call)?;
     if scores.len() > 1 {
         return call.gives([labels.lower_greatest(builder, &scores)?, post.lower(builder, &scores)?]);

@@ -187,7 +187,8 @@ pub(in crate::operators) fn lower_scaler(builder: &mut Builder, call: &Call<'_>)
 
 pub(in crate::operators) fn lower_normalizer(builder: &mut Builder, call: &Call<'_>) -> Option<Lowered> {
     let terms = call.features(builder, 0)?;
-    let (mut math, lines) = (builder.math(Precision::Single), Lines::one(&terms));
+    let mut math = builder.math(Precision::Single);
+    let lines = Lines::one(&terms);
     let norm = match call.spec.text("norm", "MAX").ok()? {
         "L1" => math.reduce(Reduction::L1, &terms, lines)?,
         "L2" => math.reduce(Reduction::L2, &terms, lines)?,
@@ -201,7 +202,8 @@ pub(in crate::operators) fn lower_normalizer(builder: &mut Builder, call: &Call<
 }
 
 pub(in crate::operators) fn lower_imputer(builder: &mut Builder, call: &Call<'_>) -> Option<Lowered> {
-    let (spec, terms) = (call.spec, call.features(builder, 0)?);
+    let spec = call.spec;
+    let terms = call.features(builder, 0)?;
     let (values, replaced) = match call.dtype() {
         DType::F32 | DType::F64 => (
             constants(spec.floats("imputed_value_floats").ok()??),
@@ -222,7 +224,8 @@ pub(in crate::operators) fn lower_imputer(builder: &mut Builder, call: &Call<'_>
 }
 
 pub(in crate::operators) fn lower_binarizer(builder: &mut Builder, call: &Call<'_>) -> Option<Lowered> {
-    let (terms, threshold) = (call.terms(builder, 0)?, call.spec.float("threshold", 0.0).ok()?);
+    let terms = call.terms(builder, 0)?;
+    let threshold = call.spec.float("threshold", 0.0).ok()?;
     call.gives([builder.math(call.precision()).binary(
         Binary::Less,
         &[Term::Constant(threshold.into())],

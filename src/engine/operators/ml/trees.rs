@@ -157,7 +157,8 @@ fn regressor_trees(spec: &Spec<'_>) -> Result<Trees, Refusal> {
 pub(in crate::operators) fn regressor(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
     let trees = spec.shared(regressor_trees)?;
     let targets = trees.targets();
-    let (post, limit) = (Post::new(spec)?, spec.limits().elements);
+    let post = Post::new(spec)?;
+    let limit = spec.limits().elements;
     Ok(Kernel::host(move |args| {
         let (rows, mut scores) = trees.scores(args.view(0)?, limit)?;
         // ONNX Runtime does not apply `post_transform` to a single target.
@@ -211,7 +212,8 @@ fn read_classifier(spec: &Spec<'_>) -> Result<Classifier, Refusal> {
     let named = |class: u32| {
         stated.ensemble.trees.iter().flat_map(|tree| &tree.weights).any(|weight| weight.target == class)
     };
-    let (count, bases) = (labels.len(), stated.ensemble.base.len());
+    let count = labels.len();
+    let bases = stated.ensemble.base.len();
     if count < 2 {
         return Err(Refusal::unsupported("a classifier with a single class"));
     }
@@ -236,7 +238,8 @@ fn read_classifier(spec: &Spec<'_>) -> Result<Classifier, Refusal> {
 }
 
 pub(in crate::operators) fn classifier(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
-    let (classifier, limit) = (spec.shared(read_classifier)?, spec.limits().elements);
+    let classifier = spec.shared(read_classifier)?;
+    let limit = spec.limits().elements;
     if classifier.scores != Scores::PerClass {
         return Ok(one_score(classifier, limit));
     }

@@ -18,7 +18,8 @@ use super::{
 /// Rejects the implicit training modes: before opset 7 unless `is_test` is set, and before opset 14 if the statistics
 /// outputs are used.
 pub(in crate::operators) fn types(spec: &Spec<'_>) -> Result<Vec<DType>, Refusal> {
-    let (trains, old) = (spec.flag("training_mode", false)?, spec.version() < 14);
+    let trains = spec.flag("training_mode", false)?;
+    let old = spec.version() < 14;
     let read = (1..spec.outputs()).any(|output| spec.gives(output));
     if (old && read) || (spec.version() < 7 && !spec.flag("is_test", false)?) {
         return Err(Refusal::unsupported("training mode before opset 14"));

@@ -43,7 +43,8 @@ fn normalized<T: Float>(
     groups: Groups,
     epsilon: f64,
 ) -> Result<Tensor, Reason> {
-    let (scale, bias) = (args.elements::<T>(1)?, args.elements::<T>(2)?);
+    let scale = args.elements::<T>(1)?;
+    let bias = args.elements::<T>(2)?;
     let shape = tensor.shape;
     let &[_, channels, ref sizes @ ..] = shape.as_slice() else {
         return Err(format!("expected an input of shape [N, C, ..], got {shape:?}"));

@@ -53,7 +53,8 @@ impl<T: Float> Moments<T> {
     #[inline(always)]
     fn of(row: &[T], epsilon: f64) -> Moments<T> {
         let first = row.first().map_or(0.0, |&first| first.into());
-        let (mut sums, mut squares) = ([0.0; LANES], [0.0; LANES]);
+        let mut sums = [0.0; LANES];
+        let mut squares = [0.0; LANES];
         let (chunks, rest) = row.as_chunks::<LANES>();
         for chunk in chunks {
             for (&value, (sum, square)) in chunk.iter().zip(sums.iter_mut().zip(&mut squares)) {
@@ -68,11 +69,14 @@ impl<T: Float> Moments<T> {
             *square += far * far;
         }
         let count = row.len() as f64;
-        let (far, square) = (sums.iter().sum::<f64>() / count, squares.iter().sum::<f64>() / count);
+        let far = sums.iter().sum::<f64>() / count;
+        let square = squares.iter().sum::<f64>() / count;
         // Rounding can make the variance negative. The clamp propagates NaN.
         let variance = (square - far * far).clamp(0.0, f64::INFINITY);
-        let (exact, mean) = (first + far, T::nearest(first + far));
-        let (rest, inverse) = (exact - mean.into(), (variance + epsilon).sqrt().recip());
+        let exact = first + far;
+        let mean = T::nearest(first + far);
+        let rest = exact - mean.into();
+        let inverse = (variance + epsilon).sqrt().recip();
         Moments { mean, rest: T::nearest(rest), inverse: T::nearest(inverse) }
     }
 

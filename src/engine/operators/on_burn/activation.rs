@@ -125,7 +125,8 @@ fn gelu_tanh(x: &DeviceTensor) -> Computed {
 pub(in crate::operators) fn swiglu(spec: &Spec<'_>) -> Built {
     let alpha = float(spec, "alpha", 1.0)?;
     kernel(move |operands| {
-        let (gate, value) = (operands.get(0)?, operands.get(1)?);
+        let gate = operands.get(0)?;
+        let value = operands.get(1)?;
         if gate.shape() != value.shape() {
             return Err(Fault::Unsupported("a gate of another shape"));
         }

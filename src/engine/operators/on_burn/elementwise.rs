@@ -27,7 +27,8 @@ fn fold(
     combine: &dyn Fn(&DeviceTensor, &DeviceTensor) -> Computed,
 ) -> Computed {
     check_broadcast(operands, limit)?;
-    let (mut result, alive) = (operands.get(0)?, budget::alive());
+    let mut result = operands.get(0)?;
+    let alive = budget::alive();
     for index in 1..operands.args.len() {
         result = combine(&result, &operands.get(index)?)?;
         budget::settle(alive.saturating_add(result.bytes()));
@@ -67,7 +68,8 @@ pub(in crate::operators) fn divide(spec: &Spec<'_>) -> Built {
     if spec.inputs() != 2 || (op == Binary::Rem && spec.flag("fmod", false)?) {
         return Ok(None);
     }
-    let (is_integer, limit) = (spec.dtype(0)?.is_integer(), spec.limits().elements);
+    let is_integer = spec.dtype(0)?.is_integer();
+    let limit = spec.limits().elements;
     kernel(move |operands| {
         // burn panics on division by zero, and on the overflow of `MIN / -1`.
         if is_integer && to_f64(operands.on_host(1..)?.view(1)?)?.iter().any(|&by| by == 0.0 || by == -1.0) {
@@ -78,7 +80,8 @@ pub(in crate::operators) fn divide(spec: &Spec<'_>) -> Built {
 }
 
 pub(in crate::operators) fn mean(spec: &Spec<'_>) -> Built {
-    let (count, limit) = (spec.inputs() as f64, spec.limits().elements);
+    let count = spec.inputs() as f64;
+    let limit = spec.limits().elements;
     kernel(move |operands| {
         fold(operands, limit, &|a, b| a.binary(Binary::Add, b))?.unary(Unary::DivScalar(count))
     })
@@ -86,7 +89,8 @@ pub(in crate::operators) fn mean(spec: &Spec<'_>) -> Built {
 
 /// Max and Min, which propagate NaN.
 pub(in crate::operators) fn extreme(spec: &Spec<'_>) -> Built {
-    let (is_max, limit) = (spec.op().name == "Max", spec.limits().elements);
+    let is_max = spec.op().name == "Max";
+    let limit = spec.limits().elements;
     let combine = move |a: &DeviceTensor, b: &DeviceTensor| {
         let (low, high) = if is_max { (b, a) } else { (a, b) };
         let mut keeps_a = low.binary(Binary::LessOrEqual, high)?;
@@ -140,8 +144,8 @@ pub(in crate::operators) fn clip(spec: &Spec<'_>) -> Built {
 
 /// Cast and CastLike.
 pub(in crate::operators) fn convert(spec: &Spec<'_>) -> Built {
-    let (from, to) =
-        (spec.dtype(0)?, if spec.op().name == "Cast" { cast::target(spec)? } else { spec.dtype(1)? });
+    let from = spec.dtype(0)?;
+    let to = if spec.op().name == "Cast" { cast::target(spec)? } else { spec.dtype(1)? };
     let is_signed = |dtype| matches!(dtype, DType::I64 | DType::I32 | DType::I16 | DType::I8);
     let widens = from.is_integer() && to.size() > from.size() && (is_signed(to) || !is_signed(from));
     let is_total = from == to || from == DType::Bool || !to.is_integer() || widens;

@@ -13,9 +13,11 @@ use crate::{
 };
 
 pub(in crate::operators) fn gather(spec: &Spec<'_>) -> Built {
-    let (at, limits) = (spec.int("axis", 0)?, *spec.limits());
+    let at = spec.int("axis", 0)?;
+    let limits = *spec.limits();
     kernel(move |operands| {
-        let (x, chosen) = (operands.get(0)?, operands.on_host(1..)?.view(1)?);
+        let x = operands.get(0)?;
+        let chosen = operands.on_host(1..)?.view(1)?;
         let at = axis(at, x.shape().len())?;
         let shape = [&x.shape()[..at], chosen.shape(), &x.shape()[at + 1..]].concat();
         bounded(&shape, &limits)?;
@@ -26,7 +28,8 @@ pub(in crate::operators) fn gather(spec: &Spec<'_>) -> Built {
 pub(in crate::operators) fn gather_elements(spec: &Spec<'_>) -> Built {
     let at = spec.int("axis", 0)?;
     kernel(move |operands| {
-        let (x, chosen) = (operands.get(0)?, operands.on_host(1..)?.view(1)?);
+        let x = operands.get(0)?;
+        let chosen = operands.on_host(1..)?.view(1)?;
         let offsets = element_offsets(x.shape(), chosen, axis(at, x.shape().len())?)?;
         x.reshape(&[x.len()])?.select(0, &offsets)?.reshape(chosen.shape())
     })
@@ -36,7 +39,8 @@ pub(in crate::operators) fn gather_nd(spec: &Spec<'_>) -> Built {
     let Ok(batch) = usize::try_from(spec.int("batch_dims", 0)?) else { return Ok(None) };
     let limits = *spec.limits();
     kernel(move |operands| {
-        let (x, chosen) = (operands.get(0)?, operands.on_host(1..)?.view(1)?);
+        let x = operands.get(0)?;
+        let chosen = operands.on_host(1..)?.view(1)?;
         let (starts, size) = slices(x.shape(), chosen, batch)?;
         let (outer, depth) = chosen.shape().split_at(chosen.shape().len() - 1);
         let shape = [outer, &x.shape()[batch + depth[0]..]].concat();
@@ -63,7 +67,8 @@ const MISMATCH: Fault = Fault::Unsupported("updates that do not match their indi
 pub(in crate::operators) fn scatter_elements(spec: &Spec<'_>) -> Built {
     let (at, Some(op)) = (spec.int("axis", 0)?, update(spec)?) else { return Ok(None) };
     kernel(move |operands| {
-        let (x, updates) = (operands.get(0)?, operands.get(2)?);
+        let x = operands.get(0)?;
+        let updates = operands.get(2)?;
         let chosen = operands.on_host(1..2)?.view(1)?;
         if updates.shape() != chosen.shape() {
             return Err(MISMATCH);
@@ -75,7 +80,8 @@ pub(in crate::operators) fn scatter_elements(spec: &Spec<'_>) -> Built {
 pub(in crate::operators) fn scatter_nd(spec: &Spec<'_>) -> Built {
     let Some(op) = update(spec)? else { return Ok(None) };
     kernel(move |operands| {
-        let (x, updates) = (operands.get(0)?, operands.get(2)?);
+        let x = operands.get(0)?;
+        let updates = operands.get(2)?;
         let chosen = operands.on_host(1..2)?.view(1)?;
         let (starts, size) = slices(x.shape(), chosen, 0)?;
         let (outer, depth) = chosen.shape().split_at(chosen.shape().len() - 1);
@@ -91,7 +97,8 @@ pub(in crate::operators) fn scatter_nd(spec: &Spec<'_>) -> Built {
 pub(in crate::operators) fn triangle(spec: &Spec<'_>) -> Built {
     let upper = spec.flag("upper", true)?;
     kernel(move |operands| {
-        let (x, args) = (operands.get(0)?, operands.on_host(1..)?);
+        let x = operands.get(0)?;
+        let args = operands.on_host(1..)?;
         let diagonal = if args.has(1) { ints(args.view(1)?)? } else { vec![0] };
         let (&[.., rows, columns], &[diagonal]) = (x.shape(), &diagonal[..]) else {
             return Err(Fault::Unsupported("operands other than matrices and one diagonal"));

@@ -31,7 +31,8 @@ pub(in crate::operators) fn transpose(spec: &Spec<'_>) -> Built {
 }
 
 pub(in crate::operators) fn concat(spec: &Spec<'_>) -> Built {
-    let (at, limit) = (spec.int("axis", 1)?, spec.limits().elements);
+    let at = spec.int("axis", 1)?;
+    let limit = spec.limits().elements;
     kernel(move |operands| {
         let (shape, at) = select::joined_shape(operands.args, at)?;
         limited(&shape, limit)?;
@@ -46,7 +47,8 @@ pub(in crate::operators) fn concat(spec: &Spec<'_>) -> Built {
 }
 
 pub(in crate::operators) fn split(spec: &Spec<'_>) -> Built {
-    let (at, parts) = (spec.int("axis", 0)?, spec.outputs());
+    let at = spec.int("axis", 0)?;
+    let parts = spec.outputs();
     let fixed = spec.ints("split")?.map(<[i64]>::to_vec);
     Ok(Some(Box::new(move |operands| {
         let x = operands.get(0)?;
@@ -86,7 +88,8 @@ pub(in crate::operators) fn expand(spec: &Spec<'_>) -> Built {
 }
 
 pub(in crate::operators) fn constant_of_shape(spec: &Spec<'_>) -> Built {
-    let (value, limits) = (filler(spec)?, *spec.limits());
+    let value = filler(spec)?;
+    let limits = *spec.limits();
     kernel(move |operands| {
         let shape = select::sizes(operands.on_host(..)?.i64(0)?, limits.rank)?;
         limited(&shape, limits.elements)?;
@@ -122,7 +125,8 @@ pub(in crate::operators) fn move_blocks(spec: &Spec<'_>) -> Built {
 
 /// Composed of other primitives, because burn's own padding takes its constant as `f32` and does not wrap or crop.
 pub(in crate::operators) fn pad(spec: &Spec<'_>) -> Built {
-    let (mode, limits) = (pad::mode(spec)?, *spec.limits());
+    let mode = pad::mode(spec)?;
+    let limits = *spec.limits();
     // Before version 11 the pads and the value are attributes.
     let name = if spec.version() < 2 { "paddings" } else { "pads" };
     let fixed = spec.ints(name)?.filter(|_| spec.version() < 11).map(<[i64]>::to_vec);

@@ -55,8 +55,8 @@ pub(in crate::operators) fn batch(spec: &Spec<'_>) -> Built {
     let epsilon = epsilon(spec)?;
     kernel(move |operands| {
         let x = operands.get(0)?;
-        let (batch, channels) =
-            (x.shape().first().map_or(1, |size| *size), x.shape().get(1).map_or(1, |size| *size));
+        let batch = x.shape().first().map_or(1, |size| *size);
+        let channels = x.shape().get(1).map_or(1, |size| *size);
         let parameters = (1..5).map(|index| vector(operands, index, channels).map(Some));
         let parameters = parameters.collect::<Result<Vec<_>, _>>()?;
         let planes = x.reshape(&[batch, channels, x.len() / batch / channels])?;
@@ -68,7 +68,8 @@ pub(in crate::operators) fn layer(spec: &Spec<'_>) -> Built {
     if spec.gives(1) || spec.gives(2) {
         return Ok(None);
     }
-    let (at, epsilon) = (spec.int("axis", -1)?, epsilon(spec)?);
+    let at = spec.int("axis", -1)?;
+    let epsilon = epsilon(spec)?;
     kernel(move |operands| {
         let x = operands.get(0)?;
         let row = &x.shape()[axis(at, x.shape().len())?..];
@@ -92,7 +93,8 @@ pub(in crate::operators) fn root_mean_square(spec: &Spec<'_>) -> Built {
     if !is_uniform(spec) {
         return Ok(None);
     }
-    let (at, epsilon) = (spec.int("axis", -1)?, epsilon(spec)?);
+    let at = spec.int("axis", -1)?;
+    let epsilon = epsilon(spec)?;
     kernel(move |operands| {
         let x = operands.get(0)?;
         let columns = x.shape()[axis(at, x.shape().len())?..].iter().product();
@@ -103,14 +105,16 @@ pub(in crate::operators) fn root_mean_square(spec: &Spec<'_>) -> Built {
 
 /// InstanceNormalization and GroupNormalization.
 pub(in crate::operators) fn groups(spec: &Spec<'_>) -> Built {
-    let (epsilon, is_grouped) = (epsilon(spec)?, spec.op().name == "GroupNormalization");
+    let epsilon = epsilon(spec)?;
+    let is_grouped = spec.op().name == "GroupNormalization";
     let groups = is_grouped.then_some(spec.int("num_groups", 0)? as usize);
     // Before version 21 each group has one scale, not each channel.
     let scales = groups.filter(|_| spec.version() < 21);
     kernel(move |operands| {
         let x = operands.get(0)?;
         let &[batch, channels, ..] = x.shape() else { return Err(MISMATCH) };
-        let (groups, scales) = (groups.unwrap_or(channels), scales.unwrap_or(channels));
+        let groups = groups.unwrap_or(channels);
+        let scales = scales.unwrap_or(channels);
         if !channels.is_multiple_of(groups) {
             return Err(MISMATCH);
         }
@@ -123,7 +127,8 @@ pub(in crate::operators) fn groups(spec: &Spec<'_>) -> Built {
 }
 
 pub(in crate::operators) fn lp(spec: &Spec<'_>) -> Built {
-    let (at, p) = (spec.int("axis", -1)?, spec.int("p", 2)?);
+    let at = spec.int("axis", -1)?;
+    let p = spec.int("p", 2)?;
     map(move |x| {
         let at = axis(at, x.shape().len())?;
         let norm =

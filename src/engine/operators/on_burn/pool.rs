@@ -29,7 +29,8 @@ fn pair(planes: &Planes, of: fn(&Axis) -> usize) -> [usize; 2] {
 
 /// Pads the input with `fill` until it ends with the last window, and applies a pool.
 fn pool(x: &DeviceTensor, planes: &Planes, layer: Layer<'_>, fill: f64, limits: &Limits) -> Computed {
-    let (mut x, fill) = (x.clone(), x.scalar(fill)?);
+    let fill = x.scalar(fill)?;
+    let mut x = x.clone();
     for (at, axis) in planes.axes.iter().enumerate() {
         let end = (axis.out - 1) * axis.stride + Axis::span(axis.kernel, axis.dilation)?;
         let after = end as i64 - (axis.before + axis.size) as i64;
@@ -64,13 +65,15 @@ pub(in crate::operators) fn max(spec: &Spec<'_>) -> Built {
 pub(in crate::operators) fn average(spec: &Spec<'_>) -> Built {
     let is_dilated = spec.ints("dilations")?.unwrap_or_default().iter().any(|&dilation| dilation != 1);
     let (Some(sliding), false) = (window(spec)?, is_dilated) else { return Ok(None) };
-    let (counts_padding, limits) = (spec.flag("count_include_pad", false)?, *spec.limits());
+    let counts_padding = spec.flag("count_include_pad", false)?;
+    let limits = *spec.limits();
     map(move |x| {
         let planes = Planes::new(x.shape(), &sliding, limits.elements)?;
         if !counts_padding {
             planes.check_padding()?;
         }
-        let (kernel, stride) = (pair(&planes, |axis| axis.kernel), pair(&planes, |axis| axis.stride));
+        let kernel = pair(&planes, |axis| axis.kernel);
+        let stride = pair(&planes, |axis| axis.stride);
         let means = pool(x, &planes, Layer::AveragePool { kernel, stride }, 0.0, &limits)?;
         // burn has divided by the size of the whole window.
         let whole = (kernel[0] * kernel[1]) as f64;

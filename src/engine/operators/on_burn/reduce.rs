@@ -56,7 +56,8 @@ pub(in crate::operators) fn arg_extreme(spec: &Spec<'_>) -> Built {
     if spec.flag("select_last_index", false)? {
         return Ok(None);
     }
-    let (at, keep) = (spec.int("axis", 0)?, spec.flag("keepdims", true)?);
+    let at = spec.int("axis", 0)?;
+    let keep = spec.flag("keepdims", true)?;
     let op = if spec.op().name == "ArgMax" { AlongAxis::ArgMax } else { AlongAxis::ArgMin };
     map(move |x| {
         let at = axis(at, x.shape().len())?;
@@ -69,7 +70,8 @@ pub(in crate::operators) fn arg_extreme(spec: &Spec<'_>) -> Built {
 pub(in crate::operators) fn cumulative(spec: &Spec<'_>) -> Built {
     let (op, identity) =
         if spec.op().name == "CumSum" { (AlongAxis::CumSum, 0.0) } else { (AlongAxis::CumProd, 1.0) };
-    let (exclusive, reverse) = (spec.flag("exclusive", false)?, spec.flag("reverse", false)?);
+    let exclusive = spec.flag("exclusive", false)?;
+    let reverse = spec.flag("reverse", false)?;
     let limits = *spec.limits();
     kernel(move |operands| {
         let x = operands.get(0)?;

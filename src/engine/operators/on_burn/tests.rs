@@ -188,7 +188,8 @@ fn on(backend: Backend) -> Options {
 
 /// The first output, and the implementation of the last step.
 fn run(model: &Model, inputs: &[Tensor]) -> Result<(Tensor, Option<RanOn>), String> {
-    let (views, mut last): (Vec<_>, _) = (inputs.iter().map(Tensor::view).collect(), None);
+    let views: Vec<_> = inputs.iter().map(Tensor::view).collect();
+    let mut last: _ = None;
     let outputs = model.run_traced(&views, &mut |_, ran_on| last = Some(ran_on));
     Ok((outputs.map_err(|error| error.to_string())?.remove(0), last))
 }
@@ -197,7 +198,8 @@ fn run(model: &Model, inputs: &[Tensor]) -> Result<(Tensor, Option<RanOn>), Stri
 fn check(name: &str, inputs: &[Tensor], attributes: &[AttributeProto]) -> Result<bool, String> {
     let Ok(native) = model(name, inputs, attributes, &on(Backend::Native)) else { return Ok(false) };
     let burn = model(name, inputs, attributes, &on(Backend::Ndarray)).map_err(|error| error.to_string())?;
-    let ((expected, _), (result, ran_on)) = (run(&native, inputs)?, run(&burn, inputs)?);
+    let (expected, _) = run(&native, inputs)?;
+    let (result, ran_on) = run(&burn, inputs)?;
     if ran_on == Some(RanOn::Native) {
         return Err("the native kernel ran".to_owned());
     }
@@ -300,8 +302,8 @@ fn results_and_temporaries_on_burn_are_charged() {
         run(&model(name, inputs, &[], &options).unwrap(), inputs).unwrap_err()
     };
     let outer = [floats(&[1000, 1]), floats(&[1000])];
-    let (memory, work) =
-        (Limits { memory: 100_000, ..Limits::default() }, Limits { work: 100_000, ..Limits::default() });
+    let memory = Limits { memory: 100_000, ..Limits::default() };
+    let work = Limits { work: 100_000, ..Limits::default() };
     assert!(refusal("Add", &outer, memory).contains("the memory in bytes"));
     assert!(refusal("Add", &outer, work).contains("elementary operations"));
     assert!(

@@ -83,13 +83,15 @@ impl<T: Packed> Panels<T> {
         budget::hold(count.saturating_mul(size_of::<T>()))?;
         let mut weights = AVec::new(CACHELINE_ALIGN);
         weights.resize(count, T::zero());
-        let (weights, bias) = (Arc::new(weights), vec![T::zero(); columns.next_multiple_of(width)]);
+        let weights = Arc::new(weights);
+        let bias = vec![T::zero(); columns.next_multiple_of(width)];
         Ok(Panels { arch, inner, columns, width, bias, least: T::neg_infinity(), weights, is_narrow })
     }
 
     /// Replaces the weights with row-major ones of the same shape.
     pub(super) fn fill(&mut self, weights: &[T]) {
-        let (inner, width) = (self.inner, if self.is_narrow { 1 } else { self.width });
+        let inner = self.inner;
+        let width = if self.is_narrow { 1 } else { self.width };
         let panels = Arc::make_mut(&mut self.weights);
         for (index, row) in weights.chunks_exact(self.columns.max(1)).enumerate() {
             for (panel, from) in row.chunks(width).enumerate() {
@@ -403,7 +405,9 @@ mod tests {
         for (rows, inner, columns) in
             [(1, 2, 35), (3, 5, 1), (4, 9, 32), (TILE + 6, 30, 67), (2, 0, 3), (5, 30, 2)]
         {
-            let (x, weights, bias) = (whole(rows * inner, 11), whole(inner * columns, 13), whole(columns, 5));
+            let x = whole(rows * inner, 11);
+            let weights = whole(inner * columns, 13);
+            let bias = whole(columns, 5);
             let mut out = vec![f32::NAN; rows * columns];
             Panels::new(&weights, columns).unwrap().with_bias(&bias).multiply(&x, &mut out);
             let product = |row: usize, column: usize| {

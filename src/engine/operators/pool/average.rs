@@ -28,7 +28,8 @@ pub(in crate::operators) fn average(spec: &Spec<'_>) -> Result<Kernel, Refusal> 
 }
 
 pub(in crate::operators) fn norm(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
-    let (sliding, power) = (Sliding::new(spec)?, power(spec)?);
+    let sliding = Sliding::new(spec)?;
+    let power = power(spec)?;
     let limit = spec.limits().elements;
     Ok(Kernel::host(move |args| {
         let planes = Planes::new(args.view(0)?.shape(), &sliding, limit)?;

@@ -39,7 +39,8 @@ impl Planes {
             shape[outer.len() + at] = axis.out;
             budget::products(elements(&shape, limit)?, axis.kernel)?;
         }
-        let (size, out) = (volume(&axes, |axis| axis.size), volume(&axes, |axis| axis.out));
+        let size = volume(&axes, |axis| axis.size);
+        let out = volume(&axes, |axis| axis.out);
         Ok(Planes { axes, size, out, shape })
     }
 

@@ -22,7 +22,8 @@ pub(in crate::operators) fn types(spec: &Spec<'_>) -> Result<Vec<DType>, Refusal
 
 pub(in crate::operators) fn unpool(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
     let sliding = Sliding::new(spec)?;
-    let (limit, rank) = (spec.limits().elements, spec.limits().rank);
+    let limit = spec.limits().elements;
+    let rank = spec.limits().rank;
     Ok(Kernel::host(move |args| {
         let pooled = args.view(0)?.shape();
         let shape = unpooled(pooled, &sliding)?;

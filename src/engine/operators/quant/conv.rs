@@ -103,7 +103,8 @@ pub(in crate::operators) fn conv(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
 pub(in crate::operators) fn quantized_conv(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
     let conv = Conv::new(spec, 3, 5)?;
     Ok(Kernel::host(move |args| {
-        let (input, filters) = ((args.view(0)?, Some(args.view(2)?)), (args.view(3)?, Some(args.view(5)?)));
+        let input = (args.view(0)?, Some(args.view(2)?));
+        let filters = (args.view(3)?, Some(args.view(5)?));
         let (shape, sums) = conv.sums(input, filters, args.optional(8)?)?;
         let &[scale] = args.elements::<f32>(1)? else {
             return Err(format!("expected a scalar `x_scale`, got shape {:?}", args.shape(1)?));

@@ -48,7 +48,8 @@ pub(in crate::operators) fn quantized_types(spec: &Spec<'_>) -> Result<Vec<DType
 
 /// Whether the division by the scale is done in `f16`.
 fn precision(spec: &Spec<'_>) -> Result<bool, Refusal> {
-    let (input, scale) = (spec.dtype(0)?, spec.dtype(1)?);
+    let input = spec.dtype(0)?;
+    let scale = spec.dtype(1)?;
     let precision = named(spec, "precision")?;
     match (input, scale, precision) {
         (_, DType::F32 | DType::F16, Some(DType::F32)) => Ok(false),
@@ -61,7 +62,8 @@ fn precision(spec: &Spec<'_>) -> Result<bool, Refusal> {
 
 /// Determines the quantization granularity, and checks the zero point against the scale.
 fn layout(args: &Args<'_, '_>, at: i64, block: usize) -> Result<Layout, Reason> {
-    let (shape, scales) = (args.shape(0)?, args.shape(1)?);
+    let shape = args.shape(0)?;
+    let scales = args.shape(1)?;
     let layout = Layout::new(&shape, &scales, at, block)?;
     if args.has(2) && args.view(2)?.len() != args.view(1)?.len() {
         return Err(format!(
@@ -79,11 +81,14 @@ fn block(spec: &Spec<'_>) -> Result<usize, Refusal> {
 }
 
 pub(in crate::operators) fn quantize(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
-    let (at, block, halves) = (spec.int("axis", 1)?, block(spec)?, precision(spec)?);
+    let at = spec.int("axis", 1)?;
+    let block = block(spec)?;
+    let halves = precision(spec)?;
     let to = quantized_types(spec)?[0];
     Ok(Kernel::host(move |args| {
         let layout = layout(args, at, block)?;
-        let (values, scales) = (to_f32(args.view(0)?)?, nearest::<f32>(args.view(1)?)?);
+        let values = to_f32(args.view(0)?)?;
+        let scales = nearest::<f32>(args.view(1)?)?;
         let values = quotients(values, &scales, layout, halves);
         let data = match to {
             DType::I8 => Data::I8(saturated(values, args.optional(2)?, layout)),
@@ -114,7 +119,9 @@ fn saturated<T: Quantized>(values: Vec<f32>, zeros: Option<&[T]>, layout: Layout
 
 /// DequantizeLinear outputs the type of `x_scale`. An `f16` output is left to the generic widening to `f32`.
 pub(in crate::operators) fn float_types(spec: &Spec<'_>) -> Result<Vec<DType>, Refusal> {
-    let (dtype, scale, asked) = (spec.dtype(0)?, spec.dtype(1)?, named(spec, "output_dtype")?);
+    let dtype = spec.dtype(0)?;
+    let scale = spec.dtype(1)?;
+    let asked = named(spec, "output_dtype")?;
     if spec.has(2) && spec.dtype(2)? != dtype {
         return Err(Refusal::invalid(format!("expected `x_zero_point` to have the type of `x`, {dtype}")));
     }
@@ -131,7 +138,8 @@ pub(in crate::operators) fn float_types(spec: &Spec<'_>) -> Result<Vec<DType>, R
 }
 
 pub(in crate::operators) fn dequantize(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
-    let (at, block) = (spec.int("axis", 1)?, block(spec)?);
+    let at = spec.int("axis", 1)?;
+    let block = block(spec)?;
     Ok(Kernel::host(move |args| {
         let layout = layout(args, at, block)?;
         let scales = nearest::<f32>(args.view(1)?)?;
@@ -162,7 +170,8 @@ pub(in crate::operators) fn dynamic_types(spec: &Spec<'_>) -> Result<Vec<DType>,
 /// DynamicQuantizeLinear: quantizes to `u8` with a scale and zero point that cover the input's range and zero.
 pub(in crate::operators) fn dynamic(_: &Spec<'_>) -> Result<Kernel, Refusal> {
     Ok(Kernel::host_many(|args| {
-        let (shape, values) = (args.shape(0)?.to_vec(), args.elements::<f32>(0)?);
+        let shape = args.shape(0)?.to_vec();
+        let values = args.elements::<f32>(0)?;
         let (low, high) = range(values);
         let scale = if low == high { 1.0 } else { (high - low) / 255.0 };
         let zero = u8::saturated(f64::from((0.0 - low / scale).round_ties_even()));
@@ -180,7 +189,8 @@ fn range(values: &[f32]) -> (f32, f32) {
     const LANES: usize = 32;
     let (chunks, rest) = values.as_chunks::<LANES>();
     let (lows, highs) = vectorized!({
-        let (mut lows, mut highs) = ([0.0; LANES], [0.0; LANES]);
+        let mut lows = [0.0; LANES];
+        let mut highs = [0.0; LANES];
         for chunk in chunks {
             for ((low, high), &value) in lows.iter_mut().zip(&mut highs).zip(chunk) {
                 *low = if value < *low { value } else { *low };

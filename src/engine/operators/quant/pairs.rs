@@ -68,7 +68,8 @@ impl Pairs {
     #[inline(always)]
     fn by<M: MultiplyAdd, const ROWS: usize>(&self, simd: M, rows: &[i16], out: &mut [i32]) {
         let Pairs { inner, columns, .. } = *self;
-        let (count, depth) = (out.len() / columns, inner.div_ceil(2));
+        let count = out.len() / columns;
+        let depth = inner.div_ceil(2);
         let passes = count / ROWS;
         for (number, panel) in self.lines.chunks_exact(depth).enumerate() {
             let next = self.lines[(number + 1) * depth..].get(..depth).unwrap_or_default();
@@ -160,7 +161,8 @@ macro_rules! multiply_add {
 
             #[inline(always)]
             fn add(self, mut sums: Self::Sums, pair: Pair, line: &Line) -> Self::Sums {
-                let (pair, line): (_, Self::Sums) = (cast(self.$splat(cast(pair))), cast(*line));
+                let pair: _ = cast(self.$splat(cast(pair)));
+                let line: Self::Sums = cast(*line);
                 for (sum, weights) in sums.iter_mut().zip(line) {
                     *sum = self.$add(*sum, self.$products(pair, cast(weights)));
                 }

@@ -31,11 +31,14 @@ pub(in crate::operators) fn matmul(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
 pub(in crate::operators) fn quantized_matmul(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
     let product = Product::new(spec, 3, 5);
     Ok(Kernel::host(move |args| {
-        let (left, right) = ((args.view(0)?, Some(args.view(2)?)), (args.view(3)?, Some(args.view(5)?)));
+        let left = (args.view(0)?, Some(args.view(2)?));
+        let right = (args.view(3)?, Some(args.view(5)?));
         let (shape, sums) = product.sums(left, right)?;
-        let (of_left, of_right) = (of_rows(&args.shape(1)?), args.shape(4)?);
+        let of_left = of_rows(&args.shape(1)?);
+        let of_right = args.shape(4)?;
         let wide = broadcast(&of_left, &of_right)?;
-        let (left, right) = ((&of_left[..], args.elements::<f32>(1)?), (&of_right[..], args.elements(4)?));
+        let left = (&of_left[..], args.elements::<f32>(1)?);
+        let right = (&of_right[..], args.elements(4)?);
         elements(&wide, product.limit)?;
         let scales = zip(left, right, &wide, |left, right| left * right);
         requantized(args, shape, &sums, (&wide, scales))

@@ -33,7 +33,8 @@ impl Layout {
             )
         };
         let at = axis(at, shape.len())?;
-        let (along, after) = (shape[at], shape[at + 1..].iter().product());
+        let along = shape[at];
+        let after = shape[at + 1..].iter().product();
         if block == 0 {
             return if *scales == [along] { Ok(Layout::Axis { along, after }) } else { Err(misfit()) };
         }
@@ -52,7 +53,8 @@ impl Layout {
             Layout::Whole => 0,
             Layout::Axis { along, after } => element / after % along,
             Layout::Blocks { along, after, blocks, size } => {
-                let (row, column) = (element / after, element % after);
+                let row = element / after;
+                let column = element % after;
                 (row / along * blocks + row % along / size) * after + column
             }
         }

@@ -88,8 +88,10 @@ impl Layer {
         let sizes = (self.directions, weights.hidden);
         let shapes = Shapes::new(args, (weights.columns, gates), sizes, self.batch_first, self.limit)?;
         let mut output = self.gives_all.then(|| vec![T::zero(); shapes.output().iter().product()]);
-        let (mut state, mut cell) = (initial(args, 5, &shapes)?, initial(args, 6, &shapes)?);
-        let (input, lengths) = (args.elements(0)?, lengths(args, &shapes)?);
+        let mut state = initial(args, 5, &shapes)?;
+        let mut cell = initial(args, 6, &shapes)?;
+        let input = args.elements(0)?;
+        let lengths = lengths(args, &shapes)?;
         let peepholes = args.optional::<T>(7)?;
         let functions = self.functions.chunks_exact(self.kind.functions().len());
         for (number, (direction, list)) in weights.directions.iter().zip(functions).enumerate() {

@@ -44,7 +44,8 @@ impl Layer {
 
     /// A gate's input term and recurrent term.
     fn sums(&self, gate: usize, cell: usize, x: &[f64], h: &[f64]) -> (f64, f64) {
-        let (at, width) = (gate * self.hidden + cell, self.kind.gates() * self.hidden);
+        let at = gate * self.hidden + cell;
+        let width = self.kind.gates() * self.hidden;
         let dot = |weights: &[f64], values: &[f64]| -> f64 {
             weights[at * values.len()..].iter().zip(values).map(|(weight, value)| weight * value).sum()
         };
@@ -93,8 +94,10 @@ fn difference<T: Packed>(layer: &Layer, batch: usize) -> f64 {
     let shapes = Shapes { steps, batch, directions: 1, hidden, batch_first: false };
     let lengths: Vec<usize> = (0..batch).map(|row| steps - row % 3).collect();
     let input = numbers(steps * batch * columns, 5);
-    let (before, cells) = (numbers(batch * hidden, 6), numbers(batch * hidden, 7));
-    let (mut state, mut cell) = (of(&before), of(&cells));
+    let before = numbers(batch * hidden, 6);
+    let cells = numbers(batch * hidden, 7);
+    let mut state = of(&before);
+    let mut cell = of(&cells);
     let mut output = vec![T::zero(); steps * batch * hidden];
     pulp::Arch::new().dispatch(Walk {
         kind,
@@ -118,7 +121,8 @@ fn difference<T: Packed>(layer: &Layer, batch: usize) -> f64 {
     };
     for row in 0..batch {
         let position = row * hidden..(row + 1) * hidden;
-        let (mut h, mut c) = (before[position.clone()].to_vec(), cells[position.clone()].to_vec());
+        let mut h = before[position.clone()].to_vec();
+        let mut c = cells[position.clone()].to_vec();
         for step in (0..lengths[row]).rev() {
             layer.step(&input[(step * batch + row) * columns..][..columns], &mut h, &mut c);
             compare(&output[(step * batch + row) * hidden..][..hidden], &h);
@@ -140,7 +144,8 @@ fn every_kind_of_cell_is_as_its_formulas() {
     for kind in kinds {
         for (columns, hidden, batch) in [(1, 3, 1), (4, 9, 7), (3, 17, 50), (0, 8, 2)] {
             let layer = Layer::new(kind, columns, hidden);
-            let (narrow, wide) = (difference::<f32>(&layer, batch), difference::<f64>(&layer, batch));
+            let narrow = difference::<f32>(&layer, batch);
+            let wide = difference::<f64>(&layer, batch);
             assert!(
                 narrow < 2e-6 && wide < 1e-14,
                 "{kind:?}, {hidden} cells, {batch} rows: {narrow}, {wide}"

@@ -57,7 +57,8 @@ impl<T: Packed> Weights<T> {
     ) -> Result<Self, Reason> {
         let gates = kind.gates();
         let misfit = || {
-            let (w, r) = (input.shape(), state.shape());
+            let w = input.shape();
+            let r = state.shape();
             let b = bias.map_or_else(|| "none".to_owned(), |bias| format!("{:?}", bias.shape()));
             format!(
                 "expected `W`, `R` and `B` for {directions} directions and {gates} \
@@ -87,7 +88,8 @@ impl<T: Packed> Weights<T> {
         };
         let of = |direction: usize| {
             let part = |size: usize| direction * size..(direction + 1) * size;
-            let (input, state) = (&input[part(width * columns)], &state[part(width * hidden)]);
+            let input = &input[part(width * columns)];
+            let state = &state[part(width * hidden)];
             Direction::new(kind, input, state, &bias[part(2 * width)], hidden)
         };
         Ok(Weights { arch: Arch::new(), columns, hidden, directions: (0..directions).map(of).collect() })

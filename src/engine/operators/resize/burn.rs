@@ -12,7 +12,8 @@ use crate::{
 };
 
 pub(in crate::operators) fn kernel(spec: &Spec<'_>) -> Built {
-    let (resize, sizes) = (resize(spec)?, Source::new(spec)?);
+    let resize = resize(spec)?;
+    let sizes = Source::new(spec)?;
     let is_supported = match resize.mode {
         Mode::Nearest(_) => !resize.coordinates.leave(),
         Mode::Mean(Filter { cubic, antialias, exclude }) => {
@@ -45,8 +46,8 @@ pub(in crate::operators) fn kernel(spec: &Spec<'_>) -> Built {
                         .iter()
                         .all(|length| length.new > 1 && length.exact == length.new as f64) =>
             {
-                let (cubic, align_corners) =
-                    (filter.cubic.is_some(), resize.coordinates == Coordinates::AlignCorners);
+                let cubic = filter.cubic.is_some();
+                let align_corners = resize.coordinates == Coordinates::AlignCorners;
                 x.layer(
                     Layer::Interpolate { size: [height.new, width.new], cubic, align_corners },
                     &[],

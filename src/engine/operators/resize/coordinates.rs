@@ -36,7 +36,8 @@ impl Coordinates {
     /// The input coordinate of output index `at`. Returns `None` if it is outside the input and [`Coordinates::leave`]
     /// is true.
     pub(super) fn source(self, at: usize, length: &Length) -> Option<f64> {
-        let (at, old) = (at as f64, length.old as f64);
+        let at = at as f64;
+        let old = length.old as f64;
         // Use the unrounded output length, as the specification's test cases do.
         let new = length.exact;
         let half_pixel = length.before(at + 0.5) - 0.5;

@@ -120,7 +120,8 @@ impl Resampled<'_> {
 /// Returns the indices and weights of the taps around `source`. Distances are multiplied by `scale`.
 fn tapped(filter: Filter, source: f64, scale: f64, size: usize) -> Vec<(usize, f64)> {
     let reach = filter.radius() / scale;
-    let (first, last) = ((source - reach).floor() as i64 + 1, (source + reach).ceil() as i64 - 1);
+    let first = (source - reach).floor() as i64 + 1;
+    let last = (source + reach).ceil() as i64 - 1;
     let mut taps = Vec::new();
     let mut sum = 0.0;
     for position in first..=last {

@@ -24,9 +24,11 @@ pub(in crate::operators) fn types(spec: &Spec<'_>) -> Result<Vec<DType>, Refusal
 
 pub(in crate::operators) fn grid(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
     let corners = spec.flag("align_corners", false)?;
-    let (limit, rank) = (spec.limits().elements, spec.limits().rank);
+    let limit = spec.limits().elements;
+    let rank = spec.limits().rank;
     Ok(Kernel::host(move |args| {
-        let (maps, size) = (args.shape(0)?, sizes(args.i64(1)?, rank)?);
+        let maps = args.shape(0)?;
+        let size = sizes(args.i64(1)?, rank)?;
         let (&[batch, _, ref sizes @ ..], count) = (&size[..], size.len().saturating_sub(2)) else {
             return Err(format!("expected `size` to be [N, C, H, W] or [N, C, D, H, W], got {size:?}"));
         };
@@ -45,7 +47,8 @@ pub(in crate::operators) fn grid(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
 /// Returns the transformed points in row-major order. Each point lists its last axis first: `(x, y)` or `(x, y, z)`.
 fn moved<T: Float>(maps: &[T], sizes: &[usize], corners: bool) -> Result<Vec<T>, Reason> {
     let positions: Vec<Vec<f64>> = sizes.iter().map(|&size| positions(size, corners)).collect();
-    let (count, rank) = (sizes.iter().product::<usize>(), sizes.len());
+    let count = sizes.iter().product::<usize>();
+    let rank = sizes.len();
     let mut points = Vec::with_capacity(maps.len() / (rank + 1) * count);
     let mut point = vec![1.0; rank + 1];
     for map in maps.chunks_exact(rank * (rank + 1)) {

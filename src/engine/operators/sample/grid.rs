@@ -70,7 +70,8 @@ pub(in crate::operators) fn sample(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
     }
     let limit = spec.limits().elements;
     Ok(Kernel::host(move |args| {
-        let (input, grid) = (args.shape(0)?, args.shape(1)?);
+        let input = args.shape(0)?;
+        let grid = args.shape(1)?;
         let misfit = || format!("`grid` of shape {grid:?} is incompatible with `X` of shape {input:?}");
         let (&[batch, channels, ref sizes @ ..], &[batches, ref outer @ .., rank]) = (&input[..], &grid[..])
         else {
@@ -102,7 +103,8 @@ pub(in crate::operators) fn on_burn(spec: &Spec<'_>) -> Built {
     let layer = Layer::GridSample { padding, align_corners: spec.flag("align_corners", false)? };
     let limit = spec.limits().elements;
     on_burn::kernel(move |operands| {
-        let (x, grid) = (operands.get(0)?, operands.get(1)?);
+        let x = operands.get(0)?;
+        let grid = operands.get(1)?;
         let shape = match (x.shape(), grid.shape()) {
             (&[batch, channels, _, _], &[grids, height, width, 2]) if grids == batch => {
                 [batch, channels, height, width]
@@ -124,7 +126,8 @@ impl Sampling {
         grid: &[T],
         points: usize,
     ) -> Vec<T> {
-        let (rank, size) = (sizes.len(), sizes.iter().product::<usize>());
+        let rank = sizes.len();
+        let size = sizes.iter().product::<usize>();
         let mut output = vec![T::zero(); grid.len() / rank * channels];
         for (number, point) in grid.chunks_exact(rank).enumerate() {
             let (batch, position) = (number / points, number % points);

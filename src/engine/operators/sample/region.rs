@@ -75,7 +75,8 @@ type Corners<T> = [(usize, T); 4];
 
 impl Align {
     fn aligned<T: Float>(&self, args: &Args<'_, '_>) -> Result<Tensor, Reason> {
-        let (input, regions) = (args.shape(0)?, args.shape(1)?);
+        let input = args.shape(0)?;
+        let regions = args.shape(1)?;
         let numbers = args.i64(2)?;
         let (&[batch, channels, height, width], true) = (&input[..], regions[..] == [numbers.len(), 4])
         else {
@@ -108,9 +109,11 @@ impl Align {
         region: &[T],
         [channels, height, width]: [usize; 3],
     ) -> Result<Vec<Vec<Corners<T>>>, Reason> {
-        let (scale, shift) = (T::nearest(self.scale), T::nearest(if self.half_pixel { 0.5 } else { 0.0 }));
+        let scale = T::nearest(self.scale);
+        let shift = T::nearest(if self.half_pixel { 0.5 } else { 0.0 });
         let along = |start: T, end: T, parts: usize| {
-            let (start, end) = (start * scale - shift, end * scale - shift);
+            let start = start * scale - shift;
+            let end = end * scale - shift;
             // Without `half_pixel`, a region is at least one pixel wide.
             let size = if self.half_pixel { end - start } else { (end - start).max(T::one()) };
             let step = size / T::nearest(parts as f64);
@@ -165,8 +168,10 @@ fn corners<T: Float>(y: T, x: T, height: usize, width: usize) -> Corners<T> {
         let low = (at.into() as usize).min(size - 1);
         if low == size - 1 { (low, low, T::zero()) } else { (low, low + 1, at - of(low)) }
     };
-    let ((top, bottom, down), (left, right, across)) = (around(y, height), around(x, width));
-    let (up, back) = (T::one() - down, T::one() - across);
+    let (top, bottom, down) = around(y, height);
+    let (left, right, across) = around(x, width);
+    let up = T::one() - down;
+    let back = T::one() - across;
     [
         (top * width + left, up * back),
         (top * width + right, up * across),

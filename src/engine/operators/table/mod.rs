@@ -109,7 +109,8 @@ impl Operator {
     /// The burn kernel for a node if the backend and the table call for one, with `native` behind it; otherwise `native`.
     pub(super) fn prefer_burn(&self, spec: &Spec<'_>, native: Kernel) -> Result<Kernel, Refusal> {
         let (Burn::For(types, build), false) = (self.burn, spec.is_native()) else { return Ok(native) };
-        let (device, input) = (spec.device()?, spec.dtype(0)?);
+        let device = spec.device()?;
+        let input = spec.dtype(0)?;
         let is_supported = types.contains(&input)
             && device.supports(input)
             && spec.output(0).is_none_or(|output| device.supports(output));

@@ -120,7 +120,8 @@ impl Counter {
         let (tokens, pool) = Tokens::new(spec)?;
         let columns = columns(spec)?;
         let mut grams = Grams::new(pool.iter().max().map_or(0, |last| *last as usize + 1));
-        let (mut number, mut longest) = (0, 0);
+        let mut number = 0;
+        let mut longest = 0;
         for (index, range) in ranges(spec, pool.len())?.into_iter().enumerate() {
             let length = index + 1;
             if range.len() % length != 0 {
@@ -259,8 +260,8 @@ pub(in crate::operators) fn kernel(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
         let mut out = vec![0.0; elements(&shape, limit)?];
         counter.ask(view.len() / columns.max(1), columns)?;
         // The branchless append below always writes, so `found` needs one spare slot.
-        let (mut counts, mut found) =
-            (vec![0_u32; counter.columns.len()], vec![0; counter.columns.len() + 1]);
+        let mut counts = vec![0_u32; counter.columns.len()];
+        let mut found = vec![0; counter.columns.len() + 1];
         let tokens = counter.tokens.of(view)?;
         for (row, out) in tokens.chunks(columns.max(1)).zip(out.chunks_exact_mut(width)) {
             let mut distinct = 0;

@@ -35,10 +35,12 @@ pub(super) fn strings(view: TensorView<'_>) -> Result<&[String], Reason> {
 pub(in crate::operators) fn concat(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
     let limit = spec.limits().elements;
     Ok(Kernel::host(move |args| {
-        let (left, right) = (args.view(0)?, args.view(1)?);
+        let left = args.view(0)?;
+        let right = args.view(1)?;
         let shape = broadcast(left.shape(), right.shape())?;
         let count = limited(&shape, limit)?;
-        let (left, right) = ((left.shape(), strings(left)?), (right.shape(), strings(right)?));
+        let left = (left.shape(), strings(left)?);
+        let right = (right.shape(), strings(right)?);
         bytes(count, zip_by(left, right, &shape, |a, b| a.len() + b.len()).into_iter(), limit)?;
         let joined = zip_by(left, right, &shape, |a, b| [a.as_str(), b].concat());
         Ok(Tensor::new(shape.to_vec(), Data::Str(joined)))

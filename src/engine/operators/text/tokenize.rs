@@ -186,7 +186,8 @@ pub(in crate::operators) fn kernel(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
 
 /// The elements for the tokens of all rows, each row padded to `width`.
 fn padded<T: Clone>(rows: Vec<Vec<&str>>, width: usize, pad: &str, element: impl Fn(&str) -> T) -> Vec<T> {
-    let (mut all, pad) = (Vec::with_capacity(rows.len() * width), element(pad));
+    let mut all = Vec::with_capacity(rows.len() * width);
+    let pad = element(pad);
     for row in rows {
         all.extend(row.iter().map(|token| element(token)));
         all.extend(std::iter::repeat_n(&pad, width - row.len()).cloned());

@@ -75,11 +75,13 @@ struct Encoder {
 
 impl Encoder {
     fn new(spec: &Spec<'_>) -> Result<Encoder, Refusal> {
-        let (json, max_tokens) = (spec.text("tokenizer", "")?, max_tokens(spec)?);
+        let json = spec.text("tokenizer", "")?;
+        let max_tokens = max_tokens(spec)?;
         let (tokenizer, bounds) = catch_unwind(AssertUnwindSafe(|| build(json)))
             .unwrap_or_else(|_| Err("the library fails on it".to_owned()))
             .map_err(|reason| Refusal::invalid(format!("the tokenizer cannot be used: {reason:.300}")))?;
-        let (processor, texts) = (tokenizer.get_post_processor(), spec.int("texts", 1)?);
+        let processor = tokenizer.get_post_processor();
+        let texts = spec.int("texts", 1)?;
         let template = if texts == 2 { processor.pair() } else { processor.single() };
         if max_tokens <= template.n_special() {
             return Err(Refusal::invalid(format!(
@@ -89,7 +91,8 @@ impl Encoder {
         }
         let special = template.prefix.iter().chain(&template.infix).chain(&template.suffix);
         let ids = tokenizer.get_vocab(true).map(|(_, id)| id).chain(special.map(|(token, _)| token.id()));
-        let (highest, table_rows) = (ids.max().unwrap_or(0), spec.int("table_rows", i64::MAX)?);
+        let highest = ids.max().unwrap_or(0);
+        let table_rows = spec.int("table_rows", i64::MAX)?;
         if i64::from(highest) >= table_rows {
             return Err(Refusal::invalid(format!(
                 "the tokenizer does not fit the model: it has ids up to {}, but the embedding table has {} rows",

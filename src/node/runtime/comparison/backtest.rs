@@ -71,15 +71,19 @@ impl JobCall for TestPage {
     type Answer = Page;
 
     async fn run(self, grid: &Grid, at: PartitionId) -> Result<Page> {
-        let (shared, node) = (&grid.inner.shared, grid.clone());
+        let shared = &grid.inner.shared;
+        let node = grid.clone();
         let (backtest, mut cursor) = shared.in_background(move || self.open(&node, at)).await??;
-        let (mut page, mut size, until_us) =
-            (Page::default(), BatchSize::default(), grid.mono_us() + PAGE_US);
+        let mut page = Page::default();
+        let mut size = BatchSize::default();
+        let until_us = grid.mono_us() + PAGE_US;
         loop {
             let rows: Vec<_> = cursor.by_ref().take(size.rows()).collect();
             let last = rows.last().filter(|_| cursor.remaining() > 0);
             page.position = last.map(|row| Key::from_packed(row.key())).transpose()?;
-            let (node, backtest, count) = (shared.clone(), backtest.clone(), rows.len());
+            let node = shared.clone();
+            let backtest = backtest.clone();
+            let count = rows.len();
             let work = move || {
                 let (added, cost) = measured(|| page.add(&node.models, &backtest, rows));
                 added.map(|()| (page, BatchSize::after(count, cost, BATCH_TIME)))
@@ -105,7 +109,8 @@ impl TestPage {
 
 impl Page {
     fn add(&mut self, models: &Models, backtest: &Backtest, rows: Vec<Record>) -> Result<()> {
-        let (pairing, mut cases) = (&backtest.pairing, Vec::new());
+        let pairing = &backtest.pairing;
+        let mut cases = Vec::new();
         // A model that this node lacks must not count as one that fails on the rows.
         for binding in pairing.baseline.iter().chain([&pairing.candidate]).flat_map(|side| &side.binding) {
             models.require(&binding.model.load_key)?;

@@ -62,7 +62,8 @@ pub(super) fn compare(
         scored.map(|(case, scores)| pairing.evaluate(side, case, &scores?)).collect()
     };
     // In random order, because the first side pays for cold caches.
-    let (mut sides, first) = ([pairing.baseline.as_ref(), Some(&pairing.candidate)], fastrand::usize(..2));
+    let mut sides = [pairing.baseline.as_ref(), Some(&pairing.candidate)];
+    let first = fastrand::usize(..2);
     sides.swap(0, first);
     let mut runs = sides.map(|side| measured(|| run(side)));
     runs.swap(0, first);

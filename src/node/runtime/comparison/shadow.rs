@@ -75,7 +75,8 @@ impl Shadows {
     pub(in crate::runtime) fn follow(&self, view: &View, now_us: u64) {
         let before = self.by_map.load();
         let shadow = |(id, map): (&MapId, &Arc<MapView>)| {
-            let (candidate, pairing) = (map.candidate.as_ref()?, Arc::new(Pairing::live(map)?));
+            let candidate = map.candidate.as_ref()?;
+            let pairing = Arc::new(Pairing::live(map)?);
             let shadow = match before.get(id).filter(|shadow| shadow.is_for(map)) {
                 Some(shadow) => shadow.clone(),
                 None => Arc::new(Shadow {
@@ -102,7 +103,8 @@ impl Shared {
     /// Hands the writes of a tick to their shadows, leaving the vector empty.
     pub(in crate::runtime) fn shadow(self: &Arc<Self>, served: &mut Vec<Served>) {
         for writes in served.chunk_by(|a, b| Arc::ptr_eq(&a.map, &b.map)) {
-            let (map, shadows) = (&writes[0].map, self.shadows.by_map.load());
+            let map = &writes[0].map;
+            let shadows = self.shadows.by_map.load();
             let Some(shadow) = shadows.get(&map.map.id).filter(|shadow| shadow.is_for(map)) else { continue };
             let mut backlog = shadow.backlog.lock();
             writes.iter().for_each(|write| backlog.offer(write));
@@ -133,7 +135,8 @@ impl Shadow {
 
     /// Queues its next batch; false if the queue is full.
     fn schedule(self: &Arc<Self>, shared: &Arc<Shared>) -> bool {
-        let (shadow, node) = (Arc::downgrade(self), Arc::downgrade(shared));
+        let shadow = Arc::downgrade(self);
+        let node = Arc::downgrade(shared);
         shared.shadows.thread.try_run(move || {
             if let Some((shadow, shared)) = shadow.upgrade().zip(node.upgrade()) {
                 shadow.run_batch(&shared);
@@ -150,7 +153,8 @@ impl Shadow {
         backlog.is_scheduled = !backlog.cases.is_empty() && self.schedule(shared);
         drop(backlog);
 
-        let (mut summary, pairing) = (Summary::from(traffic), self.pairing.load_full());
+        let mut summary = Summary::from(traffic);
+        let pairing = self.pairing.load_full();
         let ((), cost) = measured(|| compare(&shared.models, &pairing, &cases, &mut summary, |_, _| ()));
         self.backlog.lock().batch = BatchSize::after(cases.len(), cost, shared.shadows.thread.quota());
 
@@ -227,7 +231,8 @@ mod tests {
     #[test]
     fn a_full_backlog_samples_all_of_a_burst() {
         fastrand::seed(1);
-        let (mut backlog, key) = (Backlog::default(), Key::from(0_i64));
+        let mut backlog = Backlog::default();
+        let key = Key::from(0_i64);
         let [head, tail] = [b"head", b"tail"].map(|value| Record::of(key.packed(), value));
         (0..BACKLOG_ROWS).for_each(|_| backlog.sample(&head));
         backlog.take(200);

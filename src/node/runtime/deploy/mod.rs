@@ -130,7 +130,9 @@ impl Grid {
                 version.training.trained_until = Some(until.to_string());
                 version.training.check()?;
             }
-            let (name, number, digest) = (version.name.clone(), version.version, version.digest);
+            let name = version.name.clone();
+            let number = version.version;
+            let digest = version.digest;
             let alias = package.alias.clone();
             let model = self.catalog().models().get(&name).cloned().unwrap_or_default();
             let mut changes = model.changes(&version);
@@ -180,7 +182,9 @@ impl Grid {
 
     /// Refuses a model whose backend this node lacks, or a node that is down may lack. The nodes in `others` find out in their trials.
     async fn check_backend(&self, package: Package, others: &[(NodeId, String)]) -> Result<()> {
-        let (catalog, engine, me) = (self.catalog(), self.inner.options.engine, self.me());
+        let catalog = self.catalog();
+        let engine = self.inner.options.engine;
+        let me = self.me();
         let known = catalog.models().get(&package.name).cloned().unwrap_or_default();
         let name = catalog.member(me).map_or_else(|| me.to_string(), |member| member.node.name.clone());
         let check_here = move || -> Result<_> {
@@ -209,7 +213,8 @@ impl Grid {
         let _one_at_a_time = deploys.loading.lock().await;
         check_memory_to_load(self, package.bytes())?;
         let known = self.catalog().models().get(&package.name).cloned().unwrap_or_default();
-        let (engine, clock) = (self.inner.options.engine, self.inner.shared.clock);
+        let engine = self.inner.options.engine;
+        let clock = self.inner.shared.clock;
         let prepared = try_blocking("failed to load the model", move || {
             trial::prepare(&package, &known, &engine, clock)
         })
@@ -232,7 +237,9 @@ impl Grid {
     ) -> Result<()> {
         let mut trials = JoinSet::new();
         for (node, name) in others.iter().cloned() {
-            let (grid, package, version) = (self.clone(), package.clone(), version.clone());
+            let grid = self.clone();
+            let package = package.clone();
+            let version = version.clone();
             trials.spawn(async move {
                 let tried = upload::try_at(&grid, node, number, package, &version).await;
                 tried.map_err(|error| error.within(format_args!("node {name}")))
@@ -295,7 +302,8 @@ impl Grid {
         let Some(net) = self.net() else { return };
         let version = self.catalog().version;
         let told = others.iter().map(|(node, _)| {
-            let (net, node) = (net.clone(), *node);
+            let net = net.clone();
+            let node = *node;
             async move {
                 if let Err(error) = net.call(node, &Settle { number, version }, SETTLE_WITHIN).await {
                     tracing::debug!(%node, %error, "failed to notify a node that a deploy has finished");

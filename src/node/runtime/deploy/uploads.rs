@@ -218,7 +218,8 @@ mod tests {
 
     #[test]
     fn an_upload_ends_with_its_node_or_when_nothing_comes_any_more() {
-        let (uploads, budget) = (Uploads::default(), Budget::new(None, 3));
+        let uploads = Uploads::default();
+        let budget = Budget::new(None, 3);
         let bounds = Bounds { most_bytes: 9, budget: &budget };
         let abandoned_us = ABANDONED_AFTER.as_micros() as u64;
         uploads.take(deploy(1), part("a", 0, b"123"), &bounds, 7).unwrap();

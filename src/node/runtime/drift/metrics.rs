@@ -26,7 +26,8 @@ pub(in crate::runtime) async fn export(grid: Grid) {
 }
 
 async fn measure(grid: &Grid) -> Vec<DriftSample> {
-    let (shared, mut samples) = (&grid.inner.shared, Vec::new());
+    let shared = &grid.inner.shared;
+    let mut samples = Vec::new();
     let mut subjects = shared.shares.subjects();
     subjects.extend(shared.drift.subjects().into_iter().filter(|subject| !subject.has_shares()));
     for subject in subjects {

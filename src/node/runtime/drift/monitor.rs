@@ -87,7 +87,8 @@ impl Monitors {
         let has_reference = |subject: &&DriftSubject| {
             subject.baseline(models).err().is_none_or(|error| error.class == Class::Unavailable)
         };
-        let (before, mut monitors) = (self.0.load(), BTreeMap::new());
+        let before = self.0.load();
+        let mut monitors = BTreeMap::new();
         for subject in subjects.iter().filter(has_reference).cloned() {
             let Some(id) = subject.binding.as_deref().map(monitor_id) else { continue };
             let kept = before.get(&id).filter(|monitor| monitor.subject.reference == subject.reference);
@@ -169,7 +170,8 @@ impl Monitor {
 pub(in crate::runtime) async fn summarize(shared: Arc<Shared>) {
     loop {
         tokio::time::sleep(PERIOD).await;
-        let (shared, monitors) = (shared.clone(), shared.drift.0.load_full());
+        let shared = shared.clone();
+        let monitors = shared.drift.0.load_full();
         if monitors.is_empty() && shared.shares.is_empty() {
             continue;
         }

@@ -88,7 +88,8 @@ impl Registry {
         });
         let monitor = self.bindings.entry(subject.map).or_default().entry(subject.name.clone());
         let monitor = monitor.or_insert(ShareMonitor { subject: subject.clone(), since, windows });
-        let (since, windows) = (monitor.since.clone(), monitor.windows.clone());
+        let since = monitor.since.clone();
+        let windows = monitor.windows.clone();
         let writes = match before.revisions.get(&id) {
             Some(known) => known.writes.clone(),
             None => (0..counters).map(|_| AtomicU64::new(0)).collect(),
@@ -117,7 +118,8 @@ impl RevisionCounters {
 impl ShareMonitors {
     /// Adapts the monitors to a new view. Counts outlast revisions, and start again with another reference.
     pub(in crate::runtime) fn follow(&self, subjects: &[DriftSubject], now: Timestamp, now_us: u64) {
-        let (before, mut registry) = (self.0.load(), Registry::default());
+        let before = self.0.load();
+        let mut registry = Registry::default();
         subjects.iter().for_each(|subject| registry.add(subject, &before, now));
         self.end_period(now_us);
         self.0.store(Arc::new(registry));

@@ -49,7 +49,8 @@ impl Grid {
         let Some((baseline, sample)) = baseline.zip(sample) else {
             return Ok(subject.report(None, &observed, warnings));
         };
-        let (subject, rows) = (subject.clone(), sample.offered());
+        let subject = subject.clone();
+        let rows = sample.offered();
         let compare = move |Scored { observations, .. }| {
             let weight = rows as f64 / observations.len().max(1) as f64;
             observed.variables.summary = baseline.summarize(observations, weight);
@@ -69,10 +70,12 @@ impl Grid {
             .then(|| self.reference_plan(subject))
             .transpose()?;
         let Scanned { shares, sample, turn } = self.scan_for_drift(subject, plan.clone(), pages).await?;
-        let (mut rows, mut histograms) = (shares.present.rows(), None);
+        let mut rows = shares.present.rows();
+        let mut histograms = None;
         if let Some((plan, sample)) = plan.zip(sample) {
             sample.require_enough()?;
-            let (model, version) = (plan.model.name.to_string(), plan.model.version);
+            let model = plan.model.name.to_string();
+            let version = plan.model.version;
             let fit = move |scored: Scored| {
                 scored.background.map(|_| Reference::fit(&plan, &scored.observations, None))
             };
@@ -86,7 +89,8 @@ impl Grid {
                     "select more rows; history has no decisions, and a periodic rule needs a `rule_column`",
                 ));
         }
-        let (binding, shares) = (subject.name.clone(), subject.has_shares().then_some(shares.present));
+        let binding = subject.name.clone();
+        let shares = subject.has_shares().then_some(shares.present);
         self.propose(Command::SetReference {
             binding: binding.clone(),
             map: subject.map,
@@ -99,8 +103,10 @@ impl Grid {
 
     /// The binding with all outputs of its model version, since a later revision may store other ones.
     fn reference_plan(&self, subject: &DriftSubject) -> Result<Arc<Compiled>> {
-        let (catalog, binding) = (self.catalog(), subject.require_model()?);
-        let (model, version) = (&*binding.model.name, binding.model.version);
+        let catalog = self.catalog();
+        let binding = subject.require_model()?;
+        let model = &*binding.model.name;
+        let version = binding.model.version;
         if subject.is_candidate && catalog.binding(&subject.name)?.model() == Some((model, version)) {
             return Err(Error::conflict(format!(
                 "the candidate shares the reference of the stable revision: both use {model}@{version}"

@@ -114,7 +114,8 @@ impl DriftSubject {
             .as_ref()
             .and_then(|it| DriftBaseline::new(it, binding, &self.schema, &self.periodicity));
         baseline.ok_or_else(|| {
-            let (model, rows) = (self.model().unwrap_or_default(), reference.map_or(0, |reference| reference.rows));
+            let model = self.model().unwrap_or_default();
+            let rows = reference.map_or(0, |reference| reference.rows);
             let flag = if self.is_candidate { " --candidate" } else { "" };
             Error::conflict(format!("the drift of features and scores needs a reference of 1,000 rows, and {model} has {rows}")).hint(format!(
                 "deploy with `--reference`, or take stored rows: `embergrid binding drift {}{flag} --set-reference --where ..`",

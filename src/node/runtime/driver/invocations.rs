@@ -26,7 +26,8 @@ impl Invocations {
     pub(super) fn run_next(&mut self, shared: &Shared) -> Option<Input> {
         while self.spent_us < TICK_US {
             let (partition, task) = self.queued.pop_front()?;
-            let (ticket, start_us) = (task.ticket, shared.clock.mono_us());
+            let ticket = task.ticket;
+            let start_us = shared.clock.mono_us();
             let result = shared.processors.begin(partition, task);
             self.spent_us += shared.clock.mono_us().saturating_sub(start_us).max(1);
             if let Some(result) = result {

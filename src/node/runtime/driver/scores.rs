@@ -63,7 +63,8 @@ impl Request {
 
 impl ScoreQueue {
     fn new(shared: &Shared, task: &ScoreTask) -> Result<Self> {
-        let (binding, is_awaited) = (task.binding.clone(), task.is_awaited);
+        let binding = task.binding.clone();
+        let is_awaited = task.is_awaited;
         let model = shared.models.require(&binding.model.load_key)?;
         Ok(ScoreQueue {
             binding,
@@ -173,8 +174,10 @@ impl Driver {
     ) {
         let queue = &mut self.score_queues[at];
         queue.in_flight_us += expected_us;
-        let (number, node, binding, is_awaited) =
-            (self.number, shared.clone(), queue.binding.clone(), queue.is_awaited);
+        let number = self.number;
+        let node = shared.clone();
+        let binding = queue.binding.clone();
+        let is_awaited = queue.is_awaited;
         let run = move || {
             node.congestion.note_progress();
             if let Some(scores) = node.guard(|| node.run_batch(batch, since_us)) {

@@ -37,8 +37,8 @@ pub(super) async fn run(grid: &Grid, pass: &Pass, home: PartitionId, sums: &Back
     let backtest = compile_backtest(&grid.catalog(), &pass.job);
     let sum = sums.open(pass.job.id, MAX_SAMPLE_ROWS.min(pass.budget / 4 / size_of::<Point>()));
     // Two batches for each core keep the score pools busy.
-    let (partitions, width) =
-        (stream::iter(Vec::from_iter(grid.partitions())), 2 * grid.parallelism() * (grid.others().len() + 1));
+    let partitions = stream::iter(Vec::from_iter(grid.partitions()));
+    let width = 2 * grid.parallelism() * (grid.others().len() + 1);
     let tested =
         partitions.map(Ok).try_for_each_concurrent(width, |at| test(grid, pass, home, at, &sum)).await;
     let last = part(home, &sum.lock());

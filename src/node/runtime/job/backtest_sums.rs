@@ -38,7 +38,8 @@ impl BacktestSums {
     /// The sum of a job, or a new one that samples up to `capacity` rows. Any reader may pause backtests, so the samples of all
     /// others must fit into that capacity once more: newer jobs go first, and the rest lose their sums.
     pub(super) fn open(&self, job: JobId, capacity: usize) -> Arc<Mutex<Sum>> {
-        let (mut sums, mut room) = (self.0.lock(), capacity);
+        let mut sums = self.0.lock();
+        let mut room = capacity;
         for other in Vec::from_iter(sums.keys().rev().copied().filter(|other| *other != job)) {
             let rows = sums[&other].lock().sample.rows();
             match room.checked_sub(rows) {
@@ -67,7 +68,8 @@ impl Sum {
     /// Adds the page that follows `from`. Idempotent, because the last poll of a stopped pass may overlap the next pass.
     pub(super) fn add(&mut self, partition: PartitionId, from: &Position, page: Page) {
         if self.position(partition) == *from {
-            let (rows, is_finished) = (from.rows + page.rows, page.position.is_none());
+            let rows = from.rows + page.rows;
+            let is_finished = page.position.is_none();
             self.positions.insert(partition, Position { rows, after: page.position, is_finished });
             self.failed_rows
                 .extend(page.errors.iter().map(|(source, (row, _))| (*source, (partition, *row))));

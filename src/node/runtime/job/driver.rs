@@ -38,9 +38,11 @@ const REPORT_EVERY: Duration = Duration::from_secs(1);
 
 /// Runs jobs until the node shuts down.
 pub(in crate::runtime) async fn run(grid: Grid) {
-    let (shares, mut failing) = (Semaphore::new(slots(&grid)), BTreeMap::new());
-    let (mut catalogs, mut busy, mut sweeps) =
-        (grid.follow(), BTreeSet::new(), stream::FuturesUnordered::new());
+    let shares = Semaphore::new(slots(&grid));
+    let mut failing = BTreeMap::new();
+    let mut catalogs = grid.follow();
+    let mut busy = BTreeSet::new();
+    let mut sweeps = stream::FuturesUnordered::new();
     let sums = Arc::<BacktestSums>::default();
     loop {
         let catalog = catalogs.borrow_and_update().clone();
@@ -53,8 +55,8 @@ pub(in crate::runtime) async fn run(grid: Grid) {
             // The workers may lag behind the catalog: a pass that starts too early is interrupted.
             let leads =
                 |at| catalog.configuration(at).and_then(|held| held.primary_node()) == Some(grid.me());
-            let (id, open) =
-                (job.id, Vec::from_iter(grid.partitions().filter(|at| job.is_open(*at) && leads(*at))));
+            let id = job.id;
+            let open = Vec::from_iter(grid.partitions().filter(|at| job.is_open(*at) && leads(*at)));
             // One backtest at a time bounds the memory of samples.
             let is_backtest = |id: &JobId| catalog.job(*id).is_ok_and(|job| job.is_backtest());
             let is_queued = job.is_backtest() && busy.iter().any(is_backtest);
@@ -93,7 +95,8 @@ async fn sweep(
     shares: &Semaphore,
     since_us: Option<u64>,
 ) -> Option<u64> {
-    let (Job { id, round, stage, .. }, mut catalogs) = (&*host.job, host.grid.follow());
+    let Job { id, round, stage, .. } = &*host.job;
+    let mut catalogs = host.grid.follow();
     let groups = open.chunks(if stage.spans_node() { open.len() } else { 1 });
     let passes = stream::iter(Vec::from_iter(groups.map(|group| run_pass(&host, group.to_vec(), shares))));
     let passes = passes.buffer_unordered(slots(&host.grid));
@@ -160,9 +163,11 @@ async fn on_pool<T: Send + 'static>(
     grid: &Grid,
     future: impl Future<Output = T> + Send + 'static,
 ) -> Result<T> {
-    let (mut future, woken) = (Box::pin(future), Arc::new(Woken(Notify::new())));
+    let mut future = Box::pin(future);
+    let woken = Arc::new(Woken(Notify::new()));
     loop {
-        let (waker, runtime) = (woken.clone().into(), Handle::current());
+        let waker = woken.clone().into();
+        let runtime = Handle::current();
         let poll = move || {
             // Timers and calls of other nodes need the runtime.
             let _entered = runtime.enter();

@@ -34,7 +34,9 @@ pub(super) struct NodeHost {
 impl NodeHost {
     /// Proposes the pending reports, which is idempotent. Returns false if that must be repeated.
     pub(super) async fn send_reports(&self) -> bool {
-        let (job, round, finished) = (self.job.id, self.job.round, self.finished.lock().clone());
+        let job = self.job.id;
+        let round = self.job.round;
+        let finished = self.finished.lock().clone();
         let count = finished.len();
         let command = Command::Job(job, JobChange::Progress(round, finished), self.grid.time_of_day());
         if count > 0
@@ -87,7 +89,8 @@ impl Host for NodeHost {
         binding: &Arc<Compiled>,
         rows: &[Record],
     ) -> Result<Vec<(Record, Result<Scores>)>> {
-        let (shared, mut results) = (&self.grid.inner.shared, Vec::new());
+        let shared = &self.grid.inner.shared;
+        let mut results = Vec::new();
         let schema =
             map.map.schema().ok_or_else(|| Error::internal("cannot score a map without a schema"))?;
         let model = shared.models.require(&binding.model.load_key)?;

@@ -36,7 +36,8 @@ impl Grid {
     /// # Errors
     /// `unavailable` while a batch of the job is under way there.
     pub async fn update_tally(&self, job: JobId, partition: PartitionId) -> Result<JobTally> {
-        let (map, reader) = (self.catalog().job(job)?.map, self.inner.shared.tenure(partition)?);
+        let map = self.catalog().job(job)?.map;
+        let reader = self.inner.shared.tenure(partition)?;
         self.submit_work(map, partition, JobWork::Barrier(Barrier::Idle(job))).await?;
         Ok(JobPosition::read(&reader, job, || self.mono_us())?.tally)
     }

@@ -79,7 +79,8 @@ impl JobCall for EventQuery {
     type Answer = EventPage;
 
     async fn run(self, grid: &Grid, at: PartitionId) -> Result<EventPage> {
-        let (map, node) = (grid.view().maps.get(&self.map).cloned().ok_or_else(unknown_map)?, grid.clone());
+        let map = grid.view().maps.get(&self.map).cloned().ok_or_else(unknown_map)?;
+        let node = grid.clone();
         let page = move || self.page(&map, node.read_table(map.map.id, at, TableReader::rows)?);
         grid.inner.shared.in_background(page).await?
     }
@@ -100,7 +101,8 @@ impl JobCall for ReadRows {
     type Answer = Vec<Option<Record>>;
 
     async fn run(self, grid: &Grid, _: PartitionId) -> Result<Vec<Option<Record>>> {
-        let (mut rows, mut bytes) = (Vec::new(), 0);
+        let mut rows = Vec::new();
+        let mut bytes = 0;
         for wanted in &self.0 {
             let row = grid.read(grid.partition_of(&wanted.key), wanted.map, &wanted.key)?;
             let row = row.map(|row| project(grid, wanted, row)).transpose()?;

@@ -54,7 +54,8 @@ pub(in crate::runtime) fn check_memory_to_keep(
 }
 
 fn check_load(memory: MemoryUse, file_bytes: u64) -> Result<()> {
-    let (MemoryUse { used, limit, .. }, needed) = (memory, FILE_COPIES * file_bytes);
+    let MemoryUse { used, limit, .. } = memory;
+    let needed = FILE_COPIES * file_bytes;
     match limit {
         Some(limit) if used + needed > limit.saturating_add(limit / DEPLOY_PART) => Err(Error::overloaded(format!(
             "loading the model may take {needed} bytes, and the node uses {used} of its memory limit of {limit}; {}",

@@ -69,7 +69,8 @@ impl InstancePools {
         if let Some(pool) = self.pools.read().get(&key) {
             return pool.clone();
         }
-        let (slots, tenant) = (Arc::new(Semaphore::new(self.slots)), Tenant::of(&key));
+        let slots = Arc::new(Semaphore::new(self.slots));
+        let tenant = Tenant::of(&key);
         let pool = InstancePool { idle: Mutex::default(), slots, idle_sweeps: AtomicU32::new(0), tenant };
         self.pools.write().entry(key).or_insert(Arc::new(pool)).clone()
     }

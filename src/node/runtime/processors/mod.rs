@@ -64,8 +64,10 @@ impl Processors {
         partition: PartitionId,
         task: Box<ProcessorTask>,
     ) -> Option<Result<ProcessorOutput>> {
-        let (ticket, deadline_us, processor, invocation) =
-            (task.ticket, task.deadline_us, task.processor.clone(), task.invocation.clone());
+        let ticket = task.ticket;
+        let deadline_us = task.deadline_us;
+        let processor = task.processor.clone();
+        let invocation = task.invocation.clone();
         let pool = self.instances.pool_for(&task);
         let progress = match pool.try_acquire() {
             Some((slot, instance)) => match Call::new(instance, task).run(SHORT_SLICE) {

@@ -41,7 +41,9 @@ impl Grid {
         version: &mut ModelVersion,
         file: ReferenceFile,
     ) -> Result<String> {
-        let (shared, model, is_optional) = (self.inner.shared.clone(), version.clone(), file.is_optional);
+        let shared = self.inner.shared.clone();
+        let model = version.clone();
+        let is_optional = file.is_optional;
         let fitted = tokio::task::spawn_blocking(move || fit(&shared, &model, &file))
             .await
             .map_err(|error| task_error("failed to read the reference", &error))?;
@@ -68,7 +70,8 @@ fn fit(shared: &Shared, version: &ModelVersion, file: &ReferenceFile) -> Result<
     let schema = Arc::new(feature_schema(version, &*file.rows)?);
     let mut plan = Compiled::unbound(&schema, version)?;
     plan.outputs = Reference::outputs_of(version);
-    let (plan, since_us) = (Arc::new(plan), shared.clock.mono_us());
+    let plan = Arc::new(plan);
+    let since_us = shared.clock.mono_us();
     let mut sample = RowSample::new(shared, plan.clone(), schema.clone());
     // Only expressions read the key, and the plan has none.
     file.rows.read(&schema, &mut |row| {

@@ -85,10 +85,14 @@ impl RowSample {
 
     /// Scores the rows. Blocks for long: do not call it on a serving thread.
     pub(in crate::runtime) fn score(mut self, shared: &Shared) -> Result<Scored> {
-        let (rows, since_us) = (self.rows.take(), shared.clock.mono_us());
-        let (binding, schema) = (&self.binding, &*self.schema);
+        let rows = self.rows.take();
+        let since_us = shared.clock.mono_us();
+        let binding = &self.binding;
+        let schema = &*self.schema;
         shared.models.require(&binding.model.load_key)?;
-        let (mut observations, mut taken, mut refusal) = (Vec::new(), Vec::new(), None);
+        let mut observations = Vec::new();
+        let mut taken = Vec::new();
+        let mut refusal = None;
         for batch in rows.chunks(BATCH_ROWS) {
             check_time(shared, since_us)?;
             let inputs = batch

@@ -185,7 +185,8 @@ mod tests {
     fn what_is_over_stays_over_and_is_told_once_to_each() {
         let mut registry = Registry::default();
         registry.open(S);
-        let (a, b) = (NodeId(1), NodeId(2));
+        let a = NodeId(1);
+        let b = NodeId(2);
         assert!(registry.end(S, [a, b].into()));
         assert!(!registry.end(S, [a, b].into()));
         assert_eq!(registry.resume(S, 0), Resumed::Over);

@@ -54,7 +54,9 @@ mod tests {
 
     #[test]
     fn a_secret_is_good_for_one_session_of_one_cluster_at_every_node() {
-        let (one, same, other) = (key(1), key(1), key(2));
+        let one = key(1);
+        let same = key(1);
+        let other = key(2);
         let secret = one.secret(SessionId(5));
         assert_eq!(same.check(SessionId(5), &secret), Ok(()));
         for refused in [

@@ -70,7 +70,9 @@ impl<T> Queue<T> {
 
 impl StorageHandle {
     pub(in crate::runtime) fn new(storage: Storage) -> Self {
-        let (syncs, tasks, reads) = (Queue::new(), Queue::new(), Queue::new());
+        let syncs = Queue::new();
+        let tasks = Queue::new();
+        let reads = Queue::new();
         StorageHandle {
             storage: Arc::new(storage),
             syncs,
@@ -120,7 +122,8 @@ impl StorageHandle {
     }
 
     fn save(&self, shared: &Shared) {
-        let (mut tasks, mut last) = (Vec::new(), None);
+        let mut tasks = Vec::new();
+        let mut last = None;
         while self.is_running() {
             tasks.extend(self.tasks.take());
             // A task that finds the disk full blocks only its own partition: other tasks may free space.
@@ -178,14 +181,16 @@ impl StorageHandle {
     fn upkeep(&self, shared: &Shared) {
         // Recovery has already logged the files that were missing at startup.
         let mut lost = self.storage.repair(shared.now().wall);
-        let (mut logged, mut repair_us) = (0, 0);
+        let mut logged = 0;
+        let mut repair_us = 0;
         while self.is_running() {
             if repair_us <= shared.clock.mono_us() {
                 repair_us = shared.clock.mono_us() + REPAIR_EVERY_US;
                 lost = self.repair(shared, &lost);
             }
             let purge = shared.newest_view.load().purge.clone();
-            let (disk, total) = (self.storage.upkeep(shared.now().wall, &purge), self.storage.logged_bytes());
+            let disk = self.storage.upkeep(shared.now().wall, &purge);
+            let total = self.storage.logged_bytes();
             shared.metrics.storage(disk.used, disk.is_full, total - std::mem::replace(&mut logged, total));
             let before = std::mem::replace(&mut *self.disk.lock(), disk);
             match (before.is_full, disk.is_full, self.storage.failure()) {

@@ -57,7 +57,8 @@ fn single(text: &str) -> Option<f32> {
 
 fn elements<T>(json: &RawValue, shape: &[usize], parse: fn(&str) -> Option<T>) -> serde_json::Result<Vec<T>> {
     let is_nested = json.get().strip_prefix('[').is_some_and(|rest| rest.trim_start().starts_with('['));
-    let (flat, mut elements) = ([shape.iter().product()], Vec::new());
+    let flat = [shape.iter().product()];
+    let mut elements = Vec::new();
     Nested { shape: if is_nested { shape } else { &flat }, parse, elements: &mut elements }
         .deserialize(json)?;
     Ok(elements)
@@ -77,7 +78,8 @@ impl<'de, T> DeserializeSeed<'de> for Nested<'_, T> {
         if !self.shape.is_empty() {
             return json.deserialize_any(self);
         }
-        let (text, at): (&RawValue, _) = (de::Deserialize::deserialize(json)?, self.elements.len());
+        let text: &RawValue = de::Deserialize::deserialize(json)?;
+        let at: _ = self.elements.len();
         let misfit =
             || de::Error::custom(format_args!("element {at} does not fit the datatype: {:.40}", text.get()));
         self.elements.push((self.parse)(text.get()).ok_or_else(misfit)?);

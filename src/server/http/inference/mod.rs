@@ -23,7 +23,8 @@ const JSON_LENGTH: &str = "inference-header-content-length";
 pub(super) async fn infer(call: Call) -> Result<Response> {
     let model = call.service.model_to_infer(&call.caller, call.segment("model"), call.segment("version"))?;
     let mut binary = call.batch_body().await?;
-    let (bytes, version) = (binary.len(), model.clone());
+    let bytes = binary.len();
+    let version = model.clone();
     let json = binary.split_to(request::json_length(&call.headers, bytes)?);
     let memory = call.service.request_memory(&call.caller);
     let decode = move || Ok((request::decode(&version, &json, &binary, &memory)?, memory));
@@ -57,7 +58,8 @@ pub(super) async fn ready(call: Call) -> Result<Response> {
 }
 
 pub(super) async fn statistics(call: Call) -> Result<Response> {
-    let (name, version) = (call.segment("model"), call.segment("version"));
+    let name = call.segment("model");
+    let version = call.segment("version");
     respond(&call.service.model_statistics(&call.caller, name, version)?)
 }
 

@@ -69,9 +69,11 @@ pub(super) fn encode(
     request: &HeaderMap,
     memory: &Reservation,
 ) -> Result<Response> {
-    let (mut outputs, mut binary) = (Vec::new(), Vec::new());
+    let mut outputs = Vec::new();
+    let mut binary = Vec::new();
     for &(at, is_binary) in &form.outputs {
-        let (output, Tensor { shape, data }) = (&model.outputs[at], &tensors[at]);
+        let output = &model.outputs[at];
+        let Tensor { shape, data } = &tensors[at];
         memory
             .take(tensor::size(&tensors[at..=at]) + if is_binary { 0 } else { data.len() * NUMBER_BYTES })?;
         let contents = match is_binary {
@@ -86,7 +88,8 @@ pub(super) fn encode(
         id: form.id.as_deref(),
         outputs,
     };
-    let (mut headers, mut body) = (HeaderMap::new(), Vec::new());
+    let mut headers = HeaderMap::new();
+    let mut body = Vec::new();
     encode::write(&mut body, &head)?;
     if !binary.is_empty() {
         headers.insert(CONTENT_TYPE, HeaderValue::from_static("application/octet-stream"));

@@ -69,7 +69,8 @@ pub(super) struct Client {
 impl Issuer {
     /// Begins to fetch. `changed` is notified after each fetch.
     pub(super) fn start(spec: &ProviderSpec, changed: Arc<Notify>) -> Self {
-        let (client, (sender, fetched)) = (Arc::new(Client::new(spec)), watch::channel(Fetched::default()));
+        let client = Arc::new(Client::new(spec));
+        let (sender, fetched) = watch::channel(Fetched::default());
         Issuer { _task: JoinSet::from_iter([client.clone().keep_fetching(sender, changed)]), client, fetched }
     }
 
@@ -84,7 +85,8 @@ impl Issuer {
 
     /// Waits for a fetch that begins after this call.
     pub(super) async fn refreshed(&self) -> Result<Fetched> {
-        let (begun, mut fetched) = (self.client.begun.load(SeqCst), self.fetched.clone());
+        let begun = self.client.begun.load(SeqCst);
+        let mut fetched = self.fetched.clone();
         self.client.demand.notify_one();
         Ok(fetched
             .wait_for(|fetched| fetched.round > begun)
@@ -96,14 +98,16 @@ impl Issuer {
 
 impl Client {
     pub(super) fn new(spec: &ProviderSpec) -> Self {
-        let (issuer, ca) = (spec.issuer.clone(), spec.ca.clone());
+        let issuer = spec.issuer.clone();
+        let ca = spec.ca.clone();
         Client { issuer, ca, http: OnceCell::new(), begun: AtomicU64::new(0), demand: Notify::new() }
     }
 
     async fn keep_fetching(self: Arc<Self>, sender: watch::Sender<Fetched>, changed: Arc<Notify>) {
         loop {
             let round = self.begun.fetch_add(1, SeqCst) + 1;
-            let (outcome, before) = (self.fetch().await, sender.borrow().clone());
+            let outcome = self.fetch().await;
+            let before = sender.borrow().clone();
             let pause = if outcome.is_ok() { REFRESH_PAUSE } else { RETRY_PAUSE };
             if let (Err(error), None) = (&outcome, &before.error) {
                 tracing::warn!(issuer = self.issuer, %error, "failed to fetch the keys of a provider; the known ones stay in use");

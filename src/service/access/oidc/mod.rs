@@ -121,7 +121,8 @@ impl Providers {
     }
 
     async fn verify(&self, text: &str) -> Result<(Verified, Arc<ProviderSpec>)> {
-        let (token, catalog) = (Unverified::parse(text)?, self.grid.catalog());
+        let token = Unverified::parse(text)?;
+        let catalog = self.grid.catalog();
         let (name, provider) =
             catalog.providers().iter().find(|(_, it)| it.spec.issuer == token.issuer).ok_or_else(|| {
                 refusal(&format!(
@@ -129,7 +130,8 @@ impl Providers {
                     shown_name(&token.issuer)
                 ))
             })?;
-        let (spec, issuer) = (provider.spec.clone(), self.issuer(name, &provider.spec));
+        let spec = provider.spec.clone();
+        let issuer = self.issuer(name, &provider.spec);
         if let Some(verified) = token.verify(name, &spec, &issuer.current().keys, self.grid.time_of_day())? {
             return Ok((verified, spec));
         }
@@ -143,7 +145,9 @@ impl Providers {
 
     /// Under the lock, so that a change of the catalog is seen either here or by the next review.
     fn cache(&self, digest: Digest, new: CachedLogin) -> Result<Arc<Login>> {
-        let (mut logins, catalog, now) = (self.logins.lock(), self.grid.catalog(), self.grid.time_of_day());
+        let mut logins = self.logins.lock();
+        let catalog = self.grid.catalog();
+        let now = self.grid.time_of_day();
         if logins.len() >= MAX_LOGINS {
             logins.retain(|_, cached| Arc::strong_count(&cached.login) > 1);
         }
@@ -185,8 +189,9 @@ impl Providers {
         self.issuers.lock().retain(|name, _| catalog.providers().contains_key(name));
         let keys =
             catalog.providers().iter().map(|(name, it)| (name, self.issuer(name, &it.spec).current().keys));
-        let (keys, now, mut logins) =
-            (BTreeMap::from_iter(keys), self.grid.time_of_day(), self.logins.lock());
+        let keys = BTreeMap::from_iter(keys);
+        let now = self.grid.time_of_day();
+        let mut logins = self.logins.lock();
         logins.retain(|_, cached| {
             let is_withdrawn =
                 |keys: &Arc<[token::Key]>| keys.iter().all(|key| key.digest != cached.token.key);

@@ -116,8 +116,8 @@ fn only_the_providers_key_signs_and_only_with_its_algorithm() {
     assert!(!is_accepted(&signed(message(json!({}), json!({})), 2), public_key()));
     assert!(!is_accepted(&(message(json!({ "alg": "none" }), json!({})) + "."), public_key()));
 
-    let (secret, message) =
-        (pair(1).public_key().as_ref().to_vec(), message(json!({ "alg": "HS256" }), json!({})));
+    let secret = pair(1).public_key().as_ref().to_vec();
+    let message = message(json!({ "alg": "HS256" }), json!({}));
     let tag = hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, &secret), message.as_bytes());
     for key in [public_key(), json!({ "kty": "oct", "kid": "k", "k": URL_SAFE_NO_PAD.encode(&secret) })] {
         assert!(!is_accepted(&format!("{message}.{}", URL_SAFE_NO_PAD.encode(tag)), key));

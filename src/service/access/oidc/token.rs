@@ -143,7 +143,8 @@ struct Claims(Map<String, Value>);
 
 impl Claims {
     fn check(&self, provider: &str, spec: &ProviderSpec, key: Digest, now: Timestamp) -> Result<Verified> {
-        let (expires_at, issued_at) = (self.time("exp")?, self.time("iat")?);
+        let expires_at = self.time("exp")?;
+        let issued_at = self.time("iat")?;
         let valid_from =
             if self.0.contains_key("nbf") { self.time("nbf")?.max(issued_at) } else { issued_at };
         if expires_at <= now {

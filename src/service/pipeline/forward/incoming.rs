@@ -54,7 +54,8 @@ async fn admit(grid: &Grid, throttle: &Arc<Throttle>, batch: &mut ForwardedBatch
     if batch.writes < MIN_BULK_LEN {
         return None;
     }
-    let (view, since_us) = (grid.view(), grid.mono_us());
+    let view = grid.view();
+    let since_us = grid.mono_us();
     for id in &batch.written {
         let _place = throttle.forwarded.try_acquire().ok()?;
         if let Some(map) = view.maps.get(id)
@@ -76,7 +77,8 @@ fn push_all(
     replies: &mut EncodedReplies,
 ) -> Result<BTreeSet<MapId>> {
     let mut maps = BTreeSet::new();
-    let (view, primaries) = (grid.view(), grid.primaries());
+    let view = grid.view();
+    let primaries = grid.primaries();
     let env = BatchEnv {
         grid,
         view: &view,

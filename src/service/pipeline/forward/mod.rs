@@ -99,9 +99,11 @@ struct ForwardedReplies {
 
 /// Registers the handler for batches from other nodes.
 pub(crate) fn serve(grid: &Grid, net: &Net, throttle: &Arc<Throttle>) {
-    let (grid, throttle) = (grid.downgrade(), throttle.clone());
+    let grid = grid.downgrade();
+    let throttle = throttle.clone();
     net.answer(move |_, batch: ForwardedBatch| {
-        let (grid, throttle) = (grid.upgrade(), throttle.clone());
+        let grid = grid.upgrade();
+        let throttle = throttle.clone();
         async move { incoming::execute(grid?, &throttle, batch).await }
     });
 }

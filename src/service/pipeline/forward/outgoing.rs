@@ -165,7 +165,8 @@ impl Forwarder {
 
     /// Queues an operation for another node.
     pub(in crate::pipeline) fn push(&mut self, node: NodeId, operation: Operation<'_>, now_us: u64) {
-        let (tag, bytes) = (operation.tag, operation.size());
+        let tag = operation.tag;
+        let bytes = operation.size();
         let outbox = self.nodes.entry(node).or_default();
         if outbox.waiting.back().is_none_or(|batch| !batch.fits(bytes)) {
             self.last_batch += 1;
@@ -342,7 +343,8 @@ mod tests {
     #[test]
     fn operations_leave_under_their_slots_and_deadlines_count_from_the_start_of_the_batch() {
         let cases = [(0, 1_000_000), (50, 1_000_000), (50, 1_030_500), (0, 1_030_500)];
-        let (mut built, mut received) = (PendingBatch::new(1, 1_000_000), PendingBatch::new(1, 1_000_000));
+        let mut built = PendingBatch::new(1, 1_000_000);
+        let mut received = PendingBatch::new(1, 1_000_000);
         for (slot, (deadline_ms, now_us)) in cases.into_iter().enumerate() {
             built.push(operation(77, deadline_ms), slot + 10, now_us);
             let mut packed = Packed::<3>::default();

@@ -126,7 +126,8 @@ impl Column {
     /// Reads exactly `rows` rows.
     pub(super) fn read(&mut self, rows: usize) -> Result<Vec<Cell>, ParquetError> {
         use ColumnReader as R;
-        let (logical, mut levels) = (self.logical, Levels::default());
+        let logical = self.logical;
+        let mut levels = Levels::default();
         let values = match &mut self.reader {
             R::BoolColumnReader(from) => levels.read(from, rows, |it| Cell::Fixed(Scalar::Bool(it))),
             R::Int32ColumnReader(from) => levels.read(from, rows, |it| int32(logical, it)),
@@ -272,7 +273,8 @@ fn interval(bytes: &[u8]) -> Cell {
 
 /// Widens an IEEE 754 half-precision float.
 fn float16(bits: u16) -> f32 {
-    let (exponent, fraction) = (u32::from(bits >> 10 & 0x1f), bits & 0x3ff);
+    let exponent = u32::from(bits >> 10 & 0x1f);
+    let fraction = bits & 0x3ff;
     let magnitude = match exponent {
         0 => f32::from(fraction) / 16_777_216.0,
         0x1f => f32::from_bits(0xff << 23 | u32::from(fraction) << 13),

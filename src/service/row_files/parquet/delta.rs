@@ -102,7 +102,8 @@ impl<'a> Values<'a> {
     fn write_plain(mut self, plain: &mut Vec<u8>, width: Option<usize>) -> Option<()> {
         let mut previous = 0..0;
         for (prefix, suffix) in self.prefix_lengths.into_iter().zip(self.suffix_lengths) {
-            let (prefix, suffix) = (prefix as usize, suffix as usize);
+            let prefix = prefix as usize;
+            let suffix = suffix as usize;
             if prefix > previous.len() || width.is_some_and(|width| width != prefix + suffix) {
                 return None;
             }
@@ -124,10 +125,12 @@ fn lengths(from: &mut Cursor<'_>, max_count: u64) -> Option<Vec<u32>> {
         return Some(Vec::new());
     }
     let zigzag = |value: u64| ((value >> 1) ^ (value & 1).wrapping_neg()) as u32;
-    let (block_len, miniblocks) = (from.varint()? as usize, from.varint()? as usize);
+    let block_len = from.varint()? as usize;
+    let miniblocks = from.varint()? as usize;
     let miniblock_len = block_len.checked_div(miniblocks).filter(|len| *len > 0 && len.is_multiple_of(8))?;
     let count = from.varint().filter(|count| *count <= max_count)? as usize;
-    let (mut last, mut lengths) = (zigzag(from.varint()?), Vec::with_capacity(count));
+    let mut last = zigzag(from.varint()?);
+    let mut lengths = Vec::with_capacity(count);
     lengths.extend((count > 0).then_some(last));
     while lengths.len() < count {
         let min_delta = zigzag(from.varint()?);

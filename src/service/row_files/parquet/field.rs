@@ -73,7 +73,9 @@ fn field(schema: &SchemaDescriptor, leaf: usize) -> Field {
         return named(path.len(), logical(column), Form::Single);
     }
     let root = schema.get_column_root_ptr(leaf);
-    let (mut parent, mut node, mut parts) = (None, &root, 1);
+    let mut parent = None;
+    let mut node = &root;
+    let mut parts = 1;
     while node.get_basic_info().repetition() != Repetition::REPEATED && parts < path.len() {
         let Some(child) = node.get_fields().iter().find(|child| child.name() == path[parts]) else { break };
         (parent, node, parts) = (Some(node), child, parts + 1);

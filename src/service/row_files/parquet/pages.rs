@@ -174,7 +174,8 @@ impl Pages {
 
     fn charge(&mut self, page: &Page) -> Result<()> {
         let mut budget = self.budget.lock();
-        let (bytes, values) = (page.buffer().len() as u64, u64::from(page.num_values()));
+        let bytes = page.buffer().len() as u64;
+        let values = u64::from(page.num_values());
         if page.is_dictionary_page() {
             budget.used += bytes + values * ENTRY_BYTES;
         } else {

@@ -43,7 +43,8 @@ impl Place {
     ) -> Option<Self> {
         use ConvertedType::{LIST, MAP, MAP_KEY_VALUE};
         // A repeated node outside an annotated list is both the list and its element.
-        let (mut picks, mut is_bare_list) = (Vec::new(), is_repeated(node));
+        let mut picks = Vec::new();
+        let mut is_bare_list = is_repeated(node);
         while is_bare_list || node.is_group() {
             match (node.get_basic_info().converted_type(), steps.first()?) {
                 (annotation, Step::Element(number)) if is_bare_list || annotation == LIST => {

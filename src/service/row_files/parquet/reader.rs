@@ -57,7 +57,8 @@ impl RandomAccess for LocalFile {
     }
 
     fn read(&self, range: Range<u64>) -> Result<Bytes> {
-        let (mut file, mut bytes) = (self.file.lock(), vec![0; (range.end - range.start) as usize]);
+        let mut file = self.file.lock();
+        let mut bytes = vec![0; (range.end - range.start) as usize];
         file.seek(SeekFrom::Start(range.start))
             .and_then(|_| file.read_exact(&mut bytes))
             .map_err(|error| Error::invalid(format!("cannot be read: {error}")))?;
@@ -129,7 +130,8 @@ impl Footer {
         let (Form::Collection(node), [_, ..]) = (&self.fields[field].form, *steps) else {
             return Ok(Some(Place::of(field)));
         };
-        let (node, first) = (node.clone(), self.fields[field].leaf);
+        let node = node.clone();
+        let first = self.fields[field].leaf;
         guarded(|| Ok(Place::find(&node, first, steps, &mut |leaf| self.entries_of(field, leaf))))
     }
 
@@ -224,7 +226,9 @@ impl Reader {
         let group: &RowGroupMetaData = metadata.row_group(index);
         let rows = group.num_rows().unsigned_abs();
         let read_ahead = READ_AHEAD_BYTES / self.selected.len().max(1) as u64;
-        let (budget, mut columns, mut bytes) = (Arc::default(), Vec::new(), 0_u64);
+        let budget = Arc::default();
+        let mut columns = Vec::new();
+        let mut bytes = 0_u64;
         for (at, logical) in &self.selected {
             let chunk = group.column(fields[*at].leaf);
             let keeps_entries = matches!(fields[*at].form, Form::Entries);

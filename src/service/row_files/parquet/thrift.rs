@@ -131,7 +131,8 @@ impl Cursor<'_> {
         let mut groups: Vec<(u64, u64)> = Vec::new();
         let mut paths_bytes = 0;
         for _ in 0..elements {
-            let (mut children, mut path_bytes) = (0, size_of::<String>() as u64);
+            let mut children = 0;
+            let mut path_bytes = size_of::<String>() as u64;
             self.typed(SCHEMA_ELEMENT, &mut |id, value| match id {
                 4 => path_bytes += value,
                 5 => children = value,

@@ -107,7 +107,8 @@ impl Writer {
     }
 
     fn flush(&mut self) -> std::result::Result<(), ParquetError> {
-        let (mut group, mut buffers) = (self.file.next_row_group()?, self.columns.iter_mut());
+        let mut group = self.file.next_row_group()?;
+        let mut buffers = self.columns.iter_mut();
         while let (Some(mut column), Some(buffer)) = (group.next_column()?, buffers.next()) {
             std::mem::replace(buffer, Buffer::new(buffer.kind)).write(column.untyped())?;
             column.close()?;
@@ -127,7 +128,8 @@ impl Buffer {
         if let Some(kind) = value.kind().filter(|kind| *kind != self.kind) {
             return Err(failed(format_args!("expected {}, got {kind}", self.kind)));
         }
-        let (values, mut bytes) = (&mut self.values, size_of::<i64>());
+        let values = &mut self.values;
+        let mut bytes = size_of::<i64>();
         let mut binary = |value: &[u8]| {
             bytes += size_of::<ByteArray>() + value.len();
             ByteArray::from(value.to_vec())
@@ -159,7 +161,8 @@ impl Buffer {
     }
 
     fn write(&self, column: &mut ColumnWriter<'_>) -> std::result::Result<usize, ParquetError> {
-        let (values, levels) = (&self.values, Some(&self.definition[..]));
+        let values = &self.values;
+        let levels = Some(&self.definition[..]);
         let repetition = (!self.repetition.is_empty()).then_some(&self.repetition[..]);
         match column {
             ColumnWriter::BoolColumnWriter(to) => to.write_batch(&values.bools, levels, None),

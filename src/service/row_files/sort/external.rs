@@ -61,7 +61,8 @@ impl<T: Spill> Sorter<T> {
         };
         self.items.sort_unstable();
         let mut writer = BufWriter::with_capacity(BUFFER_BYTES, &**file);
-        let (start, count) = (writer.stream_position()?, self.items.len());
+        let start = writer.stream_position()?;
+        let count = self.items.len();
         self.items.drain(..).try_for_each(|item| item.write(&mut writer))?;
         // Seeking flushes the buffer.
         self.runs.push((start..writer.stream_position()?, count));

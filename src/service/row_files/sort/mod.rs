@@ -147,7 +147,8 @@ impl EventSorter {
 
     /// Sorts by time. No line comes before an earlier one of its key, so the first is still the event.
     fn by_time(self) -> io::Result<Sorted<ByTime>> {
-        let (mut sorter, mut before) = (self.by_time, None::<SortKey>);
+        let mut sorter = self.by_time;
+        let mut before = None::<SortKey>;
         for line in self.by_key.finish()? {
             let mut line = line?;
             if let Some(before) = before.as_ref().filter(|before| before.key == line.key) {

@@ -40,8 +40,10 @@ pub(super) fn run(arguments: &Arguments, report: &mut Report) -> Told<()> {
     let mut dice = Dice::new(arguments.seed ^ 0x736f_616b);
     load.pin(&runtime, &NODES, &mut dice);
     let mut storm = Storm::new(&relay, &clocks);
-    let (start, mut replaced) = (now(), None);
-    let (mut blows, mut heals) = (Vec::new(), Vec::new());
+    let start = now();
+    let mut replaced = None;
+    let mut blows = Vec::new();
+    let mut heals = Vec::new();
     let mut happened = Ok(());
     while happened.is_ok() && start.elapsed() < Duration::from_secs(60 * arguments.minutes) {
         let may_replace = replaced.is_none_or(|at| now() - at > BETWEEN_REPLACEMENTS);

@@ -12,7 +12,8 @@ pub(super) struct Invoker;
 impl Work for Invoker {
     fn next(&mut self, desk: &mut Desk<'_>) -> Option<Deed> {
         let dice = &mut *desk.dice;
-        let (map, keys) = (grid::map_id(desk.view, dice.one_of(&processors::MAPS)), dice.one_of(&[4, 48]));
+        let map = grid::map_id(desk.view, dice.one_of(&processors::MAPS));
+        let keys = dice.one_of(&[4, 48]);
         let argument = dice.one_of(&["1", "1", "1", "1", "1", "0", READ, REMOVE, TRAP]);
         Some(Deed::Write(map, Key::from(dice.below(keys) as i64), Op::Invoke(processors::call(argument))))
     }

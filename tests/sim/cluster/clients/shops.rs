@@ -44,7 +44,8 @@ pub(super) struct Shop {
 impl Work for Shop {
     fn next(&mut self, desk: &mut Desk<'_>) -> Option<Deed> {
         self.left = self.left.checked_sub(1).unwrap_or_else(|| desk.dice.between(1, 4));
-        let (view, now_us) = (desk.view, desk.span_us.0);
+        let view = desk.view;
+        let now_us = desk.span_us.0;
         let map = grid::map_id(view, purchases::MAP);
         // Its rows have the first schema, whatever is added.
         let MapKind::Feature { schemas } = &view.maps[&map].map.kind else { return None };
@@ -103,9 +104,11 @@ impl Shop {
         let again = self.labelled.take().filter(|_| desk.dice.percent(50));
         let key = again.or_else(|| Some(self.any(desk)?.0.clone()))?;
         self.labelled = Some(key.clone());
-        let (patcher, column) = (Patcher::new(schema.clone()).unwrap(), schema.column("is_fraud")?);
+        let patcher = Patcher::new(schema.clone()).unwrap();
+        let column = schema.column("is_fraud")?;
         let mut values = Builder::new(patcher.schema());
-        let (is_fraud, loss) = (desk.dice.percent(60), schema.column("loss")?);
+        let is_fraud = desk.dice.percent(60);
+        let loss = schema.column("loss")?;
         values.set(column, Scalar::Bool(is_fraud)).unwrap();
         values.set(loss, Scalar::I64(is_fraud.into())).unwrap();
         let assigned = if is_fraud || desk.dice.percent(15) { &[column, loss][..] } else { &[column] };
@@ -128,7 +131,8 @@ impl Shop {
 /// Three purchases in the order of their times, with their turns.
 fn batch(desk: &mut Desk<'_>, schema: &Schema) -> Vec<(Key, Purchase, Vec<Turn>)> {
     let mut rows: [_; 3] = std::array::from_fn(|_| purchase(desk));
-    let (id, mut time) = (desk.oracles.turns.key(IDS, 1) as u64, rows[0].1.time);
+    let id = desk.oracles.turns.key(IDS, 1) as u64;
+    let mut time = rows[0].1.time;
     for (key, purchase) in &mut rows {
         time.0 += desk.dice.below(2) as i64;
         purchase.time = time;

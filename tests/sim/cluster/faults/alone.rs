@@ -21,7 +21,8 @@ impl World {
             Some(node) => node,
             None => self.control.latest().configuration(any)?.primary_node()?,
         };
-        let (hangs_us, alone_us) = (dice.between(450_000, 1_500_000), dice.between(1_000_000, 4_000_000));
+        let hangs_us = dice.between(450_000, 1_500_000);
+        let alone_us = dice.between(1_000_000, 4_000_000);
         self.network.hang(node, self.now_us + hangs_us + alone_us);
         self.after(hangs_us + alone_us, Event::Mend);
         self.after(hangs_us, Event::Strand { node, roll: dice.roll(), for_us: alone_us });

@@ -20,7 +20,8 @@ impl World {
             0..35 => return Some(self.blackout(dice)),
             35..50 => {
                 let longest_us = dice.one_of(&[1_500_000, 1_500_000, 8_000_000]);
-                let (hangs, for_us) = (dice.percent(30), dice.between(50_000, longest_us));
+                let hangs = dice.percent(30);
+                let for_us = dice.between(50_000, longest_us);
                 let mut disk = disk.0.lock();
                 (disk.hangs, disk.is_full) = (hangs, !hangs);
                 self.after(for_us, Event::FreeDisk(node));
@@ -70,7 +71,8 @@ impl World {
     /// A process ends because it cannot use its disk. It may be that the power has gone.
     pub(in crate::cluster) fn abort_process(&mut self, node: NodeId) {
         self.end(node);
-        let (roll, back_us) = (self.dice.roll(), self.dice.between(20_000, 1_000_000));
+        let roll = self.dice.roll();
+        let back_us = self.dice.between(20_000, 1_000_000);
         if roll % 2 == 0 {
             self.cut_power(node, roll);
         }

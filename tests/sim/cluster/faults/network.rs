@@ -23,7 +23,8 @@ pub(crate) struct Flap {
 
 impl World {
     pub(super) fn cut(&mut self, dice: &mut Dice) -> Option<String> {
-        let (from, to) = (self.any_node(dice), self.any_node(dice));
+        let from = self.any_node(dice);
+        let to = self.any_node(dice);
         let both_ways = dice.percent(50);
         let mut for_us = lasts_us(dice);
         // Some last through many other troubles, so that these meet a node that is drained because of the link.
@@ -48,7 +49,8 @@ impl World {
         let backup = (!backups.is_empty()).then(|| dice.one_of(&backups))?;
         let (from, to) = dice.one_of(&[(primary, backup), (backup, primary)]);
         let process = self.machine(from).process.as_ref()?;
-        let (Setup { incarnation, workers, .. }, worker) = (&process.setup, process.worker_of(partition));
+        let Setup { incarnation, workers, .. } = &process.setup;
+        let worker = process.worker_of(partition);
         let channel =
             ChannelId { from, to, incarnation: *incarnation, worker, workers: *workers, is_tcp: true };
         // Most end before the link gives up its stream.
@@ -92,7 +94,8 @@ impl World {
     }
 
     pub(super) fn cut_client(&mut self, dice: &mut Dice) -> Option<String> {
-        let (node, client) = (self.any_node(dice), self.any_client(dice));
+        let node = self.any_node(dice);
+        let client = self.any_client(dice);
         let for_us = lasts_us(dice);
         self.cut_link(Place::Client(client), node.into(), for_us);
         Some(format!("client {client} is cut from node {node}"))

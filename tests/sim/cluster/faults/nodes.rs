@@ -96,7 +96,8 @@ impl World {
         }
         self.seen.draining += 1;
         let incarnation = member.incarnation;
-        let (life, patience_us) = (self.machine(node).life, dice.between(200_000, 4_000_000));
+        let life = self.machine(node).life;
+        let patience_us = dice.between(200_000, 4_000_000);
         let back_us = dice.between(50_000, 2_500_000);
         let until_us = self.now_us + patience_us;
         self.after(20_000, Event::Stop { node, life, until_us, back_us });
@@ -111,11 +112,13 @@ impl World {
     /// A planned restart, often with a second failure.
     fn restart(&mut self, restart: Restart, dice: &mut Dice) -> String {
         self.order(Command::BeginRestart(restart));
-        let (node, second) = (restart.node, self.any_node(dice));
+        let node = restart.node;
+        let second = self.any_node(dice);
         if second == node || dice.percent(40) {
             return format!("node {node} restarts");
         }
-        let (after_us, back_us) = (dice.between(10_000, 1_000_000), dice.between(50_000, 2_500_000));
+        let after_us = dice.between(10_000, 1_000_000);
+        let back_us = dice.between(50_000, 2_500_000);
         self.after(after_us, Event::Crash { node: second, back_us });
         format!("node {node} restarts, and node {second} crashes after {after_us} us")
     }
@@ -170,7 +173,8 @@ impl World {
     }
 
     pub(super) fn reach_memory_limit(&mut self, dice: &mut Dice) -> String {
-        let (node, for_us) = (self.any_node(dice), dice.between(100_000, 800_000));
+        let node = self.any_node(dice);
+        let for_us = dice.between(100_000, 800_000);
         self.machine(node).full_until_us = self.now_us + for_us;
         format!("node {node} is at its memory limit for {for_us} us")
     }

@@ -11,7 +11,8 @@ use crate::{chain, grid};
 /// Checks a change of a row of the chained map; none for any other change.
 pub(super) fn check(of: &mut Timeline, change: &Change) -> Option<Verdict> {
     let (map, old, new) = change.row()?;
-    let (view, new) = (of.view.maps.get(&map).filter(|view| view.map.name == chain::MAP)?, new?);
+    let view = of.view.maps.get(&map).filter(|view| view.map.name == chain::MAP)?;
+    let new = new?;
     let row = RowRef::new(view.map.schema().unwrap(), new.value()).unwrap();
     let amount = row.i64(0).unwrap();
     let mut earlier = Scalar::I64(amount);

@@ -54,10 +54,8 @@ impl Ledger {
             let [old, new] =
                 [old, new].map(|row| RowRef::trusted(grid::schema(view, map)?, row?.value()).ok());
             let row = old.or(new).unwrap();
-            let (id, entities) = (
-                integer(row, "amount").unwrap(),
-                ["card", "device"].map(|name| (name, integer(row, name).unwrap())),
-            );
+            let id = integer(row, "amount").unwrap();
+            let entities = ["card", "device"].map(|name| (name, integer(row, name).unwrap()));
             match (old, new) {
                 (None, _) => self.rewritten.extend(self.visits.insert(id, entities).map(|_| id)),
                 _ if entry.answered.is_some() => {}

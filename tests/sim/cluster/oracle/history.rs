@@ -149,7 +149,8 @@ impl History {
             self.generation = entry.position.generation;
         }
         let timeline = self.timelines.entry(entry.position.generation).or_default();
-        let (seq, last) = (entry.position.seq, timeline.last().unwrap_or_default().seq);
+        let seq = entry.position.seq;
+        let last = timeline.last().unwrap_or_default().seq;
         match timeline.upto(seq).last().filter(|_| seq <= last) {
             Some(first) if Arc::ptr_eq(first, entry) => Ok(()),
             Some(first) => ensure(first == entry, || format!("committed are both {first:?} and {entry:?}")),
@@ -186,7 +187,8 @@ impl Timeline {
         }
         let request = entry.answered.as_ref().and_then(|answered| requests.get(&answered.id));
         self.latest.append(&self.view, entry, request)?;
-        let (whole, rest) = (entry, latest::without_latest(&self.view, entry));
+        let whole = entry;
+        let rest = latest::without_latest(&self.view, entry);
         let entry = &*rest;
         match &entry.answered {
             None if entry.changes.is_empty() && !whole.changes.is_empty() => {}

@@ -122,7 +122,8 @@ impl Ledger {
     }
 
     fn take_change(&mut self, key: &[u8], row: RowRef<'_>, is_removal: bool) -> Option<i64> {
-        let (card, event) = (Payment::of(row).card, time_and_values(row));
+        let card = Payment::of(row).card;
+        let event = time_and_values(row);
         let newest = self.cards.get_mut(&card).filter(|newest| newest.key.as_deref() == Some(key))?;
         newest.key.take_if(|_| is_removal);
         (std::mem::replace(&mut newest.shown.event, event) != event).then_some(card)

@@ -12,7 +12,8 @@ pub(crate) fn check(entry: &Entry, node: NodeId, core: &Core) -> Verdict {
     // A holder of what was given up may answer for as long as its lease lasts.
     let is_waived = core.position().generation != entry.position.generation;
     ensure(is_waived || core.position() >= entry.position, || {
-        let (position, epoch) = (entry.position, core.configuration().epoch);
+        let position = entry.position;
+        let epoch = core.configuration().epoch;
         format!(
             "{position} is committed while node {node}, in epoch {epoch}, may be read at {}",
             core.position()

@@ -129,7 +129,8 @@ impl Links {
         timing: &Timing,
         now_us: u64,
     ) -> Verdict {
-        let (partition, of) = (primary.partition(), (incarnation, primary.configuration().epoch));
+        let partition = primary.partition();
+        let of = (incarnation, primary.configuration().epoch);
         let begin =
             || Tenure { of, since_us: now_us, uncommitted: Awaited::default(), backups: BTreeMap::new() };
         let tenure = self.tenures.entry((partition, node)).or_insert_with(begin);
@@ -165,7 +166,8 @@ impl Links {
             .into_iter()
             .fold(awake_us, u64::max);
         // After a disturbance, frames may have to wait out their backoff.
-        let (calm_us, at) = (calm_us + timing.failure_us, usize::from(partition.0));
+        let calm_us = calm_us + timing.failure_us;
+        let at = usize::from(partition.0);
         within(calm_us.max(unapplied_us), 0, "the backup has not applied a committed entry")?;
         let rounds = 1 + u64::from(there.overtaken_us[at] > back.compared_us[at]);
         within(

@@ -28,7 +28,8 @@ pub(super) fn check(of: &Timeline, change: &Change) -> Verdict {
             row.value(plan.column).as_str().map(str::to_owned),
         )
     };
-    let (amount, revision) = (read(new).0, new.lineage().next().map(|from| from.revision));
+    let amount = read(new).0;
+    let revision = new.lineage().next().map(|from| from.revision);
     let expected = match old {
         Some(old) if is_explanation(change) => {
             let cleared = old.lineage().map(|from| Lineage { owed_reasons: None, ..from });

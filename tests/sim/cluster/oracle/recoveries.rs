@@ -33,7 +33,8 @@ impl Recoveries {
 /// A generation begins by a recovery.
 pub(super) fn begin(oracles: &mut Oracles, partition: PartitionId, held: &Configuration) -> Verdict {
     let Oracles { partitions, recoveries, requests, views, .. } = oracles;
-    let (history, start) = (&mut partitions[usize::from(partition.0)], held.start);
+    let history = &mut partitions[usize::from(partition.0)];
+    let start = held.start;
     let floor = recoveries.floors.remove(&partition);
     ensure(start.inherited >= floor, || {
         format!("partition {partition} is recovered from {start:?}, and a disk had {floor:?}")

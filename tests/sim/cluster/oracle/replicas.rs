@@ -30,7 +30,8 @@ pub(crate) fn check(timeline: &Timeline, replicas: &[&Core], maps: &[MapId]) -> 
 
 /// All rows of a map, by key.
 pub(crate) fn rows(reader: &Reader, map: MapId) -> Result<Vec<Record>, String> {
-    let (mut rows, mut cursor) = (Vec::new(), Some(Cursor::default()));
+    let mut rows = Vec::new();
+    let mut cursor = Some(Cursor::default());
     while let Some(at) = cursor {
         let (records, next) = reader.scan(map, at).map_err(|error| error.to_string())?;
         rows.extend(records);

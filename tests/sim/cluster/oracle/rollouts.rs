@@ -14,8 +14,8 @@ use super::{Verdict, ensure};
 /// The candidate, if the canary has this row. The stable revision may serve it too, because simulated models fail at random.
 pub(super) fn assigned<'a>(view: &'a MapView, record: &Record) -> Option<&'a Compiled> {
     let candidate = view.candidate.as_ref()?;
-    let (key, row) =
-        (Key::from_packed(record.key()).ok()?, RowRef::new(view.map.schema()?, record.value()).ok()?);
+    let key = Key::from_packed(record.key()).ok()?;
+    let row = RowRef::new(view.map.schema()?, record.value()).ok()?;
     candidate.split?.includes(&key, row).then(|| &*candidate.view.bindings[0])
 }
 

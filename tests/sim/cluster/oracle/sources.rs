@@ -308,7 +308,8 @@ impl Oracles {
         }
         self.numbered().find_map(|(partition, history)| {
             source.splits.iter().find_map(|(id, split)| {
-                let (at, end) = (watermark(history.timeline(), *id, split), topic.log(split).end());
+                let at = watermark(history.timeline(), *id, split);
+                let end = topic.log(split).end();
                 (at < end).then(|| format!("partition {partition} has read split {id} up to {at}, not {end}"))
             })
         })

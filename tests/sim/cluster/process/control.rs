@@ -55,7 +55,8 @@ impl Process {
     }
 
     fn follow(&mut self, effects: Vec<supervision::Effect>, out: &mut Vec<Out>) {
-        let (node, incarnation) = (self.setup.node, self.setup.incarnation);
+        let node = self.setup.node;
+        let incarnation = self.setup.incarnation;
         for effect in effects {
             self.trace.supervision_effect(&effect);
             match effect {

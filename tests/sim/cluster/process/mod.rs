@@ -292,7 +292,8 @@ impl Process {
     fn dispatch(&mut self, message: Message, tick: &mut Tick<'_>) {
         match message {
             Message::Input(Input::Request(partition, request)) => {
-                let (origin, from) = (request.origin, tick.out.len());
+                let origin = request.origin;
+                let from = tick.out.len();
                 self.handle(Input::Request(partition, request), tick);
                 for reply in &mut tick.out[from..] {
                     if let Out::Reply { origin: of, at_once, .. } = reply {

@@ -38,7 +38,8 @@ impl Overruns {
                 self.count += 1;
                 let place = self.places.insert((*partition, id), None).flatten()?;
                 let core = worker.core(*partition).filter(|core| is_kept(core, place))?;
-                let (log, end) = (core.log(), core.end());
+                let log = core.log();
+                let end = core.end();
                 let why = format!("at {place}; kept is {} to {}, and {end}", log.floor(), log.last());
                 return Some((*partition, why));
             }

@@ -22,7 +22,8 @@ impl World {
         if self.plan.only_moves || is_stopping || !dice.percent(33) {
             return Ok(());
         }
-        let (from, to) = (self.any_node(&mut dice), self.any_node(&mut dice));
+        let from = self.any_node(&mut dice);
+        let to = self.any_node(&mut dice);
         if from == to {
             return Ok(());
         }

@@ -16,7 +16,8 @@ impl World {
             let delay_us = self.dice.below(200);
             return self.within_after(id.to, delay_us, Inner::Post(Input::Peer(id.from, message).into()));
         }
-        let (weather, packet) = (self.network.weather, Packet::encode(&message));
+        let weather = self.network.weather;
+        let packet = Packet::encode(&message);
         self.trace.add(&packet);
         if weather != Weather::default() || self.network.blocks(id) {
             self.oracles.links.disturb(id, self.now_us + weather.slow_us);
@@ -98,7 +99,8 @@ impl World {
 
     fn count_frame(&mut self, id: ChannelId, frame: &Frame) {
         let core = self.machine(id.to).process.as_ref().and_then(|process| process.core(frame.partition));
-        let (committed, end) = (core.map(Core::position), core.map(Core::end));
+        let committed = core.map(Core::position);
+        let end = core.map(Core::end);
         match &frame.body {
             Body::Prepare { entries, .. } => {
                 let new = entries.iter().filter(|entry| end.is_some_and(|end| end < entry.position));

@@ -141,7 +141,8 @@ impl World {
     fn found(&mut self, client: usize, call: &Call, found: Option<&Record>) {
         self.seen.operations += 1;
         self.seen.reads += 1;
-        let (map, key) = (call.draft.map, &call.draft.key);
+        let map = call.draft.map;
+        let key = &call.draft.key;
         if self.is_ordered(map) {
             self.oracles.linear.read(map, key.packed(), found, (call.asked_us, self.now_us));
         }

@@ -28,7 +28,8 @@ impl World {
 
     /// Minds deadlines and retries, and sees to it that somebody keeps a stream to each node of the cluster.
     pub(super) fn tick(&mut self, client: usize) -> Verdict {
-        let (now_us, mut answers) = (self.now_us, Answers::new());
+        let now_us = self.now_us;
+        let mut answers = Answers::new();
         let connection = &mut self.clients[client].connection;
         let number = connection.number;
         connection.session.handle_tick(now_us, &mut answers);
@@ -132,10 +133,13 @@ impl World {
 
     fn welcomed(&mut self, id: StreamId, identity: Identity) -> Verdict {
         let Some(client) = self.client_of(id) else { return Ok(()) };
-        let (now_us, mut answers) = (self.now_us, Answers::new());
+        let now_us = self.now_us;
+        let mut answers = Answers::new();
         let stream = &self.streams[&id];
-        let (node, asked) = (stream.node, stream.hello.identity);
-        let (max_outstanding, max_frame_bytes) = (WINDOW, MAX_FRAME_BYTES);
+        let node = stream.node;
+        let asked = stream.hello.identity;
+        let max_outstanding = WINDOW;
+        let max_frame_bytes = MAX_FRAME_BYTES;
         let welcome = Welcome { node, asked, identity, max_outstanding, max_frame_bytes };
         let connection = &mut self.clients[client].connection;
         self.seen.renewed += u64::from(asked.is_some_and(|asked| asked != identity));
@@ -172,7 +176,8 @@ impl World {
         if let Some((partition, request)) = reply.about {
             acknowledged::told(self.oracles.of(partition), request, &reply.answer)?;
         }
-        let (now_us, mut answers) = (self.now_us, Answers::new());
+        let now_us = self.now_us;
+        let mut answers = Answers::new();
         let session = &mut self.clients[client].connection.session;
         session.handle_reply(link, reply.tag, reply.answer, now_us, &mut answers);
         self.settle(client, answers)
@@ -180,11 +185,14 @@ impl World {
 
     /// A stream breaks, or was never of use, as its client sees it. Another is opened, by whoever opened this one.
     pub(super) fn lose_stream(&mut self, id: StreamId, outage: Error) -> Verdict {
-        let (client, now_us) = (self.client_of(id), self.now_us);
+        let client = self.client_of(id);
+        let now_us = self.now_us;
         let Some(stream) = self.streams.get_mut(&id).filter(|stream| !stream.is_over) else { return Ok(()) };
         stream.is_over = true;
         stream.up.cut_off();
-        let (node, link, opener) = (stream.node, stream.link, stream.opener);
+        let node = stream.node;
+        let link = stream.link;
+        let opener = stream.opener;
         self.clear_away(id);
         let Some(client) = client else { return Ok(()) };
         let connection = &mut self.clients[client].connection;
@@ -292,7 +300,8 @@ impl World {
         let call = self.clients[client].calls.get_mut(&number);
         let call = call.ok_or_else(|| format!("call {number} is answered, and sent"))?;
         call.sent += 1;
-        let (is_first, asked_us) = (call.sent == 1, call.asked_us);
+        let is_first = call.sent == 1;
+        let asked_us = call.asked_us;
         self.seen.repeated += u64::from(!is_first);
         if self.plan.new_numbers && !is_first {
             op.alias = ALIAS;

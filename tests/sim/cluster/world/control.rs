@@ -31,7 +31,9 @@ impl World {
         }
         let found =
             self.machine(node).recovered.as_ref().and_then(|(recovery, on_disk)| recovery.inventory(on_disk));
-        let (id, life, applied) = (node.0, self.machine(node).life, self.machine(node).applied);
+        let id = node.0;
+        let life = self.machine(node).life;
+        let applied = self.machine(node).applied;
         let last = self.control.state(applied).member(node).map(|member| member.incarnation);
         let command = Command::StartNode {
             node: super::node(id, self.durability, &self.plan),
@@ -135,7 +137,8 @@ impl World {
         let Applied { asked, answer, index } = applied;
         self.trace.add(index);
         self.trace.add_encoded((&asked.command, &answer));
-        let (before, after) = (self.control.state(index - 1).clone(), self.control.state(index).clone());
+        let before = self.control.state(index - 1).clone();
+        let after = self.control.state(index).clone();
         self.trace.add_encoded(after.configurations());
         self.account(&asked.command, &answer, &before, &after)?;
         self.check_generations(&asked.command, &before, &after)?;
@@ -297,7 +300,8 @@ impl World {
             let delay_us = self.dice.between(1_000, if hears { 50_000 } else { 8_000_000 });
             self.within_after(before, delay_us, Inner::Deposed);
         }
-        let (term, delay_us) = (self.control.term, self.dice.between(1_000, 60_000));
+        let term = self.control.term;
+        let delay_us = self.dice.between(1_000, 60_000);
         self.within_after(leader, delay_us, Inner::TakeLead { term });
         Ok(())
     }
@@ -310,7 +314,8 @@ impl World {
 
     /// A node applies one more command, or sees where several lead, if it hears of it.
     fn learn(&mut self, node: NodeId) -> Verdict {
-        let (now_us, index) = (self.now_us, self.control.index());
+        let now_us = self.now_us;
+        let index = self.control.index();
         let Some(leader) = self.control.leader else { return Ok(()) };
         let machine = self.machine(node);
         let applied = machine.applied;

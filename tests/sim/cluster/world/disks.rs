@@ -48,7 +48,8 @@ impl World {
     /// Small, so that segments and snapshots come and go all the time. Each of them syncs, so with connectors they are larger, and
     /// a loss of power takes more records.
     fn storage_options(&self, node: NodeId, disk: &FaultyDisk) -> Options {
-        let (mut dice, scale) = (Dice::new(self.seed), if self.plan.connectors { 16 } else { 1 });
+        let mut dice = Dice::new(self.seed);
+        let scale = if self.plan.connectors { 16 } else { 1 };
         Options {
             node,
             boot: Some(disk.0.lock().boot.to_string()),

@@ -59,7 +59,8 @@ impl World {
             self.order(Command::StartJob(NewJob::new(visits::MAP, task, at)));
         } else if running.len() < 3 {
             let entities = self.oracles.erasures.visits.values().nth_back(self.dice.below(20) as usize)?;
-            let (entity @ (kind, value), mut subjects) = (self.dice.one_of(entities), Subjects::default());
+            let entity @ (kind, value) = self.dice.one_of(entities);
+            let mut subjects = Subjects::default();
             subjects
                 .add(self.control.latest().map(visits::MAP).ok()?.shape(), kind, &[value.to_string()])
                 .unwrap();

@@ -19,7 +19,8 @@ const WITHIN_US: u64 = 10_000_000;
 impl World {
     pub(super) fn forward(&mut self, node: NodeId, forwarded: Forward) {
         self.seen.forwarded += 1;
-        let (to, slot) = (forwarded.to, forwarded.request.origin.tag);
+        let to = forwarded.to;
+        let slot = forwarded.request.origin.tag;
         self.within_after(node, WITHIN_US, Inner::Paid { slot, answer: Err(lost()) });
         let Some(delay_us) = self.network.delay_us(&mut self.dice, node.into(), to.into()) else {
             return self.lose_forwarded(node, slot);
@@ -41,7 +42,8 @@ impl World {
             return self.after(LOOK_EVERY_US, Event::Arrives(node, again));
         }
         let Forward { partition, request, .. } = forwarded;
-        let (slot, primary) = (request.origin.tag, process.primary(partition));
+        let slot = request.origin.tag;
+        let primary = process.primary(partition);
         if primary != Some(node) {
             // The role went on meanwhile: whoever asked is told where.
             return self.pay_forwarder(node, from, slot, Err(Primaries::elsewhere(partition, primary)));

@@ -276,7 +276,8 @@ impl World {
 
     /// Shows the oracle of rolling features the rows that a pass reads in this turn, if it has reached a barrier.
     fn note_read(&mut self, pass: &RunningPass) -> Option<()> {
-        let (mail, partition) = (pass.host.0.lock(), pass.partitions[0]);
+        let mail = pass.host.0.lock();
+        let partition = pass.partitions[0];
         if let Some(Some(Ok(WorkReply::Reached(as_of)))) = mail.replies.values().next_back()
             && !matches!(mail.last_barrier, Some(Barrier::Definition))
         {
@@ -298,7 +299,8 @@ impl World {
     }
 
     pub(super) fn now_at(&mut self, node: NodeId) -> Option<Now> {
-        let (now_us, machine) = (self.now_us, self.machine(node));
+        let now_us = self.now_us;
+        let machine = self.machine(node);
         Some(machine.process.as_ref()?.now(&machine.clock, now_us))
     }
 

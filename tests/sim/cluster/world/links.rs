@@ -13,7 +13,8 @@ impl World {
         let Some(process) = &machine.process else { return Ok(()) };
         let cores = (0..PARTITIONS).filter_map(|partition| process.core(PartitionId(partition)));
         for primary in cores.filter(|core| core.is_serving()) {
-            let (partition, held) = (primary.partition(), primary.configuration());
+            let partition = primary.partition();
+            let held = primary.configuration();
             for replica in held.in_sync.iter().filter(|replica| replica.node != node) {
                 let other = &self.machines[replica.node.0 as usize - 1];
                 let is_it = |core: &&Core| core.reader().join() == replica.join && core.is_verified();

@@ -569,7 +569,8 @@ impl World {
 
     /// What reaches a process that stands still waits until it goes on.
     fn postponed<T>(&mut self, node: NodeId, what: T, again: impl Fn(NodeId, T) -> Event) -> Option<T> {
-        let (now_us, machine) = (self.now_us, self.machine(node));
+        let now_us = self.now_us;
+        let machine = self.machine(node);
         if machine.paused_until_us <= now_us {
             return Some(what);
         }

@@ -347,7 +347,9 @@ impl World {
         self.say(|| format!("node {node} starts, for the {incarnation}. time, with {workers} workers"));
         let catalog = self.control.state(index).clone();
         let view = self.control.view(&catalog);
-        let (limits, timing, settings) = (self.limits, self.timing, self.settings);
+        let limits = self.limits;
+        let timing = self.timing;
+        let settings = self.settings;
         let setup = Setup { node, incarnation, workers, partitions: PARTITIONS, limits, timing, settings };
         let now_us = self.now_us;
         let machine = self.machine(node);
@@ -427,7 +429,8 @@ impl World {
         }
         let machine = &mut self.machines[node.0 as usize - 1];
         let Some(process) = &mut machine.process else { return Ok(()) };
-        let (mut out, catalog) = (Vec::new(), process.catalog().clone());
+        let mut out = Vec::new();
+        let catalog = process.catalog().clone();
         let input = Input::Confirmed { round, confirmed, catalog };
         process.supervise(&machine.clock, now_us, input, &mut out);
         self.perform(node, out)
@@ -445,7 +448,8 @@ impl World {
         let now_us = self.now_us;
         let machine = &mut self.machines[node.0 as usize - 1];
         let Some(process) = &mut machine.process else { return Ok(()) };
-        let (mut out, catalog) = (Vec::new(), process.catalog().clone());
+        let mut out = Vec::new();
+        let catalog = process.catalog().clone();
         process.supervise(&machine.clock, now_us, Input::Leading(catalog), &mut out);
         self.perform(node, out)
     }

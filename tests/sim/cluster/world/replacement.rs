@@ -22,7 +22,8 @@ impl World {
     pub(crate) fn replace_and_crash(&mut self, counts_votes: bool) -> Verdict {
         let from_us = self.dice.between(1_000_000, 2_000_000);
         self.run_until("the time passes", |world| world.now_us >= from_us)?;
-        let (gone, new) = (self.any_founder(), NodeId(self.founders + 1));
+        let gone = self.any_founder();
+        let new = NodeId(self.founders + 1);
         self.join();
         self.end(gone);
         self.machine(gone).is_member = false;
@@ -44,7 +45,8 @@ impl World {
     }
 
     fn run_until(&mut self, what: &str, is_so: impl Fn(&World) -> bool) -> Verdict {
-        let (until_us, mut reconcile_us) = (self.now_us + PHASE_US, 0);
+        let until_us = self.now_us + PHASE_US;
+        let mut reconcile_us = 0;
         while !is_so(self) {
             if self.now_us > until_us {
                 return Err(format!("timed out before {what}: the voters are {:?}", self.voters));

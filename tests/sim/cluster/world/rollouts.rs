@@ -69,7 +69,8 @@ impl World {
 
     /// Sums the counts of the nodes that `judge` reaches. Its verdict may take long to reach the log.
     fn judge(&mut self, judge: NodeId, candidate: &Candidate) -> Verdict {
-        let (mut counts, mut is_complete) = (GuardCounts::default(), true);
+        let mut counts = GuardCounts::default();
+        let mut is_complete = true;
         for machine in self.members() {
             let is_reached =
                 machine.is_running(self.now_us) && self.network.connects(judge.into(), machine.node.into());

@@ -60,7 +60,8 @@ impl World {
         match session {
             Some(session) => {
                 of.session = Some(session);
-                let (client, connection) = (of.client, of.connection);
+                let client = of.client;
+                let connection = of.connection;
                 self.say(|| {
                     format!("node {node}: session {session} of client {client}, connection {connection}")
                 });

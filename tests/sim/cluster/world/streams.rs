@@ -13,7 +13,8 @@ impl World {
     /// A client says hello to a node.
     pub(super) fn open_stream(&mut self, client: usize, node: NodeId, opener: Opener) {
         let connection = &self.clients[client].connection;
-        let (number, hello): (u64, Hello) = (connection.number, connection.session.hello());
+        let number: u64 = connection.number;
+        let hello: Hello = connection.session.hello();
         self.last_stream += 1;
         let id = StreamId(self.last_stream);
         self.streams.insert(id, Stream::new(client, number, node, opener, hello));
@@ -49,7 +50,8 @@ impl World {
     /// What waits on a stream goes on its way, where the network lets it.
     fn flow(&mut self, id: StreamId) {
         let Some(stream) = self.streams.get_mut(&id) else { return };
-        let (client, node) = (Place::Client(stream.client), Place::from(stream.node));
+        let client = Place::Client(stream.client);
+        let node = Place::from(stream.node);
         let mut due = Vec::new();
         while stream.up.is_stalled() && !self.network.is_cut(client, node) {
             let transit_us = self.network.transit_us(&mut self.dice);
@@ -96,7 +98,8 @@ impl World {
 
     fn arrive_at_node(&mut self, id: StreamId) -> Verdict {
         let Some(stream) = self.streams.get_mut(&id) else { return Ok(()) };
-        let (node, now_us) = (stream.node, self.now_us);
+        let node = stream.node;
+        let now_us = self.now_us;
         let machine = &self.machines[node.0 as usize - 1];
         if machine.paused_until_us > now_us {
             let wait_us = machine.paused_until_us - now_us;

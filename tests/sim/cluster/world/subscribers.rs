@@ -167,7 +167,8 @@ impl World {
         let id = session.id;
         session.requests.push_back(match request {
             Request::Open { attempt, start } => {
-                let (map, condition) = (about.map, about.condition);
+                let map = about.map;
+                let condition = about.condition;
                 let opening = process::Opening { id, attempt, map, condition, start, credits: CREDITS };
                 Message::Subscribe(partition, opening)
             }

@@ -37,7 +37,8 @@ impl World {
     }
 
     fn next_command(&mut self, jobs: &[Arc<Job>]) -> Option<Command> {
-        let (at, chosen) = (Default::default(), jobs.get(self.dice.below(jobs.len().max(2) as u64) as usize));
+        let at = Default::default();
+        let chosen = jobs.get(self.dice.below(jobs.len().max(2) as u64) as usize);
         Some(match (chosen.map(|job| (job.id, job.state)), self.dice.below(200)) {
             (Some((job, JobState::Paused)), ..20) => Command::Job(job, JobChange::Resume(None), at),
             _ if self.is_calm => return None,

@@ -13,7 +13,9 @@ impl Core {
         if !(cfg!(test) || checks_whole_state()) {
             return step(self);
         }
-        let (role, committed, checksum) = (self.role_kind(), self.position(), self.checksum());
+        let role = self.role_kind();
+        let committed = self.position();
+        let checksum = self.checksum();
         step(self);
         // A learner replaces its state by a copy.
         if role != RoleKind::Learner {
@@ -35,7 +37,8 @@ impl Core {
 
 impl Primary<'_> {
     fn assert_invariants(&mut self) {
-        let (head, now_us) = (&self.primary.head, self.env.now.mono_us);
+        let head = &self.primary.head;
+        let now_us = self.env.now.mono_us;
         assert_eq!(self.env.configuration.primary, self.env.me, "a primary has outlived its role");
         assert_eq!(head.seq, self.state.end().seq, "the head is not at the end of the log");
         assert_eq!(head.pending.len(), self.state.tail.iter().count(), "an uncommitted entry is not pending");

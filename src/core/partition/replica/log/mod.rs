@@ -307,7 +307,8 @@ impl Log {
     }
 
     fn push_front(&mut self, floor: Position, entries: &[Arc<Entry>]) {
-        let (mut segments, mut open) = (Vec::new(), Segment::default());
+        let mut segments = Vec::new();
+        let mut open = Segment::default();
         for entry in entries {
             open.push(entry);
             if self.is_full(&open) || entry.position == self.floor {

@@ -58,7 +58,8 @@ fn recent_writes_are_bounded_by_time_by_the_changes_of_all_maps_and_by_retention
     for seq in 1..=10 {
         let new = Record::of(Key::from(1).packed(), b"");
         let changes = vec![Change::Put { map: MapId(seq as u32 % 2), old: None, new }].into();
-        let (time, view) = (Timestamp(seq as i64), CatalogVersion(0));
+        let time = Timestamp(seq as i64);
+        let view = CatalogVersion(0);
         log.push(&Entry { position: at(1, seq), time, view, answered: None, changes });
         log.trim();
     }

@@ -58,7 +58,8 @@ impl<'a> EntryRef<'a> {
         mut self,
         stored: impl FnOnce(MapId, &[u8]) -> Option<Record>,
     ) -> Option<Entry> {
-        let ((position, view), count) = (self.take_head()?, self.number()?);
+        let (position, view) = self.take_head()?;
+        let count = self.number()?;
         let replaces = self.bytes.first() == Some(&kind::REPLACING_PUT);
         // Each change takes at least three bytes.
         let mut changes = SmallVec::with_capacity((count as usize).min(self.bytes.len() / 3));
@@ -86,16 +87,19 @@ impl<'a> EntryRef<'a> {
     /// Reads an entry without unpacking its row, if it is of that form.
     #[inline]
     pub(crate) fn as_put(mut self) -> Option<PutRef<'a>> {
-        let (all, (position, view)) = (self.bytes, self.take_head()?);
+        let all = self.bytes;
+        let (position, view) = self.take_head()?;
         let (1, kind @ (kind::INSERT | kind::REPLACING_PUT)) = (self.number()?, self.byte()?) else {
             return None;
         };
-        let (map, row) = (self.map()?, self.inline_row()?);
+        let map = self.map()?;
+        let row = self.inline_row()?;
         let (time, flags) = self.time_and_flags()?;
         if row.len() > MAX_INLINE_BYTES || flags & (flag::SHOWS_OLD | flag::SHOWS_NEW) != 0 {
             return None;
         }
-        let (row, answered) = (RecordRef::new(row).ok()?, self.answered(flags, position.seq)?);
+        let row = RecordRef::new(row).ok()?;
+        let answered = self.answered(flags, position.seq)?;
         let bytes = all.get(..all.len() - self.bytes.len())?;
         Some(PutRef {
             position,
@@ -118,8 +122,8 @@ impl<'a> EntryRef<'a> {
     ) -> Option<SessionId> {
         self.take_head()?;
         for index in 0..self.number()? {
-            let (kind, map) =
-                (self.byte().filter(|kind| *kind != kind::OTHER && index < max as u64)?, self.map()?);
+            let kind = self.byte().filter(|kind| *kind != kind::OTHER && index < max as u64)?;
+            let map = self.map()?;
             let table = if matches!(kind, kind::EVENT | kind::EVENTS) { map.window_states() } else { map };
             visit(table, RecordRef::key_in(self.inline_row()?)?);
             if matches!(kind, kind::PUT | kind::SCORED | kind::TTL) {
@@ -146,7 +150,8 @@ impl<'a> EntryRef<'a> {
         if kind == kind::OTHER {
             return self.section();
         }
-        let (map, row) = (self.map()?, self.row()?);
+        let map = self.map()?;
+        let row = self.row()?;
         Some(match kind {
             kind::INSERT | kind::REPLACING_PUT => Change::Put { map, new: row, old: None },
             kind::PUT => Change::Put { map, new: row, old: Some(self.row()?) },
@@ -179,7 +184,8 @@ impl<'a> EntryRef<'a> {
             self.details()?
         } else {
             let version = has(flag::NEW_VERSION).then_some(RowVersion(seq.0));
-            let (applied, overwrote) = (has(flag::APPLIED), has(flag::OVERWROTE));
+            let applied = has(flag::APPLIED);
+            let overwrote = has(flag::OVERWROTE);
             (Fingerprint::default(), None, Ok(Outcome { applied, version, overwrote, ..Outcome::default() }))
         };
         Some(Some(Answered { id, acknowledged_below, fingerprint, map, answer }))

@@ -77,7 +77,10 @@ fn entry() -> impl Strategy<Value = Entry> {
 proptest! {
     #[test]
     fn an_entry_survives_in_every_form(entry in entry()) {
-        let (whole, mut retained, mut handles, mut short) = (PackedEntry::from(&entry), vec![], vec![], vec![]);
+        let whole = PackedEntry::from(&entry);
+        let mut retained = vec![];
+        let mut handles = vec![];
+        let mut short = vec![];
         Packer::with_handles(&mut retained, &mut handles).entry(&entry);
         Packer::new(&mut short).entry_without_replaced(&entry);
         let stored = |_, _: &[u8]| entry.first_rows().0.cloned();

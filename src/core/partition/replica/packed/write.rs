@@ -141,7 +141,8 @@ impl<'a> Packer<'a> {
             return self.out.extend_from_slice(&numbers.map(|number| number as u8));
         }
         // Written into a slice, because each `push` would load and store the buffer's length.
-        let (start, mut length) = (self.out.len(), 0);
+        let start = self.out.len();
+        let mut length = 0;
         self.out.extend_from_slice([[0; MAX_NUMBER_BYTES]; N].as_flattened());
         let space = self.out.split_at_mut(start).1.split_at_mut(N * MAX_NUMBER_BYTES).0;
         for number in numbers {

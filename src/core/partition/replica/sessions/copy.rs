@@ -52,7 +52,8 @@ impl Sessions {
 
     /// The next part of a copy, of about `bytes`; empty at the end.
     pub(crate) fn copy_next(&self, cursor: &mut Cursor, bytes: usize) -> Vec<SessionCopy> {
-        let (mut copies, mut taken) = (Vec::new(), 0);
+        let mut copies = Vec::new();
+        let mut taken = 0;
         while taken < bytes
             && let Some(id) = cursor.left.last().copied()
         {
@@ -139,7 +140,8 @@ mod tests {
         of.evict(&[EvictedSession { id: SessionId(4), below: 6 }]);
         let mut copy = Sessions::new(&Limits::default());
         of.ended().into_iter().for_each(|session| copy.end(session));
-        let (mut cursor, mut parts) = (of.copy(), 0);
+        let mut cursor = of.copy();
+        let mut parts = 0;
         loop {
             let next = of.copy_next(&mut cursor, 200);
             if next.is_empty() {

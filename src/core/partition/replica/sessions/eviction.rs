@@ -63,7 +63,8 @@ impl Sessions {
         candidates.sort_unstable();
         let most = (self.open.by_id.len() + 1).saturating_sub(self.max_sessions) + self.max_sessions / SHARE;
         let half = self.open.bytes.div_ceil(2);
-        let (mut chosen, mut freed) = (Vec::new(), 0);
+        let mut chosen = Vec::new();
+        let mut freed = 0;
         for (_, _, id) in candidates {
             let wanted = match goal {
                 EvictionGoal::Session if chosen.len() < most => usize::MAX,
@@ -107,7 +108,8 @@ impl Sessions {
 impl Session {
     /// The number below which the oldest answers have so many bytes, or all of them, and how many they have.
     fn oldest(&self, wanted: usize) -> (u64, usize) {
-        let (mut below, mut bytes) = (self.floor, 0);
+        let mut below = self.floor;
+        let mut bytes = 0;
         for kept in &self.answers {
             if bytes >= wanted {
                 break;

@@ -119,7 +119,8 @@ pub enum Part {
 impl Part {
     /// The part that pins the last committed entry.
     fn begin(state: &ReplicaState) -> Part {
-        let (catalog, definitions) = (Arc::new(state.catalog()), state.window_states.definitions.clone());
+        let catalog = Arc::new(state.catalog());
+        let definitions = state.window_states.definitions.clone();
         Part::Begin { at: state.committed(), time: state.time, catalog, definitions }
     }
 

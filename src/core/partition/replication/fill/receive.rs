@@ -44,7 +44,8 @@ impl Receiver {
             Part::Resume { at } if at == state.committed() && state.persistence.is_consistent() => {}
             _ => return None,
         }
-        let (next, pinned) = (number.saturating_add(1), state.committed().seq);
+        let next = number.saturating_add(1);
+        let pinned = state.committed().seq;
         Some(Receiver {
             fill,
             next,
@@ -143,7 +144,8 @@ impl Receiver {
                 && !Mutant::CopyRevives.is_on()
                 && Key::from_packed(row.key()).is_ok_and(|key| removed.contains(&(map, key)))
         };
-        let (store, trimmed) = (&mut state.store, self.trimmed.get(&map).copied());
+        let store = &mut state.store;
+        let trimmed = self.trimmed.get(&map).copied();
         for row in
             rows.into_iter().filter(|row| !self.is_left_to_log(map, row) && Some(row.row_version()) > trimmed)
         {
@@ -165,10 +167,11 @@ mod tests {
 
     #[test]
     fn a_copy_does_not_bring_back_trimmed_events() {
-        let (map, limits, at) =
-            (MapId(1), Limits::default(), Position { seq: Seq(9), ..Position::default() });
-        let (outbox, mut state) =
-            (map.outbox(), ReplicaState::new(at, Writer::new(JoinId::NOBODY, Epoch(1), 7), &limits));
+        let map = MapId(1);
+        let limits = Limits::default();
+        let at = Position { seq: Seq(9), ..Position::default() };
+        let outbox = map.outbox();
+        let mut state = ReplicaState::new(at, Writer::new(JoinId::NOBODY, Epoch(1), 7), &limits);
         state.store.change_maps(&[map, outbox], &[]);
         let mut receiver = Receiver {
             fill: Epoch(1),

@@ -275,7 +275,8 @@ impl Sender {
 
     /// The parts of a whole fill at once, without the retained log.
     pub(super) fn all_parts(state: &ReplicaState) -> Vec<Part> {
-        let (mut sender, end) = (Sender::new(Epoch(0)), state.end().seq);
+        let mut sender = Sender::new(Epoch(0));
+        let end = state.end().seq;
         let mut parts = Vec::from_iter(sender.next(state, end));
         sender.stage = Stage::Rows(Rows::new(state));
         while !matches!(sender.stage, Stage::Check) {
@@ -320,7 +321,8 @@ impl Rows {
             }
         }
         let map = *self.maps.last()?;
-        let (mut rows, mut bytes) = (Vec::new(), 0);
+        let mut rows = Vec::new();
+        let mut bytes = 0;
         while bytes < PART_BYTES
             && let Some(row) = self.rows.next()
         {
@@ -333,7 +335,8 @@ impl Rows {
 
 /// The newest retained entries up to `upto`, and the seq before them.
 fn log_part(state: &ReplicaState, upto: Seq) -> Option<(Seq, Part)> {
-    let (mut entries, mut bytes) = (Vec::new(), 0);
+    let mut entries = Vec::new();
+    let mut bytes = 0;
     for entry in state.log.upto(upto).rev() {
         if bytes >= PART_BYTES {
             break;

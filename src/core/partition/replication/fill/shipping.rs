@@ -51,7 +51,8 @@ impl Shipper {
 
     /// The next part, [`Part::Begin`] at last. None while a page is read.
     pub(super) fn next(&mut self, state: &ReplicaState) -> Option<Part> {
-        let (after, floor) = (self.shipped.unwrap_or_default(), state.log.floor());
+        let after = self.shipped.unwrap_or_default();
+        let floor = state.log.floor();
         let read = mem::take(&mut self.read);
         if after >= floor.seq {
             return self.next_from_memory(after, state);
@@ -59,7 +60,8 @@ impl Shipper {
         self.pinned = None;
         self.read = match read {
             Read::Idle if state.persistence.is_logging() && !Mutant::ShipsNoOlderLog.is_on() => {
-                let (after, max_bytes) = (Position { seq: after, ..floor }, self.page_bytes());
+                let after = Position { seq: after, ..floor };
+                let max_bytes = self.page_bytes();
                 // Read past the start of the log in memory, which will have advanced by the time that the learner has
                 // the page.
                 Read::Wanted(LogRange { after, upto: state.committed().seq, max_bytes, may_skip: true })
@@ -80,7 +82,8 @@ impl Shipper {
         if self.shipped == Some(*at) {
             return Some(begin.clone());
         }
-        let (mut entries, mut bytes) = (Vec::new(), 0);
+        let mut entries = Vec::new();
+        let mut bytes = 0;
         for entry in state.log.after_seq(after)? {
             if bytes >= max_bytes || entry.position.seq > *at {
                 break;
@@ -183,7 +186,8 @@ mod tests {
         write(&mut bench, 100);
         let state = &mut bench.core.state;
         state.persistence = Persistence::new(Mode::Logging, JoinId(1), state.end().seq);
-        let (mut shipper, mut shipped) = (Shipper::new(state), 0);
+        let mut shipper = Shipper::new(state);
+        let mut shipped = 0;
         for _ in 0..20 {
             match shipper.next(&bench.core.state) {
                 Some(Part::Shipped { after, entries }) => {

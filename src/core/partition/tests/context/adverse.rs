@@ -89,7 +89,8 @@ fn the_adverse_end_follows_from_the_selection() {
 #[test]
 fn the_rules_of_another_binding_must_agree() {
     let explained = [MODEL, &reasons("decision = 'no'")].concat();
-    let (high, low) = (decision("risk > 0.8: no; yes"), decision("risk < 0.2: no; yes"));
+    let high = decision("risk > 0.8: no; yes");
+    let low = decision("risk < 0.2: no; yes");
     let steps = [("fraud", MODEL), ("policy", &high), ("fraud", &explained), ("policy", &low)];
     assert_eq!((adverse(&steps[..3]), adverse(&steps)), (Some(High), None));
 }

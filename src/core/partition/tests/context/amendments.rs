@@ -20,18 +20,21 @@ impl Payments {
 
     /// Runs the first job of the bench on the row `a1`.
     pub(crate) fn run_job(&mut self, text: &str, mode: UpdateMode) -> Vec<String> {
-        let (map, update) = ("payments", RowUpdate::Set(text.into()));
+        let map = "payments";
+        let update = RowUpdate::Set(text.into());
         self.apply(Command::StartJob(NewJob {
             rows: 1,
             ..NewJob::new(map, JobTask::Update { update, mode }, Timestamp(0))
         }));
         let keys = vec![about("a1", Op::SetTtl { ttl: None }).key];
-        let (map, work) = (self.bench.core.view().maps[&PAYMENTS].clone(), JobWork::Update(JobId(1), keys));
+        let map = self.bench.core.view().maps[&PAYMENTS].clone();
+        let work = JobWork::Update(JobId(1), keys);
         [self.input(Input::Job(JobBatch { origin: Origin::default(), map, work })), self.settle()].concat()
     }
 
     pub(super) fn is_stale(&self, column: &str) -> bool {
-        let (record, schema) = (self.record("a1").unwrap(), self.schema());
+        let record = self.record("a1").unwrap();
+        let schema = self.schema();
         RowRef::new(schema, record.value()).unwrap().is_stale(schema.require(column).unwrap())
     }
 
@@ -164,7 +167,8 @@ fn reasons_do_not_keep_an_erased_value() {
         result: Ok(json(r#""amount":1"#)),
     });
     map.run_job("SET amount = NULL", UpdateMode::Plain);
-    let (record, schema) = (map.record("a1").unwrap(), map.schema());
+    let record = map.record("a1").unwrap();
+    let schema = map.schema();
     assert_eq!(
         RowRef::new(schema, record.value()).unwrap().value(schema.require("why").unwrap()),
         Scalar::Str(&json(""))

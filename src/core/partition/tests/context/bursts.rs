@@ -99,7 +99,8 @@ fn a_retry_at_a_new_primary_replaces_its_first_attempt() {
 #[test]
 fn a_first_attempt_that_commits_after_all_replaces_its_retry() {
     let mut map = Payments::new(&[ROLLING, SALES]);
-    let (delivery, mut retry) = (map.append("a1"), Payments::void_read("a1", &[]));
+    let delivery = map.append("a1");
+    let mut retry = Payments::void_read("a1", &[]);
     let event = retry.announcement.as_mut().unwrap();
     (event.tenure, event.earliest.epoch) = (Epoch(9), Epoch(9));
     assert_eq!(map.answer_to(*retry), Some(0));

@@ -49,7 +49,8 @@ impl Payments {
     }
 
     pub(super) fn risk(&self, row: &str) -> Option<f32> {
-        let (record, schema) = (self.record(row).unwrap(), self.schema());
+        let record = self.record(row).unwrap();
+        let schema = self.schema();
         RowRef::new(schema, record.value()).unwrap().f32(schema.require("risk").unwrap())
     }
 

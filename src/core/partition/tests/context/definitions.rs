@@ -157,7 +157,8 @@ fn derived_columns_get_their_types() {
 #[test]
 fn the_enricher_has_sections_and_layers() {
     let catalog = defined();
-    let (map, enricher) = (payments(&catalog), view(&catalog).enricher.unwrap());
+    let map = payments(&catalog);
+    let enricher = view(&catalog).enricher.unwrap();
     let sections = enricher.sections.iter().map(|section| (section.number, section.name.as_str()));
     assert_eq!(sections.collect::<Vec<_>>(), [(0, "shop id"), (1, "shop id"), (2, "user"), (3, "stolen")]);
     assert_eq!(enricher.sections[1].table(), map.id.section(1).window_states());
@@ -177,7 +178,8 @@ fn the_output_of_get_is_unchanged_by_apply_and_recreates_the_specs() {
     apply(&mut catalog, &edited(FRAUDS, "").replace(HOUR, "").replace("['age']", "['city', 'age']")).unwrap();
     let text = toml_file(&maps(&catalog)).unwrap();
     assert!(!text.contains("fraud_at"), "{text}");
-    let (mut same, mut fresh) = (catalog.clone(), empty());
+    let mut same = catalog.clone();
+    let mut fresh = empty();
     apply(&mut same, &text).unwrap();
     assert_eq!(same, catalog, "{text}");
     apply(&mut fresh, &text).unwrap();
@@ -365,7 +367,8 @@ fn window_features_await_their_backfill_until_they_are_retired() {
     let mut step = |text: &str| {
         let before = payments(&catalog).clone();
         apply(&mut catalog, text).unwrap();
-        let (map, progress) = (payments(&catalog), view(&catalog).enricher.unwrap().progress);
+        let map = payments(&catalog);
+        let progress = view(&catalog).enricher.unwrap().progress;
         assert_eq!((progress.sent, progress.filled), (map.level(), map.enrichment.ready));
         (map.features_added(Some(&before)), progress.sent > before.level(), progress.filled == progress.sent)
     };
@@ -408,8 +411,9 @@ fn lookups_and_computed_columns_are_retired_and_return() {
 
 #[test]
 fn a_column_with_unchecked_times_does_not_become_a_label() {
-    let (mut catalog, plain) = (empty(), "[map.m]\nkey = { name = 'id', type = 'i64' }\ncolumns = [
-        { name = 'lost', type = 'bool', nullable = true }, { name = 'lost_at', type = 'timestamp', nullable = true }]");
+    let mut catalog = empty();
+    let plain = "[map.m]\nkey = { name = 'id', type = 'i64' }\ncolumns = [
+        { name = 'lost', type = 'bool', nullable = true }, { name = 'lost_at', type = 'timestamp', nullable = true }]";
     apply(&mut catalog, plain).unwrap();
     assert_refused(
         &catalog,
@@ -421,7 +425,9 @@ fn a_column_with_unchecked_times_does_not_become_a_label() {
 #[test]
 fn a_column_becomes_a_label_once_nothing_reads_it() {
     let labelled = |text: &str, column: &str| text.replace(column, &format!("label = true, {column}"));
-    let (tip, note, age) = ("name = 'tip'", "name = 'note'", "name = 'age'");
+    let tip = "name = 'tip'";
+    let note = "name = 'note'";
+    let age = "name = 'age'";
     let mut catalog = defined();
     assert_refused(&catalog, &labelled(GRID, tip), "the column `tip` is a label");
     let users = &GRID[GRID.find("[map.users]").unwrap()..];
@@ -492,7 +498,8 @@ fn model_inputs_follow_computed_columns_and_sections() {
 
 #[test]
 fn a_label_that_a_window_reads_is_no_input_of_a_model() {
-    let (mut catalog, grid) = (empty(), edited("over = '30d'", "over = '30d', of = 'fraud_at'"));
+    let mut catalog = empty();
+    let grid = edited("over = '30d'", "over = '30d', of = 'fraud_at'");
     apply(&mut catalog, &(grid + &binding("frauds"))).unwrap();
     assert_eq!(names(&catalog, view(&catalog).model_inputs.clone()), ["shop id"]);
 }

@@ -45,7 +45,8 @@ impl Host for Node {
     }
 
     fn submit(&self, _: PartitionId, map: Arc<MapView>, work: JobWork) -> Pending<'_, WorkReply> {
-        let (now, mut effects) = (self.now(), Vec::new());
+        let now = self.now();
+        let mut effects = Vec::new();
         self.0.lock().bench.core.handle(
             now,
             Input::Job(JobBatch { origin: Origin::default(), map, work }),
@@ -111,7 +112,8 @@ impl Payments {
 
     fn run_stages(self, stages: usize) -> Self {
         (0..stages).fold(self, |map, _| {
-            let (job, view) = (map.last_job(), Arc::new(View::compile(map.catalog()).unwrap()));
+            let job = map.last_job();
+            let view = Arc::new(View::compile(map.catalog()).unwrap());
             let node = Arc::new(Node(Mutex::new(map)));
             let pass =
                 Pass { host: node.clone(), job, view, partition_count: 1, batch_rows: 2, budget: usize::MAX };
@@ -139,7 +141,8 @@ impl Payments {
 
     /// Whether any table of the map has these bytes.
     fn has(&self, wanted: &[u8]) -> bool {
-        let (view, reader) = (self.bench.core.view().maps[&PAYMENTS].clone(), self.bench.core.reader());
+        let view = self.bench.core.view().maps[&PAYMENTS].clone();
+        let reader = self.bench.core.reader();
         let tables = view.plans().map(|(id, _)| id.window_states()).chain([
             PAYMENTS,
             PAYMENTS.outbox(),
@@ -152,7 +155,8 @@ impl Payments {
 
     /// A value as text, with a question mark if it is missing.
     fn cell(&self, row: &str, column: &str) -> String {
-        let (record, at) = (self.record(row).unwrap(), self.schema().require(column).unwrap());
+        let record = self.record(row).unwrap();
+        let at = self.schema().require(column).unwrap();
         let row = RowRef::new(self.schema(), record.value()).unwrap();
         let text = row.value(at).as_str().map_or_else(|| row.value(at).to_string(), str::to_owned);
         format!("{text}{}", if row.lacks(at) { "?" } else { "" })
@@ -202,7 +206,8 @@ fn a_sequence_of_another_entity_is_missing_while_it_has_an_erased_event() {
     let windows = SALES.replace("'count'", "'sequence', of = ['amount'], n = 2, pad = 0");
     let mut map = Payments::new(&[ROLLING, &windows]);
     let sales = |map: &Payments, row: &str| {
-        let (record, at) = (map.record(row).unwrap(), map.schema().require("sales").unwrap());
+        let record = map.record(row).unwrap();
+        let at = map.schema().require("sales").unwrap();
         let row = RowRef::new(map.schema(), record.value()).unwrap();
         format!("{:?}{}", row.value(at), if row.lacks(at) { "?" } else { "" })
     };
@@ -223,7 +228,8 @@ fn a_sequence_of_another_entity_is_missing_while_it_has_an_erased_event() {
 #[test]
 fn values_are_found_without_their_rows_in_a_fallback_and_in_a_retired_series() {
     for is_retired in [false, true] {
-        let (mut map, long_ago) = (Payments::new(&[ROLLING, FIRST_AMOUNT]), ("time", at(-40 * 86_400_000)));
+        let mut map = Payments::new(&[ROLLING, FIRST_AMOUNT]);
+        let long_ago = ("time", at(-40 * 86_400_000));
         map.pay("a1", &[SECRET_AMOUNT, long_ago]);
         map.pay("b2", &[long_ago]);
         map.pay("c3", &[]);
@@ -240,7 +246,8 @@ fn a_value_leaves_the_windows_over_labels_also_when_it_is_folded() {
     for others in [1, 1_100] {
         let windows = FIRST_AMOUNT.replace("features", "on = 'is_fraud'\nfeatures").replace("first", "last");
         let mut map = Payments::new(&[ROLLING, &windows]);
-        let (fraud, late) = (("is_fraud", Scalar::Bool(true)), ("time", at(500)));
+        let fraud = ("is_fraud", Scalar::Bool(true));
+        let late = ("time", at(500));
         map.pay("a1", &[SECRET_AMOUNT, fraud]);
         map.wait_until(1_900);
         (0..others).for_each(|id| drop(map.pay(&format!("b{id}"), &[fraud])));

@@ -121,7 +121,8 @@ impl Payments {
 
     /// One tick with these inputs.
     fn tick(&mut self, inputs: impl IntoIterator<Item = Input>) -> Vec<String> {
-        let (now, mut effects) = (self.bench.now(), Vec::new());
+        let now = self.bench.now();
+        let mut effects = Vec::new();
         inputs.into_iter().for_each(|input| self.bench.core.handle(now, input, &mut effects));
         self.bench.core.flush(now, &mut effects);
         effects.into_iter().filter_map(|effect| self.note(effect)).collect()
@@ -248,8 +249,8 @@ impl Payments {
     /// None if the map is gone.
     fn shown(&self, record: &Record) -> Option<String> {
         let schema = self.bench.catalog.map("payments").ok()?.schema()?;
-        let (key, row) =
-            (Key::from_packed(record.key()).unwrap(), RowRef::new(schema, record.value()).unwrap());
+        let key = Key::from_packed(record.key()).unwrap();
+        let row = RowRef::new(schema, record.value()).unwrap();
         let KeyRef::I64(id) = key.payload() else { panic!("{key} is no payment") };
         let labels =
             ["is_fraud", "is_fraud_at", "loss"].map(|name| (name, row.value(schema.require(name).unwrap())));

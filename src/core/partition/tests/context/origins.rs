@@ -11,8 +11,8 @@ pub(super) const FIRST_AMOUNT: &str = "[[context.windows]]\nentity = 'shop'\nfea
     { name = 'first', agg = 'first', of = 'amount', over = '10s' }, { name = 'sum', agg = 'sum', of = 'amount', over = '10s' }]\n";
 
 fn origin(map: &Payments, row: &str, feature: &str) -> Vec<Tag> {
-    let (record, column) =
-        (map.record(row).unwrap(), map.schema().require(&format!("__from_{feature}")).unwrap());
+    let record = map.record(row).unwrap();
+    let column = map.schema().require(&format!("__from_{feature}")).unwrap();
     let row = RowRef::new(map.schema(), record.value()).unwrap();
     Tag::unpack(row.variable_bytes(column).unwrap_or_default()).collect()
 }
@@ -43,7 +43,8 @@ fn the_origin_of_a_sequence_names_each_entity_of_its_events_once() {
 
 #[test]
 fn the_longest_text_has_room_for_its_origin() {
-    let (mut map, shop) = (Payments::new(&[LAST_SHOP, FIRST_AMOUNT]), "s".repeat(254));
+    let mut map = Payments::new(&[LAST_SHOP, FIRST_AMOUNT]);
+    let shop = "s".repeat(254);
     map.pay("a1", &[("shop", Scalar::Str(&shop))]);
     assert!(map.pay("a2", &[])[0].contains(&format!(" {shop} ")));
     assert_eq!(origin(&map, "a2", "last_shop"), [Tag::of("shop", shop.as_bytes())]);

@@ -97,7 +97,8 @@ fn answers_for_another_primary_attempt_or_write_are_ignored() {
     let mut map = Payments::new(&[ROLLING, BLOCKED]);
     map.begin("a1");
     let [Exchange::Read(read)] = &map.sent[..] else { panic!("{:?}", map.sent) };
-    let (id, (generation, epoch)) = (read.id, read.id.began);
+    let id = read.id;
+    let (generation, epoch) = read.id.began;
     let stale = [
         ReadId { began: (generation, Epoch(epoch.0 + 1)), ..id },
         ReadId { began: (Generation(generation.0 + 1), epoch), ..id },

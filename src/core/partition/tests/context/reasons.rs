@@ -159,7 +159,8 @@ fn owed_reasons_outlast_the_retirement_of_their_inputs() {
     map.apply(payments(&[]));
     map.explained(2, Err(Error::overloaded("no")));
     assert_eq!(map.wait_until(1_000), ["explain 3: a1 twice=2 by 1"]);
-    let (catalog, first) = (map.catalog(), map.catalog().binding_at("fraud", 1).unwrap());
+    let catalog = map.catalog();
+    let first = map.catalog().binding_at("fraud", 1).unwrap();
     let model = catalog.model_of(&first).unwrap().unwrap();
     assert!(compile_to_explain(&first, catalog.map("payments").unwrap(), model).unwrap().reasons.is_some());
 }

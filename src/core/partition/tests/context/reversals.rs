@@ -201,7 +201,8 @@ fn a_tick_takes_fewer_labels_for_a_long_window_state() {
             map.pass();
             map.sent.clone()
         };
-        let (repeat, new) = (deliver("a1"), deliver("c1"));
+        let repeat = deliver("a1");
+        let new = deliver("c1");
         map.intercept();
         map.receive([vec![repeat; 1_000].concat(), new].concat());
         assert_eq!(map.pass().len(), usize::from(is_taken));
@@ -215,7 +216,8 @@ fn no_refusal_of_a_put_depends_on_the_stored_label() {
     times.extend([5, 10, 25].map(|ms| ("is_fraud_at", at(ms))));
     times.extend(lists.iter().map(|list| ("is_fraud_changes", Scalar::Str(list))));
     let stored = [[NO_FRAUD, times[0]], [FRAUD, times[2]], [NO_FRAUD, times[5]]];
-    let (mut map, mut ids) = (Payments::new(&[ROLLING, FRAUDS]), 0..);
+    let mut map = Payments::new(&[ROLLING, FRAUDS]);
+    let mut ids = 0..;
     for (mode, ms) in
         [(PutMode::Always, 0), (PutMode::Always, 15), (PutMode::History, 0), (PutMode::History, 15)]
     {

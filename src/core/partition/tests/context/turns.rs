@@ -86,7 +86,8 @@ fn a_retry_leaves_the_turn_to_its_first_attempt() {
 fn a_retry_in_another_batch_skips_its_turn_while_its_first_attempt_waits() {
     let mut map = Payments::new(&[ROLLING, SALES]);
     let [retry, _] = map.batch([("a1", "s"), ("b1", "s")]);
-    let (mut first, turn) = (retry.clone(), retry.turns[0]);
+    let mut first = retry.clone();
+    let turn = retry.turns[0];
     first.turns[0].batch += 1;
     map.request(numbered(1, first));
     map.request(numbered(1, retry));
@@ -186,7 +187,8 @@ impl Payments {
 
     /// Sends puts as the first records of a split.
     fn ingest<const N: usize>(&mut self, split: u8, puts: [Request; N]) -> Vec<String> {
-        let (origin, split) = (Origin { connection: 0, tag: split.into() }, SplitId(split.into()));
+        let origin = Origin { connection: 0, tag: split.into() };
+        let split = SplitId(split.into());
         let record = |(Request { key, op, turns, .. }, offset)| {
             let Op::Put { value, .. } = op else { unreachable!() };
             SourceRecord { turns, ..SourceRecord::new(split, Offset::new(offset), key, RecordOp::Put(value)) }

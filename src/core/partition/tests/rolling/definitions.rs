@@ -28,7 +28,8 @@ fn backfill(feature: &str) -> Command {
 #[test]
 fn a_definition_never_changes_in_place() {
     let mut catalog = Payments::new().bench.catalog;
-    let (before, file) = (catalog.clone(), rolling(&[COUNT]));
+    let before = catalog.clone();
+    let file = rolling(&[COUNT]);
     let changed = [("10s", "11s"), ("over", "where = 'amount > 1', over")];
     for (from, to) in changed {
         let error = catalog.apply(&payments(&file.replace(from, to))).unwrap_err();
@@ -60,7 +61,8 @@ fn a_feature_takes_neither_the_name_of_the_key_nor_another_feature_as_its_value(
 
 #[test]
 fn features_and_a_binding_that_refuses_late_rows_exclude_each_other() {
-    let (features, strict) = (payments(&rolling(&[COUNT])), binding("on_deadline = 'reject'"));
+    let features = payments(&rolling(&[COUNT]));
+    let strict = binding("on_deadline = 'reject'");
     for (first, second) in [(&features, &strict), (&strict, &features)] {
         let mut bench = Bench::new();
         bench.apply(payments(""));

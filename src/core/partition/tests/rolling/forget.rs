@@ -44,8 +44,8 @@ fn an_event_that_waits_for_its_score_begins_the_next_window_state() {
 fn no_window_state_is_restored_while_the_time_is_unknown() {
     let mut map = Payments::new();
     map.bench.knows_time = false;
-    let (view, work) =
-        (map.view().maps[&PAYMENTS].clone(), JobWork::RestoreWindowStates(PAYMENTS, Vec::new()));
+    let view = map.view().maps[&PAYMENTS].clone();
+    let work = JobWork::RestoreWindowStates(PAYMENTS, Vec::new());
     let lines = map.input(Input::Job(JobBatch { origin: Origin::default(), map: view, work }));
     assert!(matches!(&lines[..], [line] if line.starts_with("unavailable")), "{lines:?}");
 }

@@ -92,7 +92,8 @@ fn queued_events_end_with_their_map() {
 
 #[test]
 fn an_admitted_event_is_stored_although_its_binding_has_become_required() {
-    let (transient, permanent) = (Error::overloaded("full"), Error::invalid("null"));
+    let transient = Error::overloaded("full");
+    let permanent = Error::invalid("null");
     for (error, stored) in
         [(None, "a1 n=0 unscored"), (Some(transient), "a1 n=0 unscored"), (Some(permanent), "a1 n=0 by 0")]
     {

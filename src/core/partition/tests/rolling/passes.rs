@@ -98,8 +98,9 @@ impl Running {
 impl Payments {
     /// Begins a pass, and hands in its first barriers. Unless one holds it up, it has then read its rows.
     pub(super) fn begin(&mut self, task: JobTask, stage: JobStage) -> Running {
-        let (reader, map, now) =
-            (self.bench.core.reader(), self.view().maps[&PAYMENTS].clone(), self.bench.now().into());
+        let reader = self.bench.core.reader();
+        let map = self.view().maps[&PAYMENTS].clone();
+        let now = self.bench.now().into();
         let host = Arc::new(Relay {
             reader,
             map,

@@ -38,7 +38,8 @@ fn the_named_entities_count_their_rows_as_they_are_and_one_without_rows_goes() {
 fn a_hot_entity_does_not_outrun_the_job_and_reads_exact_counts_throughout() {
     let mut map = Payments::new();
     map.pay("a0", 0);
-    let (mut pass, mut ids) = (map.begin_rebuild(&[], true), 1..);
+    let mut pass = map.begin_rebuild(&[], true);
+    let mut ids = 1..;
     for _ in 0..4 {
         for id in ids.by_ref().take(200) {
             assert_eq!(map.pay(&format!("a{id}"), 0), [format!("a{id} n={id}")]);

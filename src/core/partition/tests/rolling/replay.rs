@@ -122,7 +122,8 @@ impl Payments {
     }
 
     fn status(&self, row: &str) -> String {
-        let (schema, record) = (self.schema(), self.record(row));
+        let schema = self.schema();
+        let record = self.record(row);
         let status = RowRef::new(schema, record.value()).unwrap().value(schema.require(CONTEXT).unwrap());
         status.as_str().unwrap_or("none").to_owned()
     }
@@ -143,7 +144,8 @@ fn loaded_rows_count_earlier_events_by_time_and_key_and_are_scored_only_afterwar
     {
         map.load(row, ms, amount);
     }
-    let (view, pending) = (map.map_view(), map.record("c1"));
+    let view = map.map_view();
+    let pending = map.record("c1");
     assert_eq!(
         view.unscored(&pending).map(|unscored| unscored.cause).collect::<Vec<_>>(),
         [Cause::AwaitingBackfill]

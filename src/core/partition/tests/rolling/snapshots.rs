@@ -9,7 +9,8 @@ fn an_event_that_is_sent_again_after_the_loss_of_a_replaced_log_counts_once() {
     map.pay("a1", 0);
     map.pay("a2", 1);
     let limits = Limits::default();
-    let (mut damaged, mut writes) = (map.bench.core.into_dormant(), Vec::new());
+    let mut damaged = map.bench.core.into_dormant();
+    let mut writes = Vec::new();
     damaged.end_recovery(true);
     Core::durable(bench::setup(1, limits), Some(damaged), 0).take_writes(|write| writes.push(write));
     let logged = writes.iter().filter(|write| matches!(write, DiskWrite::Entry { .. })).count();

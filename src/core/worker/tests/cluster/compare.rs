@@ -44,7 +44,8 @@ fn where_nobody_can_say_who_is_right_it_is_told_once() {
     cluster.live(3_000_000);
     assert_eq!(cluster.proposed, [], "there is nobody to ask");
     let [difference] = &cluster.differences[..] else { panic!("{:?}", cluster.differences) };
-    let (primary, backup) = (cluster.core(1), cluster.core(2));
+    let primary = cluster.core(1);
+    let backup = cluster.core(2);
     assert_eq!((difference.at, difference.checksum), (primary.position(), primary.checksum()));
     assert_eq!(difference.others, [(join_of(&cluster, 2), backup.checksum())]);
     assert!(primary.differs());

@@ -153,7 +153,8 @@ impl Control {
                 if !self.is_lost() {
                     return false;
                 }
-                let (generation, epoch) = (Generation(next.generation.0 + 1), Epoch(next.epoch.0 + 1));
+                let generation = Generation(next.generation.0 + 1);
+                let epoch = Epoch(next.epoch.0 + 1);
                 let replica = self.fresh(node);
                 self.configurations.push(Arc::new(Configuration::sole(generation, epoch, replica)));
                 return true;

@@ -189,7 +189,8 @@ impl Cluster {
     /// The host hears of a configuration, and of none in between.
     pub(crate) fn configure_upto(&mut self, node: u64, upto: usize) {
         let configuration = self.control.configurations[upto - 1].clone();
-        let (now_us, view) = (self.now_us, self.view.clone());
+        let now_us = self.now_us;
+        let view = self.view.clone();
         let mut effects = Vec::new();
         self.host(node).configure(now_us, upto, &configuration, &view, &mut effects);
         self.perform(NodeId(node), effects);
@@ -209,7 +210,8 @@ impl Cluster {
 
     /// Delivers one frame.
     pub(crate) fn deliver(&mut self, letter: Letter) {
-        let (now_us, mut effects) = (self.now_us, Vec::new());
+        let now_us = self.now_us;
+        let mut effects = Vec::new();
         self.host(letter.to.0).handle_frame(now_us, letter.frame, &mut effects);
         self.perform(letter.to, effects);
     }

@@ -90,7 +90,8 @@ fn what_is_not_filled_does_not_count_whatever_the_configuration_says() {
         cluster.pass(us);
         // It has begun, or not even that.
         cluster.deliver_if(|_| true);
-        let (join, epoch) = (join_of(&cluster, 2), cluster.control.latest().epoch);
+        let join = join_of(&cluster, 2);
+        let epoch = cluster.control.latest().epoch;
         assert!(cluster.control.propose(Generation(1), epoch, Proposal::Admit { join }));
         cluster.bag.clear();
         cluster.configure_all();

@@ -19,7 +19,8 @@ use crate::expr::{
 impl<'a, const LANES: usize> Machine<'a, LANES> {
     #[inline(always)]
     pub(super) fn assign(&mut self, to: Register, operation: &'a Operation, handler: HandlerId) {
-        let (active, get) = (self.active(), |register| self.registers.get(register));
+        let active = self.active();
+        let get = |register| self.registers.get(register);
         let result = get(to);
         match *operation {
             Operation::Null => result.set_present(active, 0),
@@ -44,7 +45,8 @@ impl<'a, const LANES: usize> Machine<'a, LANES> {
             Operation::Integers(op, operands) => self.integers(to, op, operands, handler),
             Operation::Floats(op, operands) => self.floats(to, op, operands),
             Operation::Math(math, x, y) => {
-                let (x, y) = (get(x), y.map(get));
+                let x = get(x);
+                let y = y.map(get);
                 result.present.set(active.0 & x.present.get() & y.unwrap_or(x).present.get());
                 for lane in LaneMask(result.present.get()) {
                     let [x, y] =
@@ -105,8 +107,8 @@ impl<'a, const LANES: usize> Machine<'a, LANES> {
 
     #[inline(never)]
     fn integers(&mut self, to: Register, op: Operator, [left, right]: [Register; 2], handler: HandlerId) {
-        let ([result, left, right], mut faults) =
-            ([to, left, right].map(|of| self.registers.get(of)), Vec::new());
+        let [result, left, right] = [to, left, right].map(|of| self.registers.get(of));
+        let mut faults = Vec::new();
         result.present.set(self.active().0 & left.present.get() & right.present.get());
         for lane in LaneMask(result.present.get()) {
             match integers(op, left.bits[lane].get().cast_signed(), right.bits[lane].get().cast_signed()) {
@@ -119,7 +121,8 @@ impl<'a, const LANES: usize> Machine<'a, LANES> {
 
     #[inline(never)]
     fn floats(&self, to: Register, op: Operator, operands: [Register; 2]) {
-        let (result, operands) = (self.registers.get(to), operands.map(|of| self.registers.get(of)));
+        let result = self.registers.get(to);
+        let operands = operands.map(|of| self.registers.get(of));
         let apply = |op, left, right| floats(op, f64::from_bits(left), f64::from_bits(right)).to_bits();
         // A loop for each operator, which the compiler vectorises.
         match op {
@@ -146,7 +149,8 @@ impl<'a, const LANES: usize> Machine<'a, LANES> {
         is_strict: bool,
         handler: HandlerId,
     ) {
-        let (mut present, mut truths) = (0, 0);
+        let mut present = 0;
+        let mut truths = 0;
         for lane in self.active() {
             let row = &self.rows[lane];
             let lacks = |leaf: &Node| matches!(leaf, Node::Column(at) if row.row.lacks(*at));
@@ -173,7 +177,8 @@ impl<'a, const LANES: usize> Machine<'a, LANES> {
 
     #[inline(never)]
     fn compare(&mut self, to: Register, op: Comparison, operands: [Register; 2], handler: HandlerId) {
-        let (result, vectors) = (self.registers.get(to), operands.map(|of| self.registers.get(of)));
+        let result = self.registers.get(to);
+        let vectors = operands.map(|of| self.registers.get(of));
         let orders = Orders::of(op, true);
         match operands.map(|of| of.class) {
             [Class::Float, Class::Float] => {

@@ -179,7 +179,8 @@ impl WithSimd for Convolve<'_> {
 
     #[inline(always)]
     fn with_simd<S: Simd>(self, simd: S) -> Vec<f32> {
-        let (filters, layout) = (self.filters, self.layout);
+        let filters = self.filters;
+        let layout = self.layout;
         let channels = filters.filters.shape[1];
         let beside = |is_blocked| if is_blocked { S::F32_LANES } else { 1 };
         let given = layout.input(beside(filters.blocked[0]));
@@ -198,7 +199,8 @@ impl WithSimd for Convolve<'_> {
             scratch: transformed.map_or_else(|| avec![], |_| winograd::scratch::<S>(channels)),
         });
         let count = filters.bias.len();
-        let (of_sums, of_wanted) = (sums.elements(count), wanted.elements(count));
+        let of_sums = sums.elements(count);
+        let of_wanted = wanted.elements(count);
         let mut output = vec![0.0; self.batch * of_sums];
         let inputs = self.input.chunks_exact(given.elements(channels));
         for (input, output) in inputs.zip(output.chunks_exact_mut(of_sums)) {

@@ -33,7 +33,8 @@ fn shapes() -> impl Strategy<Value = Shapes> {
 
 /// Converts images to the channel-blocked layout, zero-padding the last block to `lanes` channels.
 fn side_by_side(images: &[f32], batch: usize, channels: usize, lanes: usize) -> Vec<f32> {
-    let (size, positions) = (images.len() / batch, images.len() / batch / channels);
+    let size = images.len() / batch;
+    let positions = images.len() / batch / channels;
     let block = |image: &[f32], first: usize| -> Vec<f32> {
         let at = |index: usize| image.get((first + index % lanes) * positions + index / lanes).copied();
         (0..positions * lanes).map(|index| at(index).unwrap_or(0.0)).collect()

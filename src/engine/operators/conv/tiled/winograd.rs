@@ -70,7 +70,8 @@ fn in_groups<S: Simd, const TILES: usize>(
     let input = S::as_simd_f32s(input).0;
     let output = S::as_mut_simd_f32s(output).0;
     let vectors: usize = blocks.iter().map(|block| block.bias.len() / S::F32_LANES).sum();
-    let (plane, positions) = (layout.rows * layout.columns, output.len() / vectors);
+    let plane = layout.rows * layout.columns;
+    let positions = output.len() / vectors;
     let (sums, spread) = scratch.split_at_mut(POSITIONS * TILES * WIDE * S::F32_LANES);
     let spread = &mut spread[..input.len() / plane * POSITIONS * TILES * S::F32_LANES];
     for tiles in layout.tiles.chunks(TILES) {

@@ -58,7 +58,8 @@ impl Bursts {
 
     /// Notes a replica after a step of its node.
     pub(crate) fn note_replica(&mut self, core: &Core, now_us: u64) {
-        let (partition, configuration) = (core.partition(), core.configuration());
+        let partition = core.partition();
+        let configuration = core.configuration();
         let state = (partition, configuration.generation, configuration.epoch, core.is_serving());
         if core.role_kind() == RoleKind::Primary && self.primaries.insert(state) {
             self.began_us.insert(partition, now_us);
@@ -97,7 +98,8 @@ impl Bursts {
             let Some((entity, digit)) = entity_and_digit(series, row) else { continue };
             let own = self.sent.get_mut(&(series.entity, entity, digit)).ok_or("no shop has sent it")?;
             own.sum = integer(row, series.sum());
-            let (own, target) = (*own, enricher.partition_of(&key_of(entity)));
+            let own = *own;
+            let target = enricher.partition_of(&key_of(entity));
             for (&(.., other_digit), other) in
                 self.sent.range((series.entity, entity, 0)..=(series.entity, entity, u32::MAX))
             {

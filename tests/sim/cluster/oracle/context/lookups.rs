@@ -37,7 +37,8 @@ impl Customers {
         enricher: &Enricher,
         row: RowRef<'_>,
     ) -> Result<u64, String> {
-        let (found, amount) = (value(row, "customer"), integer(row, "customer_amount"));
+        let found = value(row, "customer");
+        let amount = integer(row, "customer_amount");
         let Some(id) = integer(row, "customer_id").filter(|_| !found.is_null()) else {
             let expected =
                 if integer(row, "customer_id").is_some() { Scalar::Null } else { Scalar::Bool(false) };
@@ -47,8 +48,8 @@ impl Customers {
             .map(|()| 0);
         };
         ensure(found == Scalar::Bool(amount.is_some()), || "a customer is found and not found".into())?;
-        let (key, sent_us) =
-            (Key::new(KeyRef::I64(id), None).unwrap(), integer(row, "sent_us").unwrap() as u64);
+        let key = Key::new(KeyRef::I64(id), None).unwrap();
+        let sent_us = integer(row, "sent_us").unwrap() as u64;
         let versions = self.0.get(&key).map_or(&[(None, 0)][..], Vec::as_slice);
         let oldest =
             match errors::may_be_stale(&partitions[usize::from(enricher.partition_of(&key).0)], sent_us) {

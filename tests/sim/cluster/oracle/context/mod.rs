@@ -229,8 +229,8 @@ impl Ledger {
         let given_up =
             history.of(entry.position.generation).filter(|_| !history.timeline().is_here(entry.position));
         let timeline = given_up.unwrap_or(history.timeline());
-        let (card, time) =
-            (self.cards.entry(integer(new, "card").unwrap()).or_default(), integer(new, "time").unwrap());
+        let card = self.cards.entry(integer(new, "card").unwrap()).or_default();
+        let time = integer(new, "time").unwrap();
         let earlier = card.iter().filter(|(position, at)| *at <= time && timeline.is_here(*position)).count();
         card.push((entry.position, time));
         ensure(integer(new, "card_count") == Some(earlier as i64), || {

@@ -55,8 +55,9 @@ pub(super) fn check_computed(row: RowRef<'_>) -> Verdict {
 
 /// Each change of a label adds a time, after that of its row and after the others. No write makes a label null again.
 pub(super) fn check_label(old: Option<RowRef<'_>>, new: RowRef<'_>) -> Verdict {
-    let (label, before, after) =
-        (value(new, "is_fraud"), old.map(label_changes).unwrap_or_default(), label_changes(new));
+    let label = value(new, "is_fraud");
+    let before = old.map(label_changes).unwrap_or_default();
+    let after = label_changes(new);
     let is_dated = after.starts_with(&before)
         && (before.is_empty() || after.len() <= before.len() + 1)
         && (after.len() % 2 == 1) == (label == Scalar::Bool(true))

@@ -98,7 +98,8 @@ impl Events {
                     false => Vec::from_iter(integer(row, "time")),
                 }
             };
-            let (times, known) = (times_of(new), old.map_or(0, |old| times_of(old).len()));
+            let times = times_of(new);
+            let known = old.map_or(0, |old| times_of(old).len());
             let Some(entity) = integer(new, series.entity) else { continue };
             for (index, &time) in times.iter().enumerate().skip(known) {
                 let event = Event {
@@ -266,12 +267,11 @@ impl Events {
         let is_whole = counted as i64 == values.count && values.entity == (counted > 0).then_some(entity);
         ensure(is_whole, || format!("`{name}` of {entity} is {values:?}"))?;
         let events = self.lists.get(&(entity, name)).map_or(&[][..], Vec::as_slice);
-        let (mut total, present) = (0, events.iter().fold(0_u32, |digits, event| digits | 1 << event.digit));
+        let mut total = 0;
+        let present = events.iter().fold(0_u32, |digits, event| digits | 1 << event.digit);
         for digit in (0..DIGITS).filter(|digit| present >> digit & 1 == 1 || values.times(*digit) > 0) {
-            let (times, events) = (
-                values.times(digit),
-                events.iter().filter(|event| event.digit == digit && event.time <= until),
-            );
+            let times = values.times(digit);
+            let events = events.iter().filter(|event| event.digit == digit && event.time <= until);
             // A label that a loss has sent twice may lose either copy.
             let may_be_reversed = |event: &Event| {
                 let copies = events.clone().filter(|copy| copy.time == event.time);

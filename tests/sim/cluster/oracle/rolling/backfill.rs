@@ -118,7 +118,8 @@ impl Ledger {
 
     /// `new` is `old` with its missing features filled, if the row was created up to the `barrier` of a pass.
     fn check_filled(&self, old: &Record, new: &Record, barrier: Seq) -> Verdict {
-        let (old, new) = (self.row(old.value()), self.row(new.value()));
+        let old = self.row(old.value());
+        let new = self.row(new.value());
         (0..self.defined).try_for_each(|stage| {
             let payment = Payment::of(old);
             let backfilled =

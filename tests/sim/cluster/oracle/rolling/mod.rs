@@ -152,7 +152,8 @@ impl Ledger {
 
     fn event(&mut self, entry: &Entry, request: Option<&Request>, new: &Record) -> Verdict {
         let row = self.row(new.value());
-        let (payment, seq) = (Payment::of(row), entry.position.seq);
+        let payment = Payment::of(row);
+        let seq = entry.position.seq;
         let stated = request.and_then(|request| self.stated(&request.op)).ok_or("nobody has paid")?;
         let is_timely = payment.time <= entry.time.0 + AHEAD_MS
             && (payment == stated || stated.time > payment.time + AHEAD_MS);
@@ -180,7 +181,8 @@ impl Ledger {
     }
 
     fn keeps_features(&self, old: &Record, new: &Record) -> Verdict {
-        let (old, new) = (self.row(old.value()), self.row(new.value()));
+        let old = self.row(old.value());
+        let new = self.row(new.value());
         let is_kept = created(old) == created(new) && old.features().eq(new.features());
         ensure(is_kept, || format!("a later write changes the features: {old:?} becomes {new:?}"))
     }

@@ -11,7 +11,8 @@ impl Ledger {
     /// The answer to a call that was made when the entries up to `asked` were committed.
     pub(crate) fn check_read(&self, key: &Key, op: &Op, asked: Seq, outcome: &Outcome) -> Verdict {
         let row = self.row(outcome.record.as_ref().ok_or("an answer without features")?.value());
-        let (card, values) = (card_in(key.affinity().unwrap()), stored(0, row));
+        let card = card_in(key.affinity().unwrap());
+        let values = stored(0, row);
         let versions = self.versions(card);
         let after =
             |changes: usize| versions[..changes].last().map_or_else(Card::default, |last| last.card.clone());

@@ -61,7 +61,8 @@ fn value(feature: &Feature, earlier: &[Payment], payment: &Payment) -> Option<f6
     let Some(aggregate) = feature.aggregate else { return Some(counted.len() as f64) };
     let tips: Vec<i64> = counted.iter().filter_map(|other| other.tip).collect();
     let mut numbers = tips.iter().map(|tip| *tip as f64);
-    let (n, sum) = (tips.len() as f64, tips.iter().sum::<i64>() as f64);
+    let n = tips.len() as f64;
+    let sum = tips.iter().sum::<i64>() as f64;
     match aggregate {
         "count" => Some(n),
         "sum" => Some(sum),

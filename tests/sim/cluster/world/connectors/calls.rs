@@ -21,8 +21,10 @@ impl World {
         call: impl FnOnce(Origin) -> Arrival,
     ) -> (u64, u64) {
         self.scheduled += 1;
-        let (tag, process) = (self.scheduled, self.process_of(node));
-        let (incarnation, primary) = (process.setup.incarnation, process.primary(partition));
+        let tag = self.scheduled;
+        let process = self.process_of(node);
+        let incarnation = process.setup.incarnation;
+        let primary = process.primary(partition);
         let Some(to) = primary.filter(|to| self.machine(*to).process.is_some()) else {
             return (tag, self.now_us);
         };

@@ -31,7 +31,8 @@ impl World {
             return;
         };
         let source = self.process_of(node).catalog().sources()[SOURCE].clone();
-        let (map, key) = (&self.view.maps[&source.connector.map], reading.key());
+        let map = &self.view.maps[&source.connector.map];
+        let key = reading.key();
         let partition = self.oracles.partition_of(&key);
         let Some(stored) = self.read_at_primary(node, partition, map.map.id, &key) else { return };
         let op = RecordOp::Put(reading.pack(map.map.schema().unwrap()).into());

@@ -82,8 +82,10 @@ impl World {
 
     /// The stage after the next step of an attempt that is not running yet.
     fn take_over(&mut self, node: NodeId, task: &mut SinkTask) -> Result<Stage, String> {
-        let (catalog, holds_lease) = (self.process_of(node).catalog().clone(), self.holds_lease(node));
-        let (entry, target) = (&catalog.sinks()[SINKS[task.sink]], &mut self.connectors.targets[task.sink]);
+        let catalog = self.process_of(node).catalog().clone();
+        let holds_lease = self.holds_lease(node);
+        let entry = &catalog.sinks()[SINKS[task.sink]];
+        let target = &mut self.connectors.targets[task.sink];
         let (sink, epoch, stored) = match std::mem::replace(&mut task.stage, Stage::Stopped) {
             Stage::Stopped if holds_lease && entry.connector.task_on(node) == task.id => {
                 return Ok(Stage::Connected(entry.clone()));
@@ -160,7 +162,8 @@ impl World {
         let Commit::Target(next) = commit.clone() else { panic!("both targets commit without rows too") };
         // Each event that is scheduled raises it.
         let number = self.scheduled;
-        let (expected, items) = (attempt.writer.stored().cloned(), std::mem::take(&mut attempt.items));
+        let expected = attempt.writer.stored().cloned();
+        let items = std::mem::take(&mut attempt.items);
         let transaction = Transaction { number, epoch: attempt.epoch, expected, next, items };
         let delay_us = self.target_delay_us();
         self.after(delay_us, Event::Transaction(sink, transaction));

@@ -119,7 +119,8 @@ impl Attempt {
 
 impl Letter {
     fn new(id: String, (split, name): (SplitId, &str), offset: Offset, error: &Error) -> Self {
-        let (name, error) = (name.to_owned(), error.to_string());
+        let name = name.to_owned();
+        let error = error.to_string();
         let letter =
             DeadLetter { id, split: name, offset: offset.to_string(), error, ..DeadLetter::default() };
         Letter { split, offset, letter }
@@ -152,7 +153,8 @@ impl World {
 
     /// Begins an attempt if none is running, and on the home task opens the splits that the catalog lacks.
     fn start_and_discover(&mut self, node: NodeId, task: &mut SourceTask) {
-        let (catalog, id) = (self.process_of(node).catalog().clone(), task.assignment.id);
+        let catalog = self.process_of(node).catalog().clone();
+        let id = task.assignment.id;
         let source = &catalog.sources()[SOURCE];
         if task.attempt.is_none() && source.connector.task_on(node) == id {
             if catalog.has_lost_watermarks(source) {
@@ -190,7 +192,8 @@ impl World {
 
     /// Hands the next records of each open split to the merge. Those of a table wait until the older splits are committed.
     fn fetch(&mut self, Attempt { reader, merge, splits, .. }: &mut Attempt) {
-        let (is_merged, seen_us) = (self.is_merged(), self.now_us);
+        let is_merged = self.is_merged();
+        let seen_us = self.now_us;
         let mut is_held_back = false;
         for (&id, (split, cursor)) in splits {
             if std::mem::replace(&mut is_held_back, self.reads_table()) {
@@ -230,8 +233,8 @@ impl World {
                     }
                     Content::Garbled if reader.reject(id, offset) => {
                         self.seen.rejected_records += 1;
-                        let (key, error) =
-                            (DeadLetter::id_of_rejected(id, offset), Error::invalid("garbled"));
+                        let key = DeadLetter::id_of_rejected(id, offset);
+                        let error = Error::invalid("garbled");
                         letters.push(Letter::new(key, (id, &split.name), offset, &error));
                     }
                     Content::Garbled => {}
@@ -262,8 +265,8 @@ impl World {
             if self.reads_table() {
                 self.require_older_splits(attempt, partition, &mut batch);
             }
-            let (catalog, generation) =
-                (self.control.latest(), attempt.generations[usize::from(partition.0)]);
+            let catalog = self.control.latest();
+            let generation = attempt.generations[usize::from(partition.0)];
             let is_here = |split| catalog.split_node(&catalog.sources()[SOURCE], split) == Some(node);
             self.seen.stale_batches += u64::from(batch.records.iter().any(|record| !is_here(record.split)));
             let arrival = |origin| Arrival::Records(Input::Source(partition, origin, batch), generation);
@@ -289,11 +292,14 @@ impl World {
     }
 
     fn send_letter(&mut self, node: NodeId, letter: &DeadLetter) -> (u64, u64) {
-        let (map, key) = (grid::map_id(&self.view, LETTERS), letter.key().unwrap());
-        let (schema, seal) = (grid::schema(&self.view, map).unwrap(), Default::default());
+        let map = grid::map_id(&self.view, LETTERS);
+        let key = letter.key().unwrap();
+        let schema = grid::schema(&self.view, map).unwrap();
+        let seal = Default::default();
         let value = letter.row(schema, self.postmark(self.now_us), &seal).unwrap().into();
         let op = Op::Put { value, mode: PutMode::IfAbsent, want_old: false, ttl: None };
-        let (partition, precedence) = (self.oracles.partition_of(&key), Default::default());
+        let partition = self.oracles.partition_of(&key);
+        let precedence = Default::default();
         self.call(node, partition, |origin| {
             let request = Request {
                 origin,
@@ -348,7 +354,8 @@ impl World {
             }
             Call::Letter(letter) => attempt.letters.push(*letter),
             Call::Batch(partition) => {
-                let (reply, now_us) = (answer.and_then(WorkReply::into_source), self.mono_us(node));
+                let reply = answer.and_then(WorkReply::into_source);
+                let now_us = self.mono_us(node);
                 let progress = attempt.reader.handle_reply(partition, reply, now_us, self.dice.roll());
                 return self.note_progress(attempt, partition, progress);
             }

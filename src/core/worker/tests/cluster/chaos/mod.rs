@@ -198,7 +198,8 @@ impl Chaos {
 
     fn tell_configuration(&mut self) {
         let node = self.any_host();
-        let (known, latest) = (self.cluster.host(node).known, self.cluster.control.configurations.len());
+        let known = self.cluster.host(node).known;
+        let latest = self.cluster.control.configurations.len();
         if self.is_idle(node) || known == latest {
             return;
         }
@@ -296,7 +297,8 @@ impl Chaos {
         let key = any_key(&mut self.dice);
         let map = if self.dice.chance(700) { PLAIN } else { SCORED };
         let now_us = self.cluster.now_us;
-        let (generation, rows) = (self.cluster.history.generation(), &self.cluster.history.rows);
+        let generation = self.cluster.history.generation();
+        let rows = &self.cluster.history.rows;
         let host = &self.cluster.hosts[node as usize - 1];
         let packed = bench::key(key);
         for reader in &host.readers {
@@ -333,7 +335,8 @@ impl Chaos {
     }
 
     fn disturb(&mut self) {
-        let (node, other) = (self.any_host(), self.any_host());
+        let node = self.any_host();
+        let other = self.any_host();
         let now_us = self.cluster.now_us;
         match self.dice.below(100) {
             0..15 => self.add_learner(node),
